@@ -1,120 +1,87 @@
-"""``make bench-delivery``: what members of defined groups are handed and settle per second.
+"""``make bench-delivery``: records per second that a member of a group receives and settles.
 
-Three local brokers and one client process on this machine. ``partition``: one
-member, whole batches, ``ack_through`` once per fetch. ``key``: one member with 64 records in
-flight, each acked by itself. Medians of several runs; the machine's own speed varies, so
-only figures of one run compare.
+This checkout and a released commit each have three local brokers and one client process. They work in turn,
+round by round, so that both meet the same machine; the result is the median of the rounds' ratios.
+
+``subscribe``: a plain subscription, each record acked by itself. ``partition``: whole batches,
+``ack_through`` once per fetch. ``key``: 64 records in flight, each acked by itself.
 """
 
 from __future__ import annotations
 
 import argparse
-import asyncio
-import statistics
+import os
+import subprocess
 import sys
-import tempfile
-import time
-from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
 from pathlib import Path
-from typing import NamedTuple
+from statistics import median
 
-import uvloop
+from holdfast.chaos import released
 
-import holdfast
-from holdfast import GroupDefinition
-from holdfast.chaos.processes import LocalCluster
-
-VALUE = b"x" * 100
-KEYS = 10_000
-IN_FLIGHT = 64
+#: As multiples of the first release's speed.
+GOALS = {"subscribe": 1.0, "partition": 1.0, "key": 2.0}
+_WORK = Path(__file__).resolve().with_name("delivery_work.py")
 
 
-async def by_partition(bus: holdfast.Client, group: str, count: int) -> float:
-    """Records per second of 100 B, in order within partitions."""
-    definition = GroupDefinition(topics=["whole"])
-    async with bus.join(group, definition, max_in_flight=40_000) as member:
-        left = count
-        began = time.perf_counter()
-        while left > 0:
-            taken = await member.take(4_096)
-            last: dict[int, holdfast.Record] = {}
-            for record in taken:
-                last[record.partition] = record
-            for record in last.values():
-                member.ack_through(record)
-            left -= len(taken)
-        await member.settled()
-        return count / (time.perf_counter() - began)
+class Side:
+    """The brokers and the client of one source tree."""
+
+    def __init__(self, stack: ExitStack, tree: Path, records: int) -> None:
+        self._process = stack.enter_context(
+            subprocess.Popen(
+                [sys.executable, _WORK, str(records)],
+                env=os.environ | released.environment(tree),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+            )
+        )
+        self._answer()
+
+    def measure(self, name: str) -> float:
+        """Run a workload, and return its records per second."""
+        print(name, file=self._process.stdin, flush=True)
+        return float(self._answer())
+
+    def _answer(self) -> str:
+        assert self._process.stdout is not None
+        return self._process.stdout.readline() or sys.exit("a client of the benchmark has failed")
 
 
-async def by_key(bus: holdfast.Client, group: str, count: int) -> float:
-    """Records per second of 100 B, one of a key at a time, 64 at once, each acked by itself."""
-    definition = GroupDefinition(topics=["keyed"], ordering="key")
-    member = bus.join(group, definition, max_in_flight=IN_FLIGHT, concurrency=IN_FLIGHT)
-    async with member:
-        left = count
-        began = time.perf_counter()
-        async for record in member:
-            record.ack()
-            left -= 1
-            if not left:
-                break
-        await member.settled()
-        return count / (time.perf_counter() - began)
-
-
-class Kind(NamedTuple):
-    """One of the figures."""
-
-    name: str
-    topic: str
-    goal: int  # records per second
-    work: Callable[[holdfast.Client, str, int], Awaitable[float]]
-    share: int  # of the published records, one in so many is consumed: it is that much slower
-
-
-KINDS = (Kind("partition", "whole", 300_000, by_partition, 1), Kind("key", "keyed", 50_000, by_key, 4))
-
-
-async def fill(bus: holdfast.Client, count: int) -> None:
-    """Publish ``count`` records to a topic of three partitions for each kind."""
-    for kind in KINDS:
-        await bus.create_topic(kind.topic, partitions=3)
-    await bus.publish_many("whole", [VALUE] * count)
-    for i in range(count):
-        bus.send("keyed", VALUE, key=b"key-%d" % (i % KEYS))
-        if i % 10_000 == 0:
-            await bus.drain()
-    await bus.flush()
-
-
-async def measure(cluster: LocalCluster, runs: int, count: int, only: str) -> None:
-    async with holdfast.connect(cluster.endpoints) as bus:
-        print(f"publishing {count:,} records twice", file=sys.stderr)
-        await fill(bus, count)
-        for kind in KINDS:
-            if only in ("", kind.name):
-                found = []
-                for run in range(runs):
-                    found.append(await kind.work(bus, f"{kind.name}-{run}", count // kind.share))
-                    print(f"{kind.name} {run + 1}/{runs}: {found[-1]:,.0f}/s", file=sys.stderr)
-                middle = statistics.median(found)
-                verdict = "met" if middle >= kind.goal else "NOT MET"
-                print(f"ordering={kind.name}: {middle:,.0f} records/s (goal {kind.goal:,}: {verdict})")
+def compare(name: str, ours: Side, theirs: Side, runs: int, commit: str) -> str:
+    """Run a workload on both sides in turn, and describe the result."""
+    rates: dict[Side, list[float]] = {ours: [], theirs: []}
+    for run in range(runs):
+        for side in (ours, theirs) if run % 2 else (theirs, ours):
+            rates[side].append(side.measure(name))
+    ratios = [new / old for new, old in zip(rates[ours], rates[theirs], strict=True)]
+    line = (
+        f"{name}: {median(rates[ours]):,.0f} records/s, {commit} {median(rates[theirs]):,.0f}; "
+        f"{median(ratios):.2f} times ({min(ratios):.2f} to {max(ratios):.2f})"
+    )
+    if commit != released.FIRST_RELEASE:
+        return line
+    return f"{line}; goal {GOALS[name]:g}: {'met' if median(ratios) >= GOALS[name] else 'NOT MET'}"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--runs", type=int, default=7)
     parser.add_argument("--records", type=int, default=400_000, help="published to each of the two topics")
-    parser.add_argument("--only", choices=("", *(kind.name for kind in KINDS)), default="")
-    arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory, LocalCluster(Path(directory)) as cluster:
-        cluster.wait_leader()
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(measure(cluster, arguments.runs, arguments.records, arguments.only))
+    parser.add_argument("--only", choices=("", *GOALS), default="")
+    parser.add_argument("--against", default=released.FIRST_RELEASE, help="the commit to compare with")
+    given = parser.parse_args()
+    try:
+        other = released.source(given.against)
+    except released.MissingReleaseError as error:
+        parser.error(str(error))
+    with ExitStack() as stack:
+        ours, theirs = (Side(stack, tree, given.records) for tree in (_WORK.parents[1], other))
+        for name in [given.only] if given.only else GOALS:
+            print(compare(name, ours, theirs, given.runs, given.against), flush=True)
 
 
 if __name__ == "__main__":
