@@ -19,7 +19,7 @@ copy counts only once it is durable.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from holdfast.cluster import events
 from holdfast.cluster.configuration import Configuration, Member, founding
@@ -117,6 +117,7 @@ class Engine:
         self._again = False
         #: Taken since the last turn that did something.
         self._frames = 0
+        self._standstill: tuple[Callable[[], None], float, float] | None = None
 
     # -- any thread ------------------------------------------------------------
 
@@ -188,6 +189,15 @@ class Engine:
             timeout: when to give up, in seconds.
         """
         self.core.upkeep.hand_over(node_id, self._clock.monotonic() + timeout)
+        self._transport.wake()
+
+    def stand_still(self, work: Callable[[], None], seconds: float) -> None:
+        """Run work that stops the whole process, between two turns; from any thread.
+
+        A leader first asks its followers to wait so many seconds longer for it. The next turn begins with
+        what peers have sent meanwhile, so no timeout is judged by old news. Work that waits is replaced.
+        """
+        self._standstill = work, seconds, self._clock.monotonic() + self._settings.max_pause
         self._transport.wake()
 
     def stamp_us(self) -> int:
@@ -340,11 +350,23 @@ class Engine:
         """
         try:
             self._turn(timeout)
+            if self._standstill is not None:
+                self._stand_still(*self._standstill)
         except BaseException as error:
             self.failed = error
             if self._emit is not None:
                 self._emit(events.EngineFailed(str(error)))
             raise
+
+    def _stand_still(self, work: Callable[[], None], seconds: float, latest: float) -> None:
+        core = self.core
+        if core.leading:
+            queued = any(self._transport.backlog(voter.node_id) for voter in core.roster.voters)
+            if queued and self._clock.monotonic() < latest:
+                return  # the announcement would wait behind that, until after the pause
+            core.shipper.announce_pause(min(seconds, self._settings.max_pause))
+        self._standstill = None
+        work()
 
     def _turn(self, timeout: float) -> None:
         clock = self._clock.monotonic

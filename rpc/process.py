@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import logging
 import os
 import signal
@@ -14,7 +13,7 @@ from importlib.metadata import version
 import uvloop
 
 from holdfast.errors import RemovedError
-from holdfast.rpc import descriptors, logs
+from holdfast.rpc import descriptors, garbage, logs
 from holdfast.rpc.access.caller import Port
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.malloc import give_back, keep_freed_memory
@@ -27,7 +26,6 @@ _LAST_RESORT_S = 10.0
 _SWITCH_INTERVAL_S = 0.0002
 #: How often free memory and open files are looked at.
 _TIDY_S = 2.0
-_GC_THRESHOLD = 20_000
 
 
 def run(settings: Settings) -> None:
@@ -66,15 +64,12 @@ async def _main(settings: Settings) -> bool:
     await broker.start()
     for signum in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(signum, on_signal, signum.name)
-    # What a broker is made of stays; what a call makes is freed by reference
-    # counts. Looking for cycles among it all, often, only costs latency.
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(_GC_THRESHOLD, 20, 50)
+    collector = garbage.take_over(broker.engine.stand_still)
     _announce(broker)
     tidier = asyncio.create_task(_tidy())
     failure = await ended
     tidier.cancel()
+    collector.cancel()
     if failure is not None:
         # The disk that failed may also block the way out.
         last_resort = threading.Timer(_LAST_RESORT_S, os._exit, (1,))

@@ -64,6 +64,11 @@ class Following(RaftState):
                 "entries": verdict.entries,
             },
         )
+        if append.pause_ms:
+            # Until the next append, which sets both anew. A broken link ends the wait as ever.
+            pause = min(append.pause_ms / 1000, self.settings.max_pause)
+            self._SyncObj__raftElectionDeadline += pause
+            self._heard_leader_at += pause
         if verdict.entries or verdict.truncate_from:
             self.roster.refresh()
         reply = self.envelope.append_reply(

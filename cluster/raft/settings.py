@@ -24,6 +24,8 @@ class EngineSettings:
     birth_wait: float = 1.0
     #: A leader that hears no majority for this long steps down.
     leader_fallback: float = 1.2
+    #: Followers wait at most so much longer for a leader that has announced a pause.
+    max_pause: float = 5.0
     #: Delay before a pre-vote after the leader's link broke: random in this range.
     broken_link_min: float = 0.005
     broken_link_max: float = 0.04

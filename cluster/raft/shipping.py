@@ -94,6 +94,14 @@ class Shipper:
         else:
             self._commit_since = None
 
+    def announce_pause(self, seconds: float) -> None:
+        """Ask the voters that follow the log to wait so much longer for the next message."""
+        core = self._core
+        for follower in core.roster.voters:
+            next_index = core.next_index(follower)
+            if follower.connected and follower.fed and next_index > core.journal.base_index:
+                self._empty(follower, next_index, core.commit_index, round(seconds * 1000))
+
     def _entries(self, follower: Follower, last: int, now: float, made: dict[int, _Made]) -> bool:
         """Send one frame of entries; True when another may follow it at once."""
         core = self._core
@@ -141,7 +149,7 @@ class Shipper:
         commands = [entry[0].data for entry in entries] if apart else ()
         return _Made(frame, commands, entries[-1][1], size + 32 * len(entries))
 
-    def _empty(self, follower: Follower, next_index: int, commit: int) -> None:
+    def _empty(self, follower: Follower, next_index: int, commit: int, pause_ms: int = 0) -> None:
         core = self._core
         frame = core.envelope.append(
             core.term,
@@ -150,6 +158,8 @@ class Shipper:
             commit_index=commit,
             round_number=self.round,
         )
+        if pause_ms:
+            frame.append.pause_ms = pause_ms
         if core.outbox.send(follower.node_id, frame):
             follower.sent_round = self.round
             follower.told_commit = commit

@@ -129,3 +129,50 @@ def test_events_tell_the_story() -> None:
     assert {events.ElectionStarted, events.RoleChanged, events.LeaderChanged, events.PeerLinkChanged} <= kinds
     sim.publish(b"x")
     assert any(isinstance(e, events.TurnCompleted) and e.appended_entries for e in leader.events)
+
+
+def standing_still(seconds: float) -> tuple[SimCluster, str]:
+    """A cluster whose leader has announced a pause, and begun it."""
+    sim = SimCluster(3, seed=1)
+    leader = sim.elect()
+    sim.run_for(0.3)
+    leader.engine.stand_still(lambda: sim.pause(leader.node_id), seconds)
+    assert sim.run_until(lambda: leader.paused)
+    return sim, leader.node_id
+
+
+def test_an_announced_pause_causes_no_election() -> None:
+    sim, leader = standing_still(3.0)
+    term = sim.nodes[leader].engine.core.term
+    sim.run_for(3.0)
+    sim.resume(leader)
+    assert sim.publish(b"after", leader).ok
+    assert {node.engine.core.term for node in sim.nodes.values()} == {term}
+
+
+@pytest.mark.parametrize(("then", "within"), [("dies", 0.15), ("hangs later", 2.0), ("hangs", 7.0)])
+def test_a_leader_that_announced_a_pause_is_replaced_all_the_same(then: str, within: float) -> None:
+    sim, leader = standing_still(3600.0)
+    sim.run_for(0.1)
+    if then == "dies":
+        sim.crash(leader)
+    elif then == "hangs later":
+        sim.resume(leader)
+        sim.run_for(0.1)
+        sim.pause(leader)
+    assert sim.elect(within).node_id != leader
+
+
+@pytest.mark.parametrize("drains", [True, False])
+def test_a_pause_waits_a_while_until_its_announcement_can_leave(monkeypatch, drains: bool) -> None:
+    sim = SimCluster(3, seed=1)
+    leader = sim.elect()
+    done = []
+    monkeypatch.setattr(type(leader.transport), "backlog", lambda *_: 1)
+    leader.engine.stand_still(lambda: done.append(True), 1.0)
+    sim.run_for(1.0)
+    assert not done
+    if drains:
+        monkeypatch.undo()
+    sim.run_for(0.1 if drains else 4.1)
+    assert done == [True]
