@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cache, lru_cache
+from itertools import starmap
 from operator import add, attrgetter, lt
 
 import google_crc32c
@@ -36,12 +37,13 @@ _MIN_HEADER_ENCODED = 2
 _ZSTD_LEVEL = 3
 #: A frame says how much memory its reader needs; more than this is refused.
 _ZSTD_WINDOW = 16 << 20
-#: From this size of its values on a column is read and written in place; below, protobuf is as fast.
-_IN_PLACE_BYTES = 4096
+#: From this size of its values on a column is read and written in place; below, protobuf is faster.
+_IN_PLACE_BYTES = 32 << 10
 
 _crc32c = google_crc32c.value
 _hash_key = xxhash.xxh64_intdigest
 _header_index = attrgetter("index")
+_header_pair = attrgetter("name", "value")
 _header_bytes = records_pb2.RecordHeaders.ByteSize
 
 
@@ -144,8 +146,9 @@ class DecodedBatch:
         """One sequence of (name, value) pairs per record; empty for most."""
         if self._headers is None:
             column: list[Headers] = [()] * self.count
-            for entry in self._records.headers:
-                column[entry.index] = tuple([(header.name, header.value) for header in entry.headers])
+            # Slices: a loop over a repeated field ends with an exception, which costs more than a header.
+            for entry in self._records.headers[:]:
+                column[entry.index] = tuple(map(_header_pair, entry.headers[:]))
             self._headers = column
         return self._headers
 
@@ -345,7 +348,10 @@ def _encode_headers(headers: Sequence[Headers | None]) -> bytes:
 
 def _encode_run(parts: list[bytes], first: int, end: int, headers: Headers) -> None:
     """Add the same headers for the records from ``first`` up to ``end``."""
-    encoded = b"".join([_encode_header(name, value) for name, value in headers])
+    encoded = b"".join(starmap(_encode_header, headers))
+    if end - first == 1:
+        parts += (_encode_entry(first, len(encoded)), encoded)
+        return
     while first < end:
         numbers = _indexes()[first:end] or [_encode_index(first)]
         # Equally long numbers make equally long entries.
@@ -355,6 +361,13 @@ def _encode_run(parts: list[bytes], first: int, end: int, headers: Headers) -> N
         head = b"\x2a" + varint(length + len(encoded))
         parts += (head, (encoded + head).join(numbers), encoded)
         first += len(numbers)
+
+
+@lru_cache(4096)
+def _encode_entry(index: int, size: int) -> bytes:
+    """Encode all of a record's entry that comes before its headers, which have this size."""
+    number = _encode_index(index)
+    return b"\x2a" + varint(len(number) + size) + number
 
 
 def _encode_index(index: int) -> bytes:
@@ -404,8 +417,8 @@ def _envelope(count: int, compression: int, payload: bytes) -> tuple[bytes, byte
 
 
 def _open(data: bytes) -> OpenBatch | records_pb2.RecordBatch:
-    """The envelope by hand, or by protobuf where it is not as we write it."""
-    opened = open_batch(data)
+    """The envelope by hand, or by protobuf where it is small, or not as we write it."""
+    opened = open_batch(data) if len(data) >= _IN_PLACE_BYTES else None
     if opened is not None:
         return opened
     try:
@@ -488,7 +501,7 @@ def _check_columns(records: records_pb2.Records, count: int, column: ValueColumn
     if times and times != count:
         raise MalformedBatchError(f"{times} timestamps for {count} values")
     if records.headers:
-        indexes = list(map(_header_index, records.headers))
+        indexes = list(map(_header_index, records.headers[:]))
         if indexes[-1] >= count or not all(map(lt, indexes, indexes[1:])):
             raise MalformedBatchError("header indexes must ascend and stay below the record count")
 

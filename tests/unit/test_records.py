@@ -28,6 +28,17 @@ from holdfast.v1 import records_pb2
 
 PROTO = Path(__file__).parents[2] / "proto"
 TIMES = st.integers(min_value=0, max_value=(1 << 62) - 1)
+
+
+@pytest.fixture(autouse=True, scope="module", params=["by size", "in place"])
+def _both_ways(request: pytest.FixtureRequest):
+    """Only large batches are read and written in place: try that way with the small ones here, too."""
+    with pytest.MonkeyPatch.context() as patch:
+        if request.param == "in place":
+            patch.setattr("holdfast.records._IN_PLACE_BYTES", 1)
+        yield
+
+
 HEADERS = st.lists(st.tuples(st.text(max_size=8), st.binary(max_size=8)), max_size=3)
 
 

@@ -23,6 +23,14 @@ VALUES = st.one_of(
 )
 
 
+@pytest.fixture(autouse=True, scope="module")
+def _in_place():
+    """Have batches of any size read and written by hand."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(records, "_IN_PLACE_BYTES", 1)
+        yield
+
+
 @given(NUMBERS)
 def test_varint(value: int) -> None:
     expected = bus_pb2.PublishRequest(request_id=value).SerializeToString()
