@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
 import json
 import logging
 import os
@@ -117,6 +118,15 @@ WORK: dict[str, tuple[Callable[[holdfast.Client, int], Awaitable[None]], int]] =
 TRACER = trace.get_tracer("bench")
 
 
+def _processor_seconds(brokers: list[int]) -> float:
+    """Add up the processor time of this process and of the brokers."""
+    ticks = 0
+    for pid in brokers:
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        ticks += int(fields[11]) + int(fields[12])
+    return time.process_time() + ticks / os.sysconf("SC_CLK_TCK")
+
+
 def work(endpoints: list[str], collector: str) -> None:
     """Do what each line of the standard input names; answer with seconds of time and of the processor."""
     global TRACER  # noqa: PLW0603  (the application's own)
@@ -129,23 +139,26 @@ def work(endpoints: list[str], collector: str) -> None:
         reader = PeriodicExportingMetricReader(OTLPMetricExporter(collector, insecure=True))
         metrics.set_meter_provider(MeterProvider([reader]))
 
-    async def measure(name: str, count: int) -> tuple[float, float]:
+    async def measure(name: str, count: int, pids: list[int]) -> tuple[float, float]:
         traced = os.environ["BENCH_TELEMETRY"] == "on"
-        async with holdfast.connect(endpoints, trace_context=traced) as bus:
+        unsampled = not os.environ["BENCH_SAMPLED_ONLY"]
+        async with holdfast.connect(endpoints, trace_context=traced, propagate_unsampled=unsampled) as bus:
             await bus.create_topic("t", partitions=3, if_not_exists=True)
             if name.startswith("handle"):
                 await bus.delete_topic("t")
                 await bus.create_topic("t", partitions=3)
                 await (publish if name == "handle" else publish_in_spans)(bus, count)
-            began, processor = time.perf_counter(), time.process_time()
+            # The connection is made, and no garbage of the round before is left to this one.
+            await bus.publish("t", VALUE)
+            gc.collect()
+            began, processor = time.perf_counter(), _processor_seconds(pids)
             await WORK[name][0](bus, count)
-            return time.perf_counter() - began, time.process_time() - processor
+            return time.perf_counter() - began, _processor_seconds(pids) - processor
 
     logging.disable(logging.WARNING)  # of what runs at the stop
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         for line in sys.stdin:
-            name, count = json.loads(line)
-            print(json.dumps(runner.run(measure(name, count))), flush=True)
+            print(json.dumps(runner.run(measure(*json.loads(line)))), flush=True)
 
 
 # -- the measuring process -----------------------------------------------------------
@@ -171,19 +184,10 @@ class Side:
         """Do a piece of work."""
         assert self._client.stdin is not None
         assert self._client.stdout is not None
-        before = self._used()
-        print(json.dumps([name, count]), file=self._client.stdin, flush=True)
+        pids = [broker.pid for broker in self._cluster.brokers.values()]
+        print(json.dumps([name, count, pids]), file=self._client.stdin, flush=True)
         seconds, processor = json.loads(self._client.stdout.readline())
-        processor += self._used() - before
         return Cost(seconds / count * 1e6, processor / count * 1e6)
-
-    def _used(self) -> float:
-        """Seconds of the processor that the brokers have used."""
-        ticks = 0
-        for broker in self._cluster.brokers.values():
-            fields = Path(f"/proc/{broker.pid}/stat").read_text().rpartition(")")[2].split()
-            ticks += int(fields[11]) + int(fields[12])
-        return ticks / os.sysconf("SC_CLK_TCK")
 
 
 @contextmanager
@@ -211,11 +215,13 @@ def main() -> None:
     parser.add_argument("--records", type=int, default=50_000, help="of a round; publishes take a multiple")
     parser.add_argument("--only", choices=("", *WORK), default="")
     parser.add_argument("--metrics", action="store_true", help="the client has a meter provider, too")
+    parser.add_argument("--sampled-only", action="store_true", help="connect with propagate_unsampled=False")
     parser.add_argument("--client", nargs="+", help=argparse.SUPPRESS)
     given = parser.parse_args()
     if given.client:
         work(given.client[1:], given.client[0])
         return
+    os.environ["BENCH_SAMPLED_ONLY"] = "yes" if given.sampled_only else ""
     os.environ["BENCH_METRICS"] = "yes" if given.metrics else ""
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         collector = stack.enter_context(collecting())

@@ -295,7 +295,9 @@ class Client(
         return Transaction(
             self._connected,
             self._effects.transaction_id(),
-            TransactionSpans(enabled=bool(self.options.trace_context)),
+            TransactionSpans(
+                enabled=bool(self.options.trace_context), unsampled=self.options.propagate_unsampled
+            ),
             self._effects.wall_us,
             self.options.delivery_timeout if timeout is None else timeout,
         )
@@ -347,6 +349,7 @@ def connect(
     connect_timeout: float = 10.0,
     compression: Literal["none", "zstd"] = "none",
     trace_context: bool | Literal["links"] = True,
+    propagate_unsampled: bool = True,
     discover: bool = True,
     ca: FileName | None = None,
     cert: FileName | None = None,
@@ -390,6 +393,7 @@ def connect(
         connect_timeout=connect_timeout,
         compression=compression,
         trace_context=trace_context,
+        propagate_unsampled=propagate_unsampled,
         discover=discover,
         **security,
         credentials=credentials,

@@ -90,7 +90,7 @@ class KeyedProducer:
         self._connection = connection
         self._options = options
         self.loop = self._loop = asyncio.get_running_loop()
-        self._spans = PublishSpans(enabled=bool(options.trace_context))
+        self._spans = PublishSpans(enabled=bool(options.trace_context), unsampled=options.propagate_unsampled)
         self._metrics = client_metrics()
         self._queues: dict[str, _Queue] = {}
         self._expiry = Expiry(self._loop)

@@ -76,6 +76,8 @@ class ClientOptions:
         trace_context: makes an OpenTelemetry span for each publish, where the program has set up tracing, and
             puts its W3C context into the headers of the record. Calls of handlers are its children. "links":
             they begin traces of their own, with a link to it. False: neither.
+        propagate_unsampled: records carry the context of a trace that is not sampled, too, and can be found
+            by its id. False saves them 70 bytes each, and most of the time that tracing takes.
         discover: learn the other brokers' addresses from the cluster; off
             when they cannot be reached from here.
         ca: file of the authorities whose certificates brokers have, in PEM. With any of ``ca``, ``cert`` and
@@ -105,6 +107,7 @@ class ClientOptions:
     connect_timeout: float = 10.0
     compression: Literal["none", "zstd"] = "none"
     trace_context: bool | Literal["links"] = True
+    propagate_unsampled: bool = True
     discover: bool = True
     ca: str | os.PathLike[str] | None = None
     cert: str | os.PathLike[str] | None = None

@@ -85,7 +85,7 @@ class Producer:
         self.loop = self._loop = asyncio.get_running_loop()
         self._new_future = self._loop.create_future
         self._wall_us = connection.effects.wall_us
-        self._spans = PublishSpans(enabled=bool(options.trace_context))
+        self._spans = PublishSpans(enabled=bool(options.trace_context), unsampled=options.propagate_unsampled)
         self._metrics = client_metrics()
         #: The broker that the last stream led to.
         self._server = ""

@@ -29,15 +29,19 @@ class PublishSpans:
     comes of it is not sampled either, and is found by the trace's id. Records that are published together
     outside a span carry a context only if it is sampled: it would cost as much as they do.
 
+    Args:
+        unsampled: False: no record carries a context that is not sampled.
+
     Attributes:
         started: the span that the last call of ``begin`` made, which is to be ended; None: there is none.
         server: address of the broker that records are sent to; empty: not known.
     """
 
-    def __init__(self, *, enabled: bool) -> None:
+    def __init__(self, *, enabled: bool, unsampled: bool = True) -> None:
+        self._unsampled = unsampled
         self.started: Span | None = None
         self.server = ""
-        self._inject = make_inject(enabled)
+        self._inject = make_inject(enabled, unsampled=unsampled)
         self._tracer = _tracer() if enabled else None
         self._roots = _ROOTS
         #: The context of the last publish, and what follows for all within it: the headers that records
@@ -69,7 +73,7 @@ class PublishSpans:
         if context is not self._context:
             self._enter(context)
         if self._headers is not None:
-            return self._headers
+            return self._headers or None
         if not self._within:
             if self._roots <= 0:
                 return None
@@ -81,7 +85,10 @@ class PublishSpans:
         span = self._span_of(context).get_span_context()
         self._context = context
         self._within = span.is_valid
-        self._headers = headers_of(span) if span.is_valid and not span.trace_flags.sampled else None
+        if not self._within or span.trace_flags.sampled:
+            self._headers = None
+        else:
+            self._headers = headers_of(span) if self._unsampled else ()
 
     def _start(self, tracer: Tracer, topic: str, records: int) -> Headers | None:
         from opentelemetry.trace import SpanKind  # noqa: PLC0415
@@ -98,7 +105,9 @@ class PublishSpans:
         if span.is_recording():
             self.started = span
         context = span.get_span_context()
-        return headers_of(context) if context.trace_flags.sampled or records == 1 else None
+        return (
+            headers_of(context) if context.trace_flags.sampled or (records == 1 and self._unsampled) else None
+        )
 
     def end(self, error: BaseException | None = None) -> None:
         """End the span that was begun, if there is one."""
@@ -129,8 +138,8 @@ class PublishSpans:
 class TransactionSpans:
     """The spans of the records that one transaction publishes; they end with it."""
 
-    def __init__(self, *, enabled: bool) -> None:
-        self._spans = PublishSpans(enabled=enabled)
+    def __init__(self, *, enabled: bool, unsampled: bool = True) -> None:
+        self._spans = PublishSpans(enabled=enabled, unsampled=unsampled)
         self._begun: dict[int, Span] = {}
 
     def begin(self, topic: str, number: int) -> Headers | None:

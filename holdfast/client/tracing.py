@@ -25,8 +25,12 @@ def no_context() -> Headers | None:
     return None
 
 
-def make_inject(enabled: bool) -> Inject:
-    """What a producer calls per record; costs about 0.2 microseconds without a span."""
+def make_inject(enabled: bool, *, unsampled: bool = True) -> Inject:
+    """Make what a producer calls per record; it costs about 0.2 microseconds without a span.
+
+    Args:
+        unsampled: see ``ClientOptions.propagate_unsampled``.
+    """
     if not enabled:
         return no_context
     from opentelemetry.trace import INVALID_SPAN, get_current_span  # noqa: PLC0415  (only when wanted)
@@ -36,7 +40,7 @@ def make_inject(enabled: bool) -> Inject:
         if span is INVALID_SPAN:
             return None
         context = span.get_span_context()
-        if not context.is_valid:
+        if not context.is_valid or not (unsampled or context.trace_flags.sampled):
             return None
         return headers_of(context)
 

@@ -271,3 +271,24 @@ async def test_consumers_in_other_languages_are_in_the_trace(
 
 def _bytes(span: trace.Span) -> bytes:
     return span.get_span_context().trace_id.to_bytes(16)
+
+
+@pytest.mark.parametrize("propagate", [True, False])
+async def test_contexts_that_are_not_sampled_may_stay_behind(
+    tmp_path, receiver, monkeypatch, propagate
+) -> None:
+    with tracing(receiver, monkeypatch, 0.5, EvenIds(2)) as tracer:
+        async with (
+            single(tmp_path) as (broker, _),
+            holdfast.connect(broker.client_address, propagate_unsampled=propagate) as bus,
+        ):
+            await bus.update_topic("t", idempotency_ttl_ms=60_000)
+            for name in ("sampled", "not sampled"):
+                with tracer.start_as_current_span(name):
+                    await bus.publish("t", b"")
+                    await bus.publish_many("t", [b""])
+                    await bus.publish("t", b"", idempotency_key=name)
+                    async with bus.transaction() as transaction:
+                        transaction.publish("t", b"")
+            carried = [record.header("traceparent") is not None async for record in bus.replay("t")]
+    assert carried == [True] * 4 + [propagate] * 4

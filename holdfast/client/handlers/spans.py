@@ -21,6 +21,8 @@ _NOTHING: AbstractContextManager[None] = nullcontext()
 #: Calls with a record that carries no context begin a trace, so many in each tenth of a second. To begin one
 #: costs as much as a short handler, also where it is not kept.
 _ROOTS = 25
+#: Fewer begin one after a tenth of a second with more calls than this: time is short then.
+_FLOOD, _ROOTS_IN_FLOOD = 200, 5
 _TENTH = 0.1
 #: A ``traceparent`` whose flags say that the trace is not sampled.
 _UNSAMPLED = re.compile(rb"00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0-9a-f][02468ace]").fullmatch
@@ -45,6 +47,7 @@ class Spans:
         self._tracer = provider.get_tracer("holdfast") if wanted else None
         self._metrics = client_metrics()
         self._roots = _ROOTS
+        self._calls = 0
         self._refill_at = 0.0
         #: The header that named the last span that was not sampled, and the span; one, for threads share it.
         self._last: tuple[bytes, trace.Span] = b"", trace.INVALID_SPAN
@@ -75,9 +78,10 @@ class Spans:
     def _may_begin(self) -> bool:
         now = time.monotonic()
         if now >= self._refill_at:
-            self._roots, self._refill_at = _ROOTS, now + _TENTH
-        self._roots -= 1
-        return self._roots >= 0
+            self._roots = _ROOTS_IN_FLOOD if self._calls > _FLOOD else _ROOTS
+            self._calls, self._refill_at = 0, now + _TENTH
+        self._calls += 1
+        return self._calls <= self._roots
 
     def _begin(self, tracer: trace.Tracer, job: Job) -> AbstractContextManager[None]:
         record = job.record

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
 from opentelemetry import trace
 from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags, TraceState
 
+from holdfast.client.handlers import spans
 from holdfast.client.inputs import to_headers
 from holdfast.client.tracing import extract, make_inject, no_context
 
@@ -52,3 +54,12 @@ def test_the_callers_own_header_stays() -> None:
     )
     assert to_headers(None, (PARENT,)) == (PARENT,)
     assert to_headers([], None) is None
+
+
+def test_a_flood_of_handler_calls_begins_fewer_traces(monkeypatch: pytest.MonkeyPatch) -> None:
+    made = spans.Spans("g")
+    begun = []
+    for second, calls in enumerate((100, 1_000, 100, 100)):
+        monkeypatch.setattr(spans.time, "monotonic", lambda at=second: at)
+        begun.append(sum(made._may_begin() for _ in range(calls)))
+    assert begun == [25, 25, 5, 25]
