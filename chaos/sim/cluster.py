@@ -149,10 +149,8 @@ class SimNode:
             found = _ZEROED
         if found is None:
             return b""
-        if found.directory == _ZEROED.directory and self.engine is not None:
-            # Damaged on purpose: it is the same directory all the same, as its broker knows.
-            return self.engine.core.greeting.own.directory
-        return found.directory
+        # The row may be damaged on purpose, also in part: it is the same directory, as its broker knows.
+        return found.directory if self.engine is None else self.engine.core.greeting.own.directory
 
     def plan(self) -> None:
         """Find out when the engine has something to do next, though nothing arrives."""
