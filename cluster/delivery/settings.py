@@ -15,7 +15,7 @@ class DeliverySettings:
     #: Members of one group, groups with members, and members on this node.
     max_members_per_group: int = 1_000
     max_groups: int = 10_000
-    max_sessions: int = 2_000
+    max_sessions: int = 10_000
     #: Calls of ``Receive`` that may have records of one group.
     max_receivers_per_group: int = 100
     #: The partitions of such a call wait for it so long after a change of leader, in seconds: with another

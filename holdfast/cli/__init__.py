@@ -18,6 +18,9 @@ def main() -> None:
     # gRPC's core writes to standard error what is no news here: each stranger on a port, each port in use.
     # It looks at this once, when it is imported.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+    # A broker's sockets are read by gRPC's poller thread itself. With EventEngine, the default, two more
+    # threads wake for each message: a tenth of a member's round trip. gRPC ignores switches that it lacks.
+    os.environ.setdefault("GRPC_EXPERIMENTS", "-event_engine_listener")
     # Whoever stops a consumer by SIGTERM wants its group left in order, as after Ctrl-C. That is heard, too,
     # where a script has what it runs in the background ignore it.
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -20,7 +20,7 @@ Place = tuple[str, int]
 
 #: Topic and partition, and the offset, of a record.
 _PLACE = itemgetter(0, 1)
-OFFSET = itemgetter(2)
+_OFFSET = itemgetter(2)
 
 #: Items in one Settle.
 MAX_NACKS = 1_000
@@ -118,7 +118,7 @@ class Handed:
                 offsets = self.ack_late(slot, lease, offsets)
             if self._unclaimed:
                 self._unclaimed.get(slot.place, set()).difference_update(offsets)
-            slot.open.update(dict.fromkeys(offsets, lease << 1))
+            slot.open.update(zip(offsets, repeat(lease << 1)))
             self.open += len(slot.open) - before
         return slot
 
@@ -195,8 +195,8 @@ class Handed:
         """The Settle of this number is durable, but for what was refused."""
         self._told.pop(number, None)
         for slot in self.slots.values():
-            for offset in [at for at, said in slot.failed.items() if said == number]:
-                del slot.failed[offset]
+            if slot.failed:
+                slot.failed = {at: said for at, said in slot.failed.items() if said != number}
 
     def assign(self, parts: Iterable[bus_pb2.AssignedPartition]) -> None:
         """The slots this member has from now on; records of those that go are lost."""
@@ -317,7 +317,7 @@ class Handed:
         value, held = lease << 1, slot.open
         if countOf(map(held.get, offsets), value) < len(offsets):
             return False
-        held.update(dict.fromkeys(offsets, value | 1))
+        held.update(zip(offsets, repeat(value | 1)))
         return True
 
     def ack(self, topic: str, partition: int, offset: int) -> bool:
@@ -339,7 +339,7 @@ class Handed:
     def ack_all(self, records: Iterable[Record]) -> None:
         """Acknowledge records in the order in which they were handled, many of one partition at once."""
         for place, some in groupby(records, _PLACE):
-            offsets = list(map(OFFSET, some))
+            offsets = list(map(_OFFSET, some))
             slot = self.by_place.get(place)
             values = [] if slot is None else list(map(slot.open.pop, offsets, repeat(None)))
             if slot is not None and values[0] is not None and countOf(values, values[0]) == len(offsets):
@@ -459,8 +459,8 @@ class Handed:
         """Something was told and is not known to be durable."""
         return bool(self._told) or bool(self._held) or self.due
 
-    def collect(self) -> list[bus_pb2.Settle]:
-        """What is to be sent now, numbered."""
+    def collect(self, *, even_empty: bool = False) -> list[bus_pb2.Settle]:
+        """Take what is to be sent now, numbered; with ``even_empty`` at least one message."""
         found = []
         settle = bus_pb2.Settle()
         told: list[tuple[Slot, Sequence[int], Outcome]] = []
@@ -481,7 +481,7 @@ class Handed:
             of = bus_pb2.OffsetRuns(slot=slot.number, lease=lease, base=offset, runs=(0, 1))
             settle.extensions.add(of=of, by_ms=by_ms)
         nacks, self._nacks = self._nacks[:MAX_NACKS], self._nacks[MAX_NACKS:]
-        if told or nacks or settle.extensions:
+        if told or nacks or extensions or even_empty:
             found.append(self._numbered(settle, told, nacks))
         # By themselves: nothing has to become durable for them, so their answer comes at once,
         # and the records may come again before that of a Settle with acks would.
@@ -546,10 +546,12 @@ def runs_of(offsets: Sequence[int]) -> tuple[int, list[int]]:
     return base, runs
 
 
-def offsets_of(base: int, runs: Sequence[int]) -> Iterator[int]:
-    """The offsets of an OffsetRuns."""
+def offsets_of(base: int, runs: Sequence[int]) -> list[int]:
+    """List the offsets of an OffsetRuns."""
+    offsets: list[int] = []
     at = base
     for gap, length in zip(runs[::2], runs[1::2], strict=False):
         at += gap
-        yield from range(at, at + length)
+        offsets += range(at, at + length)
         at += length
+    return offsets

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 
+from holdfast.alarm import Alarm
 from holdfast.client.backoff import Backoff
 from holdfast.client.connection import Connection
+from holdfast.client.delivered import Delivered, from_sparse, from_stored
 from holdfast.client.events import (
     AckRefused,
     Assigned,
@@ -23,18 +25,18 @@ from holdfast.client.events import (
 from holdfast.client.failures import from_result
 from holdfast.client.fetch_ahead import FetchAhead
 from holdfast.client.group_stream import GroupStream, Stream
-from holdfast.client.handed import OFFSET, Handed, Nack, Slot
+from holdfast.client.handed import Handed, Nack, Slot
 from holdfast.client.metrics import client_metrics
-from holdfast.client.sparse import sparse_records
-from holdfast.client.types import Acknowledger, Batch, Record, all_at_once
-from holdfast.errors import InternalError, LeaseExpiredError, UnavailableError
-from holdfast.records import decode_batch
-from holdfast.v1 import bus_pb2, records_pb2
+from holdfast.client.types import Acknowledger, Record
+from holdfast.errors import LeaseExpiredError, UnavailableError
+from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
 
 #: What is said waits this long for company while the broker has plenty of credit to work with.
 _LINGER_SECONDS = 0.002
+#: Timers may ring so much too early: uvloop rounds to milliseconds.
+_TIMER_SECONDS = 0.002
 #: Reasons in words.
 _REASONS = {
     bus_pb2.PAUSE_REASON_MAX_UNACKED: "max_unacked",
@@ -76,8 +78,8 @@ class MemberStream(GroupStream):
         self._all_handed = Handed(in_order=True, claims_work=claims_work)
         #: Records that were acknowledged, and are not counted yet.
         self._acks: list[Record] = []
-        #: Deliveries: partition, lease, records and their offsets.
-        self._queue: deque[tuple[Slot, int, list[Record], Sequence[int]]] = deque()
+        #: Deliveries: partition, lease and records.
+        self._queue: deque[tuple[Slot, int, Delivered]] = deque()
         self._at = 0  # records of the first list that have been taken
         self._committed: dict[tuple[str, int], int] = {}
         #: Where delivery of each partition began, as the last assignment had it.
@@ -100,6 +102,10 @@ class MemberStream(GroupStream):
         self._progress = asyncio.Event()
         self._flush_now = asyncio.Event()
         self._flush_planned = False
+        #: Callers that wait until what was said is durable.
+        self._awaiting = 0
+        #: The last Settle said that nobody waits for it.
+        self._put_off = False
         self._heartbeat_s = 1.0
         self._said = 0.0
         #: Names this connection in transactions; empty between connections.
@@ -143,8 +149,17 @@ class MemberStream(GroupStream):
 
     async def _write(self, call: Stream) -> None:
         await self._send(call, self._greeting())
+        heartbeat = Alarm(self._flush_now)
+        try:
+            await self._keep_writing(call, heartbeat)
+        finally:
+            heartbeat.cancel()
+
+    async def _keep_writing(self, call: Stream, heartbeat: Alarm) -> None:
         while True:
-            await self._due()
+            said = self._said if self._stream is call else self._loop.time()
+            heartbeat.ring_by(said + self._heartbeat_s / 2 + _TIMER_SECONDS)
+            await self._flush_now.wait()
             self._flush_now.clear()
             self._flush_planned = False
             if self._stream is not call:
@@ -173,10 +188,12 @@ class MemberStream(GroupStream):
 
     def _messages(self) -> Iterator[bus_pb2.SubscribeRequest]:
         """What there is to say now, each message made when the one before it is sent."""
-        settles = self._handed.collect()
+        handed = self._handed
+        settles = handed.collect(even_empty=self._awaiting > 0 and self._put_off and handed.unconfirmed)
         if settles:
             settles[-1].credits = self._grant()
         for message in settles:
+            message.may_wait = self._put_off = not self._awaiting
             yield bus_pb2.SubscribeRequest(settle=message)
         if self._going:
             yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=self._going))
@@ -201,14 +218,6 @@ class MemberStream(GroupStream):
         self._granted += granted
         return granted
 
-    async def _due(self) -> None:
-        """Return when there is something to say, or it is time for a heartbeat."""
-        timer = self._loop.call_later(self._heartbeat_s / 2, self._flush_now.set)
-        try:
-            await self._flush_now.wait()
-        finally:
-            timer.cancel()
-
     async def _send(self, call: Stream, request: bus_pb2.SubscribeRequest) -> None:
         await call.write(request)
         self._said = self._loop.time()
@@ -223,7 +232,7 @@ class MemberStream(GroupStream):
                     return
                 raise UnavailableError("the broker ended the subscription")
             self._heard = now = self._loop.time()
-            if self._stood_still(now):
+            if self._stood_still(now) and not response.HasField("heartbeat"):
                 await self._check_leader()
                 self._turned = self._loop.time()
             if self._hear(response) == "assignment":
@@ -258,6 +267,9 @@ class MemberStream(GroupStream):
         if not self._handed.settled_before:
             self._queue.clear()
             self._at = 0
+
+    def _is_idle(self) -> bool:
+        return not self._handed.open and not self._hello.lets_go
 
     def _wake(self) -> None:
         self._arrived.set()
@@ -311,33 +323,23 @@ class MemberStream(GroupStream):
             self._commit(delivery.committed)
         if delivery.HasField("settled"):
             self._confirmed(delivery.settled)
-        for stored in delivery.batches:
-            self._take_stored(stored, delivery.lease)
-        for sparse in delivery.sparse:
-            self._ahead.came(len(sparse.batch))
+        for stored in delivery.batches[:]:
+            self._ahead.came(len(data := stored.batch))
+            slot = self._handed.by_place.get((stored.topic, stored.partition))
+            number = 0 if slot is None else slot.number
+            self._enqueue(number, delivery.lease, from_stored(stored, data, self._owner()))
+        for sparse in delivery.sparse[:]:
+            self._ahead.came(len(data := sparse.batch))
             slot = self._handed.slots.get(sparse.slot)
             place = ("", 0) if slot is None else slot.place
-            self._enqueue(sparse.slot, delivery.lease, sparse_records(place, sparse, self._owner()))
+            self._enqueue(sparse.slot, delivery.lease, from_sparse(place, sparse, data, self._owner()))
 
-    def _take_stored(self, stored: records_pb2.StoredBatch, lease: int) -> None:
-        slot = self._handed.by_place.get((stored.topic, stored.partition))
-        self._ahead.came(len(stored.batch))
-        columns = decode_batch(stored.batch)
-        first, last, base = stored.first_offset, stored.last_offset, stored.base_offset
-        if not base <= first <= last < base + columns.count:
-            raise InternalError(
-                f"delivery of offsets {first}..{last} of a batch at {base} of {columns.count}"
-            )
-        pick = range(first - base, last - base + 1)
-        batch = Batch(stored.topic, stored.partition, base, stored.append_time_us, columns, pick)
-        self._enqueue(0 if slot is None else slot.number, lease, all_at_once(batch.records(self._owner())))
-
-    def _enqueue(self, slot_number: int, lease: int, records: list[Record]) -> None:
-        self._granted = max(0, self._granted - len(records))
-        if self._metrics is not None and records:
-            self._metrics.received(records[0].topic, self._hello.group, self._server, len(records))
-        offsets = list(map(OFFSET, records))
-        slot = self._handed.deliver(slot_number, lease, offsets)
+    def _enqueue(self, slot_number: int, lease: int, delivered: Delivered) -> None:
+        count = len(delivered.offsets)
+        self._granted = max(0, self._granted - count)
+        if self._metrics is not None:
+            self._metrics.received(delivered.topic, self._hello.group, self._server, count)
+        slot = self._handed.deliver(slot_number, lease, delivered.offsets)
         if slot is None:
             self._soon()
             return
@@ -345,7 +347,7 @@ class MemberStream(GroupStream):
             self._tell_lost()
         if slot.acked:
             self._soon()  # of what comes again, having been handled
-        self._queue.append((slot, lease, records, offsets))
+        self._queue.append((slot, lease, delivered))
         if self._ending:
             # What was before it has been given back, and comes before it again.
             self._give_back()

@@ -125,7 +125,8 @@ class Membership(MemberStream):
         while True:
             if queue and self._limit is None and not self._handed.settled_before:
                 # As ``take_one``, without two calls for each record.
-                slot, lease, records, offsets = front = queue[0]
+                slot, lease, delivered = front = queue[0]
+                records, offsets = delivered.records, delivered.offsets
                 at, held, waits = self._at, slot.open, lease << 1
                 begun = waits | 1
                 for record, offset in zip(islice(records, at, None), islice(offsets, at, None), strict=True):
@@ -142,7 +143,7 @@ class Membership(MemberStream):
                     queue.popleft()
                     self._at = 0
                 continue
-            one = self.take_one()
+            one = self.take_one() if queue else None
             if one is not None:
                 yield one
                 if self.auto_ack:
@@ -171,10 +172,10 @@ class Membership(MemberStream):
     def _take_some(self, most: int) -> list[Record]:
         """The next records that are here, up to so many of one delivery."""
         if self._queue and self._limit is None:
-            slot, lease, records, offsets = self._queue[0]
-            end = min(self._at + most, len(records))
-            if self._at < end and self._handed.begin_all(slot, offsets[self._at : end], lease):
-                some = records[self._at : end]
+            slot, lease, delivered = self._queue[0]
+            end = min(self._at + most, len(delivered.offsets))
+            if self._at < end and self._handed.begin_all(slot, delivered.offsets[self._at : end], lease):
+                some = delivered.records[self._at : end]
                 self._at = end
                 if self._handed.settled_before:
                     self._soon()
@@ -187,14 +188,14 @@ class Membership(MemberStream):
         """The next record if one is here."""
         queue, begin = self._queue, self._handed.begin
         while queue:
-            slot, lease, records, _ = queue[0]
+            slot, lease, delivered = queue[0]
             at = self._at
-            if at == len(records):
+            if at == len(delivered.offsets):
                 queue.popleft()
                 self._at = 0
                 continue
             self._at = at + 1
-            record = records[at]
+            record = delivered.records[at]
             if begin(slot, record.offset, lease):
                 if self._limit is not None:
                     self._limit -= 1
@@ -212,7 +213,7 @@ class Membership(MemberStream):
             raise self._failure
         if self._closing:
             return False
-        if self._ahead.waits():
+        if self._ahead.waits() or (self._flush_planned and not self._handed.open):
             self._flush_now.set()
         self._arrived.clear()
         await self._arrived.wait()
@@ -343,6 +344,7 @@ class Membership(MemberStream):
             HoldfastError: the membership failed.
         """
         self._flush_now.set()
+        self._awaiting += 1
         try:
             async with asyncio.timeout(self._timeout if timeout is None else timeout):
                 while self._handed.unconfirmed:
@@ -354,6 +356,8 @@ class Membership(MemberStream):
                     await self._progress.wait()
         except TimeoutError:
             raise DeadlineExceededError("what was said of records did not become durable in time") from None
+        finally:
+            self._awaiting -= 1
 
     @property
     def committed(self) -> dict[tuple[str, int], int]:

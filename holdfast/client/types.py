@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import gc
-from collections.abc import Awaitable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
@@ -196,7 +195,7 @@ class Record(NamedTuple):
 
 
 #: Builds a Record from a tuple of its fields without entering Python code.
-_make_record = partial(tuple.__new__, Record)
+make_record = partial(tuple.__new__, Record)
 
 
 class Batch:
@@ -272,7 +271,7 @@ class Batch:
         keys = self.keys if self._columns.has_keys else repeat(None)
         headers = self.headers if self._columns.has_headers else repeat(())
         return map(
-            _make_record,
+            make_record,
             zip(
                 repeat(self.topic),
                 repeat(self.partition),
@@ -300,21 +299,6 @@ class Batch:
         if isinstance(pick, range):
             return column if len(pick) == len(column) else column[pick.start : pick.stop]
         return [column[index] for index in pick]
-
-
-def all_at_once(records: Iterable[Record]) -> list[Record]:
-    """Make a list of many records without a pause.
-
-    The garbage collector would stop for every few hundred of them, and find them all in use. That takes a
-    fifth of a consumer's time.
-    """
-    if not gc.isenabled():
-        return list(records)
-    gc.disable()
-    try:
-        return list(records)
-    finally:
-        gc.enable()
 
 
 # -- topics and the cluster --------------------------------------------------------

@@ -375,18 +375,20 @@ class Heartbeat(_message.Message):
     def __init__(self) -> None: ...
 
 class Settle(_message.Message):
-    __slots__ = ("number", "acks", "nacks", "extensions", "credits")
+    __slots__ = ("number", "acks", "nacks", "extensions", "credits", "may_wait")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     ACKS_FIELD_NUMBER: _ClassVar[int]
     NACKS_FIELD_NUMBER: _ClassVar[int]
     EXTENSIONS_FIELD_NUMBER: _ClassVar[int]
     CREDITS_FIELD_NUMBER: _ClassVar[int]
+    MAY_WAIT_FIELD_NUMBER: _ClassVar[int]
     number: int
     acks: _containers.RepeatedCompositeFieldContainer[OffsetRuns]
     nacks: _containers.RepeatedCompositeFieldContainer[Nack]
     extensions: _containers.RepeatedCompositeFieldContainer[Extension]
     credits: int
-    def __init__(self, number: _Optional[int] = ..., acks: _Optional[_Iterable[_Union[OffsetRuns, _Mapping]]] = ..., nacks: _Optional[_Iterable[_Union[Nack, _Mapping]]] = ..., extensions: _Optional[_Iterable[_Union[Extension, _Mapping]]] = ..., credits: _Optional[int] = ...) -> None: ...
+    may_wait: bool
+    def __init__(self, number: _Optional[int] = ..., acks: _Optional[_Iterable[_Union[OffsetRuns, _Mapping]]] = ..., nacks: _Optional[_Iterable[_Union[Nack, _Mapping]]] = ..., extensions: _Optional[_Iterable[_Union[Extension, _Mapping]]] = ..., credits: _Optional[int] = ..., may_wait: _Optional[bool] = ...) -> None: ...
 
 class OffsetRuns(_message.Message):
     __slots__ = ("slot", "lease", "base", "runs", "cumulative")

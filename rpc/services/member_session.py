@@ -7,6 +7,7 @@ import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from typing import Protocol, TypeVar
 
+from holdfast.alarm import Alarm
 from holdfast.cluster.delivery.events import AcksRefused, RecordsDelivered
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.membership.sessions import Session
@@ -80,6 +81,9 @@ class MemberSession:
         self._egress = egress
         self._heartbeat_s = settings.first_heartbeat
         self._loop = asyncio.get_running_loop()
+        self._alarm = Alarm(wake)
+        #: Acks that wait until the next delivery has left.
+        self._put_off: bus_pb2.SubscribeRequest | None = None
         self._notice_due = session.holder.credits == 0
         #: When what became durable is told by itself.
         self._news_at: float | None = None
@@ -87,6 +91,14 @@ class MemberSession:
         self.orderly = False
         #: Its end was what the client sent.
         self.garbage = False
+
+    def close(self) -> None:
+        """Take the acks that were read, and let go of the timer; before the session leaves its group."""
+        self._alarm.cancel()
+        try:
+            self._take_put_off()
+        except HoldfastError:
+            self.garbage = True
 
     # -- from the client ------------------------------------------------------
 
@@ -108,6 +120,8 @@ class MemberSession:
                         self._take(bus_pb2.SubscribeRequest(settle=settle))
                         await asyncio.sleep(0)
                         await self._until_read()
+                elif kind == "settle" and self._live.sends_first(session, request.settle):
+                    await self._send_then_settle(request)
                 else:
                     self._take(request)
                 await self._until_read()
@@ -124,6 +138,19 @@ class MemberSession:
             elif not session.leaving:
                 # A process that was killed ends its stream like this, too: it may come back.
                 session.end(UnavailableError("the stream ended without a Leave"))
+
+    async def _send_then_settle(self, request: bus_pb2.SubscribeRequest) -> None:
+        """Take a Settle's credits first, and its acks while the member works on the next records."""
+        credits, request.settle.credits = request.settle.credits, 0
+        self._put_off = request
+        self._live.credit(self._session, credits)
+        await asyncio.sleep(0)  # ``messages`` has its turn
+        self._take_put_off()
+
+    def _take_put_off(self) -> None:
+        request, self._put_off = self._put_off, None
+        if request is not None:
+            self._take(request)
 
     async def _until_read(self) -> None:
         """Return when the client has read enough of what it was told."""
@@ -175,7 +202,7 @@ class MemberSession:
             if message is None and self._asks:
                 if self._egress.full:
                     self._live.pass_on(session)
-                await self._egress.turn()
+                    await self._egress.turn()
                 fetched = await self._repaired(self._fetch, self._settings.repair_wait)
                 if fetched is not None and not fetched.records:
                     await asyncio.sleep(0)  # it looked through much and found nothing: others first
@@ -211,13 +238,12 @@ class MemberSession:
             until = min(until, linger)
         if self._news_at is not None:
             until = min(until, self._news_at)
-        timer = self._loop.call_at(until, self._wake.set)
+        self._alarm.ring_by(until)
         self._live.wait(self._session)
         try:
             await self._wake.wait()
         finally:
             self._live.stop_waiting(self._session)
-            timer.cancel()
 
     def _news_due(self) -> bool:
         """What became durable is to be told now: no delivery that could carry it is to be expected soon."""

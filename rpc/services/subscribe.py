@@ -235,6 +235,7 @@ class SubscribeService:
                     yield message
         finally:
             listener.cancel()
+            stream.close()
             host.look()
             host.live.leave(session, orderly=stream.orderly or not hello.protocol, garbage=stream.garbage)
             if self._emit is not None:

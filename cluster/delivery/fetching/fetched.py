@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from operator import itemgetter
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from, runs_of
@@ -60,8 +60,6 @@ class Fetched:
         self.bytes += len(picked.batch)
 
 
-_T = TypeVar("_T")
-
 _OFFSET = itemgetter(0)
 
 Pick = tuple[int, Columns]  # an offset, and the batch that holds it
@@ -70,11 +68,11 @@ Pick = tuple[int, Columns]  # an offset, and the batch that holds it
 def cut(flow: Flow, picks: list[Pick]) -> Picked:
     """A batch of these records of a flow; sorts them by offset."""
     picks.sort(key=_OFFSET)
-    offsets = [offset for offset, _ in picks]
+    offsets = list(map(_OFFSET, picks))
     first = picks[0][1]
     deltas: list[int] = []
     if picks[-1][1] is first:
-        batch = _of_one(first, [offset - first.base for offset in offsets])
+        batch = _of_one(first, offsets)
     else:
         batch = _of_several(picks)
         deltas = [columns.row.append_time_us - first.row.append_time_us for _, columns in picks]
@@ -92,12 +90,14 @@ def cut(flow: Flow, picks: list[Pick]) -> Picked:
     )
 
 
-def _of_one(columns: Columns, places: list[int]) -> bytes:
+def _of_one(columns: Columns, offsets: list[int]) -> bytes:
     """Records of one stored batch, the common case, column by column."""
-
-    def taken(column: Sequence[_T]) -> Sequence[_T]:
-        return [column[place] for place in places]
-
+    first, end = offsets[0] - columns.base, offsets[-1] + 1 - columns.base
+    taken: Callable[[Any], Any]
+    if end - first == len(offsets):
+        taken = itemgetter(slice(first, end))
+    else:
+        taken = itemgetter(*[offset - columns.base for offset in offsets])
     return encode_batch(
         taken(columns.values),
         None if columns.keys is None else taken(columns.keys),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import repeat
 from typing import Protocol
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Pick, as_slices, cut, is_small_part
@@ -156,15 +157,17 @@ class Selection:
         return True
 
     def _from(self, flow: Flow) -> None:
-        if isinstance(flow, KeyedFlow | UnorderedFlow):
-            suspect = flow.next_suspect(self._holder, self._stamp_us)
+        if isinstance(flow, (KeyedFlow, UnorderedFlow)):
+            failed = len(flow.retrying)
+            suspect = flow.next_suspect(self._holder, self._stamp_us) if failed else None
             if not self._picks(flow) and isinstance(flow, UnorderedFlow):
                 self._run(flow, flow.front())
             # Under a new leader a record that failed has its turn once the cursor has come to it. That is
             # after what is due was picked: the member asks again, for nothing else may have it ask.
-            self._came_to_due |= flow.retrying.next_due(self._stamp_us) is not None or (
-                suspect is None and flow.next_suspect(self._holder, self._stamp_us) is not None
-            )
+            if failed:
+                self._came_to_due |= flow.retrying.next_due(self._stamp_us) is not None or (
+                    suspect is None and flow.next_suspect(self._holder, self._stamp_us) is not None
+                )
         elif isinstance(flow, OrderedFlow):
             front = flow.front(self._holder, self._stamp_us)
             if isinstance(front, Single):
@@ -195,8 +198,9 @@ class Selection:
             if isinstance(flow, FairFlow):
                 self._pick_in_turn(flow, picks)
             elif isinstance(flow, KeyedFlow):
-                used = self._pick_due(flow, picks)
-                used = self._pick_ready(flow, picks, used)
+                used = self._pick_due(flow, picks) if len(flow.retrying) else 0
+                if flow.next_ready() is not None:
+                    used = self._pick_ready(flow, picks, used)
                 self._pick_fresh(flow, picks, used)
             else:
                 self._pick_returned(flow, picks, self._pick_due(flow, picks))
@@ -255,7 +259,7 @@ class Selection:
             stop = min(columns.end, at + room, at + MOST_LOOKED_AT)
             most = self._holder.credits - len(picks)
             offsets, size = flow.pick(columns, stop, self._holder, self._lease, most, self._left - used)
-            picks += [(offset, columns) for offset in offsets]
+            picks += zip(offsets, repeat(columns))
             used += size
             self._looked_at += flow.cursor - at - len(offsets)
 
@@ -329,6 +333,13 @@ class Selection:
 
     def _read(self, flow: Flow, run: Run, most: int) -> Step | None:
         topic_id, partition = flow.key
+        columns = None if self._holder.whole_only else self._cache.cached(topic_id, partition, run.first)
+        if columns is not None:
+            # A part that is cut out needs no stored batch, which would be read and checked for each part.
+            end = min(columns.end, run.first + most, columns.end if run.stop is None else run.stop)
+            part = Slice(columns.row, run.first, end - 1, b"")
+            if part.records > 0 and is_small_part(part):
+                return Step([part], end, columns.base, self._end, records=part.records)
         return read_step(
             self._reader,
             PartitionRef(flow.topic, topic_id, partition),
@@ -344,6 +355,9 @@ class Selection:
         tail = step.slices[-1]
         if step.records < self._holder.credits or tail.last + 1 >= tail.row.next_offset:
             return False
+        by_acks = self._group.definition.semantics != Semantics.AT_MOST_ONCE
+        if by_acks and not self._holder.in_flight and len(step.slices) == 1:
+            return False  # credits come with acks, and the member has nothing to acknowledge
         if self._lingered is None or len(step.slices) > 1:
             self._holder.linger_until = self._now + self._group.settings.credit_linger
             return True
@@ -356,7 +370,7 @@ class Selection:
         """A small part of a large batch, as a batch of its own."""
         columns = self._columns(flow, it.first)
         self._take(flow, it.first, it.last + 1)
-        self._parcel.add_sparse(cut(flow, [(offset, columns) for offset in range(it.first, it.last + 1)]))
+        self._parcel.add_sparse(cut(flow, list(zip(range(it.first, it.last + 1), repeat(columns)))))
 
     def _take(self, flow: OrderedFlow | UnorderedFlow, first: int, end: int) -> None:
         self._holder.credits -= end - first

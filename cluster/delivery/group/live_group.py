@@ -275,6 +275,8 @@ class LiveGroup:
         try:
             handler.take(message)
         finally:
+            if not message.may_wait or self.state.holds_up_producers:
+                self.settling.awaited()
             tally = handler.tally
             if tally.acked:
                 self.state.throughput.note(tally.acked, now)

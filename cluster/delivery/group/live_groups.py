@@ -258,6 +258,11 @@ class LiveGroups:
         group = self._of.get(session)
         return group is not None and group.sending.may_have(session)
 
+    def sends_first(self, session: Session, message: bus_pb2.Settle) -> bool:
+        """See ``Sending.sends_first``."""
+        group = self._of.get(session)
+        return group is not None and group.sending.sends_first(session, message)
+
     def owes(self, session: Session) -> bool:
         """Something was settled for it, and is still to be sent, whatever credits it has left."""
         group = self._of.get(session)

@@ -20,9 +20,10 @@ from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
-from holdfast.cluster.group_definition import Definition, Semantics
+from holdfast.cluster.group_definition import Definition, Ordering, Semantics
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
+from holdfast.v1 import bus_pb2
 
 
 class Sending:
@@ -152,6 +153,17 @@ class Sending:
         if not self._state.owned:
             return bool(busy)
         return any(partition.owner == session.member for partition in busy.values())
+
+    def sends_first(self, session: Session, message: bus_pb2.Settle) -> bool:
+        """Tell whether a member's next delivery may leave before its acks are taken.
+
+        Ordered by key, acks are taken one by one, which is a sixth of the time that a member waits. One that
+        has used up its credits was short of these, and not of free keys.
+        """
+        definition = self._state.definition
+        if definition.ordering != Ordering.KEY or definition.fair_by or session.ended is not None:
+            return False
+        return message.credits > 0 and not message.nacks and not session.holder.credits
 
     def owes(self, session: Session) -> bool:
         """At most once: tell whether something was settled for a member, and is still to be sent."""

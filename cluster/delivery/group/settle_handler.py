@@ -81,12 +81,14 @@ class SettleHandler(NamedTuple):
             InvalidArgumentError: the message is too long, and nothing of it is done; or it is
                 malformed, and the parts before are done.
         """
-        _check_length(message)
+        # Lists: each walk through a repeated field makes its messages anew, and ends with an exception.
+        acks, nacks, extensions = message.acks[:], message.nacks[:], message.extensions[:]
+        _check_length(acks + [each.of for each in extensions], len(nacks))
         session, refusals = self.session, list[bus_pb2.Refusal]()
 
         session.unsettled += 1
         # As the member knows them: by the time of the answer they may have other numbers, or be gone.
-        numbers = {ack.slot for ack in message.acks} | {nack.slot for nack in message.nacks}
+        numbers = {ack.slot for ack in acks} | {nack.slot for nack in nacks}
         slots = {
             partition.key: partition.slot
             for partition in map(self.partitions.at, numbers)
@@ -97,23 +99,23 @@ class SettleHandler(NamedTuple):
             session.unsettled -= 1
             for key, first, last, error in receipt.lost:
                 refusals.append(_refusal(slots[key], 0, Refused(first, last, error)))
-            if message.number and not refusals and not message.nacks:
+            if message.number and not refusals and not nacks:
                 session.confirm(message.number)
             elif message.number or refusals:
                 session.tell(settled=bus_pb2.Settled(number=message.number, refusals=refusals))
 
         receipt = Receipt(answer)
         try:
-            for ack in message.acks:
-                refusals += self._ack(ack, receipt)
-            for nack in message.nacks:
+            for ack in acks:
+                refusals += self._ack(ack, receipt, may_wait=message.may_wait)
+            for nack in nacks:
                 refusals += self._nack(nack, receipt)
-            for extension in message.extensions:
+            for extension in extensions:
                 refusals += self._extend(extension)
         finally:
             receipt.end()
 
-    def _ack(self, ack: bus_pb2.OffsetRuns, receipt: Receipt) -> Iterable[bus_pb2.Refusal]:
+    def _ack(self, ack: bus_pb2.OffsetRuns, receipt: Receipt, *, may_wait: bool) -> Iterable[bus_pb2.Refusal]:
         ranges = self.ranges(ack)
         partition = self.partition(ack.slot)
         if isinstance(partition, HoldfastError):
@@ -130,7 +132,7 @@ class SettleHandler(NamedTuple):
             self.tally.acked += sum(end - first for first, end in outcome.settled)
             floor = flow.window.floor
             above = [(first, end) for first, end in outcome.settled if end > floor]
-            self.settling.settle(flow.key, above, self.now, receipt)
+            self.settling.settle(flow.key, above, self.now, receipt, may_wait=may_wait)
             if floor > flow.durable:
                 self.settling.floor(flow.key, floor, self.now)
             partition.settled_by(self.session, max(end for _, end in outcome.settled))
@@ -195,7 +197,7 @@ class SettleHandler(NamedTuple):
             InvalidArgumentError: it is malformed, or cumulative where records have no one order.
         """
         if not of.cumulative:
-            return ranges_of(of.base, of.runs)
+            return ranges_of(of.base, of.runs[:])
         if self.definition.ordering != Ordering.PARTITION:
             raise _invalid("acks.cumulative", "needs ordering partition: others are handled in no one order")
         if of.runs or of.base < 0:
@@ -215,14 +217,13 @@ class SettleHandler(NamedTuple):
         )
 
 
-def _check_length(message: bus_pb2.Settle) -> None:
+def _check_length(named: list[bus_pb2.OffsetRuns], nacks: int) -> None:
     """What one member says at once must not hold up the others.
 
     Raises:
         InvalidArgumentError: it says too much.
     """
-    named = [*message.acks, *(each.of for each in message.extensions)]
-    items = len(named) + len(message.nacks) + sum(len(of.runs) for of in named) // 2
+    items = len(named) + nacks + sum(len(of.runs) for of in named) // 2
     if items <= _FEW:
         return
     offsets = 0

@@ -126,6 +126,11 @@ class GroupState:
         for session in self.members.sessions.values():
             session.assignment_due = True
 
+    @property
+    def holds_up_producers(self) -> bool:
+        """Tell whether one of its topics has a backlog limit: producers wait for stored acks then."""
+        return any(topic.backlog for topic in self.topics.values())
+
     def fence_of(self, partition: GroupPartition) -> int:
         """Give the fence under which the log takes what is settled in a partition."""
         return partition.flow.fence if self.unstored is None else self.unstored.fence(partition.key)

@@ -6,7 +6,7 @@ from bisect import bisect_right, insort
 from collections import OrderedDict
 from operator import add
 
-from holdfast.cluster.delivery.log.keys import lane_of, lane_within, tenant_of
+from holdfast.cluster.delivery.log.keys import lane_of, lane_within, lanes_of, tenant_of
 from holdfast.cluster.group_definition import BY_KEY
 from holdfast.records import DecodedBatch, Headers, decode_batch
 from holdfast.storage import partitions
@@ -98,7 +98,7 @@ class Columns:
         """The lane of each record, see ``keys.lane_of``; worked out once."""
         if self._lanes is None:
             keys = self._keys
-            self._lanes = [0] * len(self.values) if keys is None else list(map(lane_of, keys))
+            self._lanes = [0] * len(self.values) if keys is None else lanes_of(keys)
         return self._lanes
 
     @property
@@ -150,6 +150,14 @@ class BatchCache:
         Raises:
             DamagedRowError: it is missing or damaged.
         """
+        columns = self.cached(topic_id, partition, offset)
+        if columns is None:
+            columns = Columns(*_read(reader, topic_id, partition, offset))
+            self._add((topic_id, partition, columns.base), columns)
+        return columns
+
+    def cached(self, topic_id: int, partition: int, offset: int) -> Columns | None:
+        """Return the batch that holds a record, if it is here."""
         bases = self._bases.get((topic_id, partition))
         if bases:
             place = bisect_right(bases, offset) - 1
@@ -159,10 +167,7 @@ class BatchCache:
                 if offset < found.end:
                     self._entries.move_to_end(key)
                     return found
-        row, batch = _read(reader, topic_id, partition, offset)
-        columns = Columns(row, batch)
-        self._add((topic_id, partition, row.base_offset), columns)
-        return columns
+        return None
 
     def _add(self, key: tuple[int, int, int], columns: Columns) -> None:
         self._entries[key] = columns

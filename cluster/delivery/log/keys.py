@@ -18,6 +18,12 @@ def lane_of(key: bytes) -> int:
     return (_hash(key) or 1) if key else 0
 
 
+def lanes_of(keys: list[bytes]) -> list[int]:
+    """Give ``lane_of`` each key; mostly without a call of it for each."""
+    lanes = list(map(_hash, keys))
+    return lanes if all(keys) and all(lanes) else list(map(lane_of, keys))
+
+
 #: The tenant of records that do not say whose they are: they have one turn, and one limit, together.
 NOBODY = 1
 

@@ -128,6 +128,8 @@ class Members:
 
     def next_time(self) -> float | None:
         """When ``tick`` has something to do."""
+        if not self._away:
+            return None
         times = [self._ends(seat) for seat in self._away.values() if not seat.over]
         times += [self._waits(seat) for seat in self._away.values() if not seat.waited]
         return min(times, default=None)

@@ -185,6 +185,8 @@ class Rebalance:
 
     def next_time(self, now: float) -> float | None:
         """When the next hand-over's time is over; what is over already waits for an answer."""
+        if not self.draining:
+            return None
         return min((at for at in self.draining.values() if at > now), default=None)
 
     def _share_by_topics(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from itertools import repeat
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.keys import PartitionKey
@@ -121,6 +122,17 @@ class KeyedFlow(Flow):
         base, seen, offset = columns.base, self.seen, self.cursor
         picked: list[int] = []
         used = 0
+        if offset >= seen:
+            # Mostly all are new, of different keys, and free: then they need no look one by one.
+            part = slice(offset - base, min(stop, offset + most) - base)
+            wanted, size = lanes[part], sum(sizes[part])
+            taken = dict.fromkeys(wanted)
+            if len(taken) == len(wanted) and size < room and queues.keys().isdisjoint(taken):
+                taken.pop(0, None)
+                queues.update(taken)
+                picked, used = list(range(offset, offset + len(wanted))), size
+                held.update(zip(picked, zip(repeat(holder), repeat(lease), wanted), strict=True))
+                offset += len(wanted)
         while offset < stop and len(picked) < most and used < room:
             lane = lanes[offset - base]
             if offset < seen and self._known(offset, lane):

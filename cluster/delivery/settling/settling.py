@@ -31,6 +31,10 @@ from holdfast.v1 import log_pb2
 ENOUGH_CHUNKS = 1_024
 ENOUGH_CHARGES = 256
 
+#: Acks that nobody waits for get one operation in so many delays. An entry costs three brokers as much as
+#: it does to deliver a few hundred records.
+SPACING = 10
+
 #: Pauses after a failure, in seconds: the first, and the longest of those that double from it.
 FIRST_PAUSE = 0.02
 LONGEST_PAUSE = 1.0
@@ -92,6 +96,8 @@ class Settling:
         self._charges: list[Charge] = []
         self._chunks = 0  # about how many wait
         self._since: float | None = None  # when the first of what waits came
+        self._may_wait = False  # nobody waits for any of it
+        self._spaced_until = 0.0
         self._pause = FIRST_PAUSE
         self._not_before = 0.0
         self._no_room_until = 0.0
@@ -100,9 +106,20 @@ class Settling:
     # -- what is wanted -----------------------------------------------------
 
     def settle(
-        self, key: PartitionKey, ranges: Iterable[tuple[int, int]], now: float, receipt: Receipt | None = None
+        self,
+        key: PartitionKey,
+        ranges: Iterable[tuple[int, int]],
+        now: float,
+        receipt: Receipt | None = None,
+        *,
+        may_wait: bool = False,
     ) -> None:
-        """Ranges of offsets, ``(first, end)``, are settled."""
+        """Settle ranges of offsets, ``(first, end)``.
+
+        Args:
+            may_wait: nobody waits until they are durable; see ``SPACING``.
+        """
+        self._may_wait = may_wait and (self._may_wait or self._since is None)
         portion = self._portion(key, now)
         for chunk, value in bits.chunks_of(ranges).items():
             portion.chunks[chunk] = portion.chunks.get(chunk, 0) | value
@@ -127,6 +144,7 @@ class Settling:
         if charge.receipt is not None:
             charge.receipt.add()
         self._charges.append(charge)
+        self._may_wait = False
         self._note(now)
 
     def forget(self, wanted: Callable[[PartitionKey], bool], error: HoldfastError) -> None:
@@ -186,9 +204,15 @@ class Settling:
         full = self._chunks >= ENOUGH_CHUNKS or len(self._charges) >= ENOUGH_CHARGES
         delay = 0.0 if full else self._short if self._hurried else self._delay
         at = max(self._since + delay, self._not_before)
+        if self._may_wait and not full:
+            at = max(at, self._spaced_until)
         if not self._portions and len(self._charges) <= self._held:
             at = max(at, self._no_room_until)
         return at
+
+    def awaited(self) -> None:
+        """Put off nothing beyond the usual delay: somebody waits for it after all."""
+        self._may_wait = False
 
     def hurry(self) -> None:
         """Somebody waits for what was put in."""
@@ -207,6 +231,7 @@ class Settling:
 
     def _restart(self, since: float | None) -> None:
         self._since = since if self._portions or self._charges else None
+        self._may_wait = False
         self._chunks = sum(len(portion.chunks) for portion in self._portions.values())
 
     # -- one operation ------------------------------------------------------
@@ -234,6 +259,7 @@ class Settling:
         portions = self._take_portions(skip, len({charge.key for charge, _ in charges}))
         self._restart(now)
         self._hurried = False
+        self._spaced_until = now + SPACING * self._delay
         if not portions and not charges:
             self._not_before = now + FIRST_PAUSE
             return None

@@ -8,6 +8,7 @@ from typing import cast
 
 from holdfast.client.connection import Connection
 from holdfast.client.consumer import Subscription
+from holdfast.client.delivered import Delivered
 from holdfast.client.events import SubscriptionEvent
 from holdfast.client.membership import Membership
 from holdfast.client.types import Record
@@ -42,7 +43,7 @@ class _TestIsBroker(Membership):
 
     def hand(self, partition: int, *offsets: int) -> None:
         records = [Record("orders", partition, at, None, b"", 0, 0, (), subscription=self) for at in offsets]
-        self._enqueue(partition + 1, 7, records)
+        self._enqueue(partition + 1, 7, Delivered("orders", offsets, lambda: records))
 
     def say(self) -> bus_pb2.Settle:
         """What it tells of records now."""

@@ -27,7 +27,7 @@ from holdfast.errors import (
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Table
 from holdfast.storage.retries import RetryRow, State
-from holdfast.v1 import bus_pb2, log_pb2
+from holdfast.v1 import bus_pb2, log_pb2, topics_pb2
 
 from .live_kit import T0, Client, Place, World, definition
 
@@ -1440,3 +1440,54 @@ def test_rows_that_are_read_again_and_again_take_no_more_memory() -> None:
         world.leader.changed(["g"], world.index)
         world.run()
     assert len(world.group.progress._dues) <= 3
+
+
+def ack_without_waiting(member: Client, place: Place) -> None:
+    ack = bus_pb2.OffsetRuns(slot=member.slot(*place[:2]), base=place[2], runs=[0, 1])
+    member.settle(acks=[ack], may_wait=True)
+
+
+@pytest.mark.parametrize("then", ["nothing", "asks", "acks", "nacks"])
+def test_acks_that_nobody_waits_for_share_fewer_entries(then: str) -> None:
+    world, a = one()
+    delay = world.settings.settle_delay
+    world.publish("t", 0, b"k", b"l", b"m")
+    world.run()
+    ack_without_waiting(a, A)
+    world.advance(1.5 * delay)
+    assert world.floor() == 1, "a single one is stored as soon as ever"
+    ack_without_waiting(a, B)
+    world.advance(3 * delay)
+    assert world.floor() == 1
+    if then == "asks":
+        a.settle()
+    elif then == "acks":
+        a.ack(C)
+    elif then == "nacks":
+        a.settle(nacks=[bus_pb2.Nack(slot=a.slot("t", 0), offset=2)], may_wait=True)
+    world.advance(7 * delay if then == "nothing" else delay)
+    assert world.floor() == (3 if then == "acks" else 2)
+
+
+@pytest.mark.parametrize("ordering", [KEY, PARTITION, NONE])
+def test_only_acks_by_key_wait_for_the_next_delivery(ordering: int) -> None:
+    world, a = one(ordering)
+    sends_first = world.group.sending.sends_first
+    a.session.holder.credits = 0
+    assert sends_first(a.session, bus_pb2.Settle(credits=1)) == (ordering == KEY)
+    assert not sends_first(a.session, bus_pb2.Settle(credits=1, nacks=[bus_pb2.Nack()]))
+    assert not sends_first(a.session, bus_pb2.Settle())
+    a.session.holder.credits = 1
+    assert not sends_first(a.session, bus_pb2.Settle(credits=1)), "it waits for the keys that its acks free"
+
+
+def test_acks_do_not_wait_where_producers_wait_for_them() -> None:
+    world = World({})
+    world.create("t", backlog=[topics_pb2.BacklogLimit(group="g", max_records=10)])
+    _, a = one(world=world)
+    world.publish("t", 0, b"k", b"l")
+    world.run()
+    for place in (A, B):
+        ack_without_waiting(a, place)
+        world.advance(1.5 * world.settings.settle_delay)
+    assert world.floor() == 2

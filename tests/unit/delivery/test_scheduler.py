@@ -245,8 +245,6 @@ def test_everything_behind_a_nack_is_void() -> None:
     w = in_order()
     a = w.member("a", credits=8)
     w.append(*[b"k"] * 10)
-    w.group.settings = type(w.group.settings)(credit_linger=0.0)
-    w.fetched(a)
     assert w.offsets(a) == list(range(8))
     w.flow.settle(a, 1, [(0, 2), (5, 6)])
     w.apply([w.flow.nack(a, 1, 3).charge], delay_ms=10)
@@ -824,7 +822,6 @@ def test_a_small_part_of_a_large_batch_is_cut_out() -> None:
     w = pooled()
     a = w.member("a", credits=3)
     w.append(*[b""] * 10, size=LARGE_BATCH // 8)
-    w.fetched(a)  # lingers for credits
     fetched = w.fetched(a)
     assert fetched is not None
     assert (fetched.whole, [it.offsets for it in fetched.sparse]) == ([], [[0, 1, 2]])
@@ -850,7 +847,9 @@ def test_a_client_of_old_is_sent_stored_batches_only() -> None:
 def test_a_batch_waits_for_credits_a_little() -> None:
     w = in_order()
     w.group.settings = type(w.group.settings)(credit_linger=0.5)
-    a = w.member("a", credits=2)
+    a = w.member("a", credits=3)
+    w.append(b"")
+    assert w.offsets(a) == [0], "its ack may bring a credit"
     w.append(*[b""] * 4)
     assert w.fetched(a) is None
     assert a.linger_until == 0.5
@@ -858,15 +857,34 @@ def test_a_batch_waits_for_credits_a_little() -> None:
     assert w.fetched(a) is None
     assert a.linger_until == 0.5
     a.credits = 4
-    assert w.offsets(a) == [0, 1, 2, 3]
+    assert w.offsets(a) == [1, 2, 3, 4]
     assert a.linger_until is None
     a.credits = 3
     w.append(b"")
     w.append(*[b""] * 4)
-    assert w.offsets(a) == [4], "what fits goes"
+    assert w.offsets(a) == [5], "what fits goes"
     assert a.linger_until == 0.8
     w.now = 0.8
-    assert w.offsets(a) == [5, 6]
+    assert w.offsets(a) == [6, 7]
+
+
+def test_no_batch_waits_for_a_member_that_has_nothing_to_acknowledge() -> None:
+    w = in_order()
+    a = w.member("a", credits=2)
+    w.append(*[b""] * 4)
+    assert w.offsets(a) == [0, 1]
+
+
+def test_further_parts_of_a_large_batch_come_from_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
+    w = in_order()
+    a = w.member("a", credits=3)
+    w.append(*[b""] * 10, size=LARGE_BATCH // 8)
+    assert w.offsets(a) == [0, 1, 2]
+    monkeypatch.delattr("holdfast.storage.partitions.read_batch")
+    for part in ([3, 4, 5], [6, 7, 8], [9]):
+        w.flow.settle(a, 0, [(0, part[0])])
+        a.credits = 3
+        assert w.offsets(a) == part
 
 
 # -- turns, damage ----------------------------------------------------------------
