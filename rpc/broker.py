@@ -376,6 +376,8 @@ class Broker:
                         services.subscribe.workloads,
                     ),
                     shedder=services.shedder,
+                    subscriptions=lambda: services.subscribe.sessions,
+                    status_waiting=lambda: len(services.leader_waits),
                 ),
                 partial(missing, store),
             )

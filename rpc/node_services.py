@@ -17,6 +17,7 @@ from holdfast.rpc.backlog import Backlogs
 from holdfast.rpc.bridge import EngineBridge
 from holdfast.rpc.duties import LeaderDuties
 from holdfast.rpc.egress import Egress
+from holdfast.rpc.leader_waits import LeaderWaits
 from holdfast.rpc.load_shedding import LoadShedder
 from holdfast.rpc.quotas import Quotas
 from holdfast.rpc.scrubbing import Scrubbing
@@ -156,7 +157,11 @@ class NodeServices:
         )
         #: For whoever runs on a real disk: started on its own.
         self.scrubbing = Scrubbing(store, bridge, clock, rate=maintenance.scrub_mib_per_s * MIB, emit=events)
-        info = cluster.ClusterService(store, bridge, engine, cache, topology, version, clock, permissions)
+        #: Status calls that wait for an election.
+        self.leader_waits = LeaderWaits(bridge, bounds.max_sessions)
+        info = cluster.ClusterService(
+            store, bridge, engine, cache, topology, version, clock, permissions, self.leader_waits
+        )
         info.changes = MembershipService(
             engine, bridge, topology, self.leader, info.status, connect, auditor
         ).methods(timeout)

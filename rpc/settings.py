@@ -172,7 +172,7 @@ class Delivery(Section, frozen=True):
     """Times and bounds of groups and readers on one broker."""
 
     #: Subscriptions at once.
-    max_sessions: int = 2_000
+    max_sessions: int = 10_000
     #: Replays at once.
     max_replays: int = 1_000
     #: Calls of `Receive` that may have records of one group.

@@ -6,6 +6,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator
+from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 
@@ -52,7 +53,11 @@ class GaugeSource:
         groups: Callable[[], GroupsMoment],
         max_age_s: float = 0.5,
         shedder: LoadShedder | None = None,
+        subscriptions: Callable[[], int] = int,
+        status_waiting: Callable[[], int] = int,
     ) -> None:
+        self._subscriptions = subscriptions
+        self._status_waiting = status_waiting
         self._shedder = shedder
         self._store = store
         self._status = status
@@ -68,8 +73,11 @@ class GaugeSource:
         with self._lock:  # a scrape and an export may come together
             now = time.monotonic()
             if self._last is None or now - self._read_at > self._max_age_s:
-                self._last = read_gauges(
+                gauges = read_gauges(
                     self._store, self._status, self._admission, self._groups, self._sizes, self._shedder
+                )
+                self._last = replace(
+                    gauges, subscriptions=self._subscriptions(), status_waiting=self._status_waiting()
                 )
                 self._read_at = now
             return self._last

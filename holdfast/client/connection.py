@@ -13,12 +13,14 @@ from google.protobuf.message import Message
 from holdfast.client.backoff import Backoff
 from holdfast.client.circuit_breaker import CircuitBreaker
 from holdfast.client.effects import REAL, Effects
+from holdfast.client.election_watch import ElectionWatch
 from holdfast.client.endpoint import GET_STATUS, Endpoint, Method
 from holdfast.client.failures import is_uncertain, said_by_broker
 from holdfast.client.forking import FORKS
 from holdfast.client.green_threads import check_threads
 from holdfast.client.options import ClientOptions
 from holdfast.client.retry_budget import RetryBudget
+from holdfast.client.shared_leader import SharedLeader
 from holdfast.client.shared_look import SharedLook
 from holdfast.errors import (
     ClosedError,
@@ -41,6 +43,8 @@ _TRY_SECONDS = 4.0
 #: No other try begins with less time left: it would hide what was wrong behind the end of the time.
 _LEAST_TRY_SECONDS = 0.1
 _PROBE_SECONDS = 0.5
+#: A status call waits for an election for up to so long.
+_WATCH_SECONDS = 60.0
 #: Between two looks at the files of certificates and tokens.
 _FILES_SECONDS = 5.0
 #: What still runs on the connection to a broker that has left the cluster may end for so long.
@@ -103,6 +107,9 @@ class Connection:
         #: When the search for a leader began that has not found one yet.
         self._leaderless_since: float | None = None
         self._looks = SharedLook(self._look_for_newer)
+        self._elections = ElectionWatch(self._await_election)
+        #: ``leader`` for subscriptions.
+        self.shared_leader = SharedLeader(self.leader, lambda: self._term)
         self._preferred: Endpoint | None = None
         self._following: list[asyncio.Task[None]] = []
         self._term = 0
@@ -180,7 +187,7 @@ class Connection:
     async def close(self) -> None:
         self._closed = True
         FORKS.discard(self)
-        await _cancel(self._following)
+        await _cancel([*self._following, *self._elections.calls, *self.shared_leader.searches])
         await self._looks.close()
         endpoints, self._endpoints = self._endpoints, {}
         await asyncio.gather(*[endpoint.close() for endpoint in endpoints.values()])
@@ -376,23 +383,28 @@ class Connection:
         Args:
             besides: the address of a broker that is not asked. A stream asks when its broker is silent: most
                 often that has too much to do, and status calls of all its clients would add to it. When it is
-                elected anew, it ends the streams of earlier terms itself.
+                elected anew, it ends the streams of earlier terms itself. The others answer when there is
+                news, which a later call finds.
         """
-        return await self._looks.shared((than, besides))
+        if not besides:
+            return await self._looks.shared(than)
+        return await self._elections.elected((one for one in self.endpoints if one.address != besides), than)
 
-    async def _look_for_newer(self, question: tuple[int, str]) -> bool:
-        than, besides = question
+    async def _leads_after(self, endpoint: Endpoint, than: int, wait: float = 0.0) -> bool:
+        """Ask a broker whether it leads in a later term; it may wait so many seconds for an election."""
+        request = cluster_pb2.GetStatusRequest(after_term=than, wait_ms=round(wait * 1000))
+        try:
+            status = await endpoint.unary(GET_STATUS, request, wait + _PROBE_SECONDS)
+        except (grpc.aio.AioRpcError, grpc.aio.UsageError):
+            return False
+        self._learn(status)
+        return status.role == cluster_pb2.ROLE_LEADER and status.term > than
 
-        async def newer(endpoint: Endpoint) -> bool:
-            try:
-                status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), _PROBE_SECONDS)
-            except (grpc.aio.AioRpcError, grpc.aio.UsageError):
-                return False
-            self._learn(status)
-            return status.role == cluster_pb2.ROLE_LEADER and status.term > than
+    async def _await_election(self, endpoint: Endpoint, than: int) -> bool:
+        return await self._leads_after(endpoint, than, _WATCH_SECONDS * (0.5 + self.effects.jitter() / 2))
 
-        others = [endpoint for endpoint in self.endpoints if endpoint.address != besides]
-        looks = [asyncio.ensure_future(newer(endpoint)) for endpoint in others]
+    async def _look_for_newer(self, than: int) -> bool:
+        looks = [asyncio.ensure_future(self._leads_after(endpoint, than)) for endpoint in self.endpoints]
         try:
             for look in asyncio.as_completed(looks):
                 if await look:
@@ -439,12 +451,13 @@ class Connection:
 
         async def poll(endpoint: Endpoint) -> None:
             patience = _PROBE_SECONDS
+            request = cluster_pb2.GetStatusRequest()
             while not found.done():
                 try:
-                    status = await endpoint.unary(
-                        GET_STATUS, cluster_pb2.GetStatusRequest(), max(0.01, min(patience, timeout))
-                    )
+                    seconds = max(0.01, min(patience, timeout)) + request.wait_ms / 1000
+                    status = await endpoint.unary(GET_STATUS, request, seconds)
                 except grpc.aio.AioRpcError as failure:
+                    request.wait_ms = 0
                     if failure.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                         # With too much to do it gets to each call, given up or not: further ones do not help.
                         patience *= 2
@@ -462,8 +475,11 @@ class Connection:
                 else:
                     for learned in self._learn(status):
                         begin(learned)
+                    # A broker that has named a leader has nothing new to say before the next election.
+                    request.after_term = status.term
+                    request.wait_ms = round(_INSIST_SECONDS * 1000) if status.leader_id else 0
                     if wanted(status) and not found.done():
-                        leads = status.role == cluster_pb2.ROLE_LEADER
+                        leads = endpoint.leads = status.role == cluster_pb2.ROLE_LEADER
                         # Who forwards may do so to any member. Brokers of release 0.1 know of no levels.
                         level = status.highest_level if leads else status.level
                         endpoint.first_protocol = level <= (0 if leads else 1)
@@ -508,9 +524,13 @@ class Connection:
 
     async def _follow_members(self) -> None:
         """Know the members of now: those that the client began with may leave, or die, one by one."""
+        informed = True
         while True:
             await asyncio.sleep(self.effects.look_seconds * (0.75 + self.effects.jitter() / 2))
             endpoint = self.any()
+            if endpoint.leads and informed:
+                endpoint = self.after(endpoint)  # a follower knows them as well, and has more time
+            informed = False
             try:
                 status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), _PROBE_SECONDS)
             except grpc.aio.AioRpcError as failure:
@@ -518,6 +538,7 @@ class Connection:
                 continue
             self._learn(status)
             if status.leader_id and status.term >= self._term:
+                informed = True
                 await self._forget_others(status)
 
     async def _follow_files(self) -> None:

@@ -22,6 +22,8 @@ _SILENCE_SECONDS = 1.0
 
 #: A program that stood still for longer may have been taken for gone by the next leader: these wait for 1.5.
 _STILL_SECONDS = 1.4
+#: An idle member that stood still puts off the check of its leader for so many rounds of silence.
+_UNCHECKED_ROUNDS = 20
 
 Stream = grpc.aio.StreamStreamCall[bus_pb2.SubscribeRequest, bus_pb2.SubscribeResponse]
 
@@ -79,6 +81,10 @@ class GroupStream:
         """The call failed; another one follows."""
         raise NotImplementedError
 
+    def _is_idle(self) -> bool:
+        """Tell whether the application has nothing that another leader could have given to others."""
+        raise NotImplementedError
+
     def _wake(self) -> None:
         """Something that is waited for may have come: records, progress, the end."""
         raise NotImplementedError
@@ -102,7 +108,7 @@ class GroupStream:
         while True:
             began = self._loop.time()
             try:
-                endpoint = await self._connection.leader(patience)
+                endpoint = await self._connection.shared_leader.find(patience)
                 await self._serve(endpoint, backoff)
                 return  # it said all it had to say
             except HoldfastError as failed:
@@ -136,6 +142,7 @@ class GroupStream:
             self._loop.create_task(self._write(call)),
             self._loop.create_task(self._watch()),
         ]
+        self._connection.shared_leader.serves(endpoint, self._term)
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             # Writing to a dead call does not tell why it died, reading does.
@@ -155,20 +162,28 @@ class GroupStream:
         except asyncio.InvalidStateError:
             raise UnavailableError(f"broker {endpoint.address} ended the subscription") from None
         finally:
+            self._connection.shared_leader.forget()
             for task in tasks:
                 task.cancel()
             await settle(tasks)
             call.cancel()
 
     async def _watch(self) -> None:
+        unchecked = 0
         while True:
             await asyncio.sleep(_SILENCE_SECONDS)
             now = self._loop.time()
+            if self._stood_still(now) and self._is_idle() and unchecked < _UNCHECKED_ROUNDS:
+                # Nothing can go wrong before the next message, which is checked. Idle members of a machine
+                # that is short of time must not all call their leader, again and again.
+                unchecked += 1
+                await self._check_leader(besides=self._server)
+                continue
             if self._stood_still(now):
                 await self._check_leader()
             elif now - self._heard >= _SILENCE_SECONDS / 2:
                 await self._check_leader(besides=self._server)
-            self._turned = self._loop.time()
+            self._turned, unchecked = self._loop.time(), 0
 
     def _stood_still(self, now: float) -> bool:
         """Whether the program was stopped, or its loop blocked.

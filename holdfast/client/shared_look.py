@@ -16,8 +16,7 @@ _Question = TypeVar("_Question")
 class SharedLook(Generic[_Question]):
     """Asks once for all subscriptions of a client whether there is a newer leader.
 
-    Each of them asks every second in which it hears nothing: a hundred of them must not ask every
-    broker a hundred times.
+    Each of them asks when the program has stood still: a hundred must not ask every broker a hundred times.
 
     Args:
         look: answers a question, such as whether there is a leader of a later term than a given one.

@@ -19,8 +19,12 @@ ROLE_CANDIDATE: Role
 ROLE_LEADER: Role
 
 class GetStatusRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("wait_ms", "after_term")
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    AFTER_TERM_FIELD_NUMBER: _ClassVar[int]
+    wait_ms: int
+    after_term: int
+    def __init__(self, wait_ms: _Optional[int] = ..., after_term: _Optional[int] = ...) -> None: ...
 
 class ClusterStatus(_message.Message):
     __slots__ = ("cluster_id", "node_id", "version", "role", "leader_id", "leader_address", "term", "commit_index", "applied_index", "first_log_index", "last_log_index", "members", "uptime_seconds", "data_bytes", "quota_bytes", "accepting_writes", "joining", "level", "highest_level", "level_blockers", "level_rises_at_us", "configuration_index", "history", "directory")

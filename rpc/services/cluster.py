@@ -14,6 +14,7 @@ from holdfast.rpc.access.caller import as_told
 from holdfast.rpc.access.policy import EVERYTHING, Permissions
 from holdfast.rpc.bridge import EngineBridge
 from holdfast.rpc.clock import SystemClock
+from holdfast.rpc.leader_waits import LeaderWaits
 from holdfast.rpc.services.handlers import unary
 from holdfast.rpc.services.topic_cache import TopicCache
 from holdfast.rpc.topology import Topology
@@ -47,7 +48,9 @@ class ClusterService:
         version: str,
         clock: Clock | None = None,
         permissions: Permissions = EVERYTHING,
+        waits: LeaderWaits | None = None,
     ) -> None:
+        self._waits = waits
         self._permissions = permissions
         self._store = store
         self._bridge = bridge
@@ -74,7 +77,9 @@ class ClusterService:
     async def get_status(
         self, request: cluster_pb2.GetStatusRequest, timeout: float
     ) -> cluster_pb2.ClusterStatus:
-        """This node's view; never waits for another node. Strangers are told where the brokers are."""
+        """Return this node's view, without asking another node. Strangers are told where the brokers are."""
+        if request.wait_ms and self._waits is not None:
+            await self._waits.wait(request.after_term, request.wait_ms / 1000)
         status = self.status()
         return status if self._permissions.knows_caller else _for_strangers(status)
 

@@ -121,6 +121,8 @@ class BrokerGauges:
     publish_room: float = 1.0
     publishes_waiting: int = 0
     voters: int = 1
+    subscriptions: int = 0
+    status_waiting: int = 0
 
 
 #: The values of a series' labels, and its own.
@@ -200,6 +202,15 @@ GAUGES = (
         "By",
         "Bytes of publishes that this broker has accepted and not answered",
         lambda g: g.inflight_bytes,
+    ),
+    _one(
+        "holdfast.subscriptions", "{stream}", "Open subscriptions at this broker", lambda g: g.subscriptions
+    ),
+    _one(
+        "holdfast.status.waiting",
+        "{call}",
+        "Status calls that wait for an election",
+        lambda g: g.status_waiting,
     ),
     _one(
         "holdfast.publish.room",

@@ -142,3 +142,35 @@ async def test_what_comes_while_it_closes_is_not_handled_before_what_was_given_b
     assert member.lease(first) is not None  # this one may still be settled
     closing.cancel()
     await asyncio.wait([closing])
+
+
+async def test_a_member_says_once_that_somebody_waits_for_its_acks() -> None:
+    member = Member()
+    member.connect(0)
+    member.hand(0, 0)
+    (await member.take(1))[0].ack()
+    ack = member.say()
+    assert ack.may_wait
+    waiting = asyncio.create_task(member.settled())
+    await asyncio.sleep(0)
+    reminder = member.say()
+    assert not reminder.may_wait
+    assert list(member._messages()) == []
+    member.answer(ack, also=[reminder.number])
+    await waiting
+
+
+@pytest.mark.parametrize(("records", "spared"), [((), "leader:1"), ((0,), "")])
+async def test_an_idle_member_that_stood_still_spares_its_leader(monkeypatch, records, spared) -> None:
+    monkeypatch.setattr(group_stream, "_SILENCE_SECONDS", 0.0)
+    member = Member()
+    member.connect(0)
+    if records:
+        member.hand(0, *records)
+    member._connection, member._server = Mock(newer_leader=AsyncMock(side_effect=[False, True])), "leader:1"
+    member._turned = member._loop.time() - 2
+    with pytest.raises(NoLeaderError):
+        await member._watch()
+    assert member._connection.newer_leader.await_args_list[0].kwargs == {"besides": spared}
+    if not records:
+        assert member._stood_still(member._loop.time()), "its next message is checked"

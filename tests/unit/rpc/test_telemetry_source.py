@@ -132,3 +132,17 @@ async def test_sizes_of_many_partitions_are_read_when_their_number_changes(
         second = await publish("b")
         assert await publish("a") == second
         assert (await publish("c"))["a"] > second["a"]
+
+
+async def test_subscriptions_and_waiting_status_calls_are_counted() -> None:
+    async with Served(make_engine()) as served:
+        engine = served.engine
+        gauges = telemetry_source.GaugeSource(
+            engine.store,
+            engine.status,
+            served.admission,
+            GroupsMoment,
+            subscriptions=lambda: 3,
+            status_waiting=lambda: 2,
+        )()
+        assert (gauges.subscriptions, gauges.status_waiting) == (3, 2)

@@ -1,4 +1,4 @@
-"""How a client looks for a leader while there is none, in virtual time."""
+"""How a client looks for a leader and notices a new one, in virtual time."""
 
 from __future__ import annotations
 
@@ -53,3 +53,33 @@ def test_a_long_outage_is_no_storm_of_questions_and_ends_soon(monkeypatch: pytes
     assert sim.run_until(task.done, 60.0)
     front.close()
     assert task.result() < 0.5
+
+
+def test_idle_subscriptions_ask_once_and_notice_a_new_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = SimCluster(3, seed=1, machine=StateMachine)
+    front = Front(sim)
+    leader = sim.elect()
+    asked = []
+    unary = Endpoint.unary
+    monkeypatch.setattr(Endpoint, "unary", lambda *call: asked.append(call[1].path) or unary(*call))
+
+    async def subscribe(process: ClientProcess) -> None:
+        async with process.client(ClientOptions(trace_context=False)) as bus:
+            await bus.create_topic("t")
+            asked.clear()
+            members = [bus.subscribe("t", f"g{number}") for number in range(10)]
+            await asyncio.sleep(0.5)
+            members += [bus.subscribe("t", f"h{number}") for number in range(10)]
+            await asyncio.sleep(20.0)
+            sessions = {member.session for member in members}
+            assert len(sessions) == 20
+            assert len(asked) == 3 + 2, "one search, and one waiting call at each follower"
+            sim.pause(leader.node_id)
+            await asyncio.sleep(3.0)
+            assert len({member.session for member in members} - sessions) == 20
+
+    process = front.process("c")
+    task = process.loop.create_task(subscribe(process))
+    assert sim.run_until(task.done, 60.0)
+    front.close()
+    task.result()
