@@ -7,14 +7,17 @@ as JSON.
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import sys
 from contextlib import AsyncExitStack
 
 import msgspec
+import uvloop
 
 from holdfast.chaos.crowd.clients import Crowd
 from holdfast.chaos.crowd.plan import Plan
+from holdfast.rpc.descriptors import raise_limit
 
 #: The drill measures how long brokers take: it must not wait for the crowds on its own processor.
 _NICE = 10
@@ -35,4 +38,7 @@ async def main(plan: Plan) -> None:
 
 if __name__ == "__main__":
     os.nice(_NICE)
-    asyncio.run(main(msgspec.json.decode(sys.argv[1], type=Plan)))
+    # A crowd stands for many processes: a collection of all its garbage would stop them together.
+    gc.set_threshold(20_000, 5, 1_000)
+    raise_limit()  # each client has a connection to each broker
+    uvloop.run(main(msgspec.json.decode(sys.argv[1], type=Plan)))

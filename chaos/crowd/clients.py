@@ -12,13 +12,13 @@ import grpc
 
 import holdfast
 from holdfast.chaos.crowd.plan import Plan, Report, Stored, value_of
+from holdfast.chaos.crowd.subscribers import Subscribers
 from holdfast.chaos.security import open_channel
 from holdfast.errors import DeadlineExceededError, HoldfastError, OverloadedError
 from holdfast.v1 import bus_pb2, bus_pb2_grpc, records_pb2
 
 #: Clients that connect at the same time when the crowd gathers.
 _CONNECTING = 8
-_TAKE = 500
 #: A call that failed is sent again after so many seconds by a naive client.
 _AT_ONCE_S = 0.01
 
@@ -33,7 +33,7 @@ class Crowd:
         self._plan = plan
         self._buses: list[holdfast.Client] = []
         self._channels: list[grpc.aio.Channel] = []
-        self._reading: list[asyncio.Task[None]] = []
+        self._subscribers = Subscribers(self.report)
         self._until = 0.0
 
     async def gather(self, stack: AsyncExitStack) -> None:
@@ -62,19 +62,16 @@ class Crowd:
                 return bus
 
         self._buses = await asyncio.gather(*[connect(number) for number in range(plan.clients)])
-        for number, bus in enumerate(self._buses):
+        for bus in self._buses:
             stack.push_async_callback(_close, bus)
-            if plan.groups:
-                group = f"{plan.name}-{number % plan.groups}"
-                task = asyncio.create_task(self._read(bus, group))
-                self._reading.append(task)
-                stack.push_async_callback(_cancel, task)
+        if plan.groups:
+            await self._subscribers.gather(self._buses, stack)
 
     async def run(self) -> Report:
         """Publish for as long as planned, and wait for the answers."""
         plan, began = self._plan, time.monotonic()
         self._until = began + plan.seconds
-        callers = []
+        callers = [self._subscribers.watch(plan.seconds)] if plan.groups else []
         for client in range(plan.clients):
             numbers = itertools.count()
             publish = self._naive(client) if self._channels else self._library(self._buses[client])
@@ -85,9 +82,6 @@ class Crowd:
             health = bus.health()
             self.report.refusals += health.refusals
             self.report.retries += health.retries
-        for task in self._reading:
-            if task.done():
-                task.result()  # a member that failed is no reader any more
         return self.report
 
     async def _publish(self, client: int, numbers: Iterator[int], publish: Publish, place: int) -> None:
@@ -148,21 +142,9 @@ class Crowd:
 
         return publish
 
-    async def _read(self, bus: holdfast.Client, group: str) -> None:
-        async with bus.subscribe(self._plan.topic, group, give_up_after=None) as subscription:
-            while records := await subscription.take(_TAKE):
-                self.report.received += len(records)
-                for record in records:
-                    subscription.ack(record)
-
 
 async def _close(bus: holdfast.Client) -> None:
     try:
         await bus.close()
     except HoldfastError:
         return  # records that were given up are counted
-
-
-async def _cancel(task: asyncio.Task[None]) -> None:
-    task.cancel()
-    await asyncio.gather(task, return_exceptions=True)

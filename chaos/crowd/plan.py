@@ -23,6 +23,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         warm: each client publishes a record before the crowd begins, which is not in the report, and so finds
             the leader. Many that look for it while all publish may find a follower, which passes all on.
         groups: clients consume the topic, too, as members of so many groups.
+        subscriptions: of each client, where there are groups.
         when_refused: as of ``holdfast.connect``. With ``fail`` a publish that is refused is over, and another
             one begins after the time that the broker named.
     """
@@ -41,6 +42,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     warm: bool = False
     priority: str = ""
     groups: int = 0
+    subscriptions: int = 1
     when_refused: Literal["wait", "fail"] = "wait"
 
 
@@ -61,6 +63,8 @@ class Report(msgspec.Struct):
         turned_away: records that failed at once, because there was no room; nothing was stored.
         refusals, retries: as the clients of the library count them.
         received: records that members of groups were given.
+        subscriptions, disconnections: members that were connected in the end; how often one was cut off.
+        silence: the longest one of a member's stream, in heartbeat intervals.
     """
 
     plan: Plan
@@ -70,6 +74,9 @@ class Report(msgspec.Struct):
     refusals: int = 0
     retries: int = 0
     received: int = 0
+    subscriptions: int = 0
+    disconnections: int = 0
+    silence: float = 0.0
     seconds: float = 0.0
 
 

@@ -32,6 +32,7 @@ ORDER = (
     "noisy-neighbour",
     "retry-storm",
     "reconnect-storm",
+    "many-clients",
     "wiped-node",
     "delivery",
     "exactly-once",

@@ -18,7 +18,7 @@ from holdfast.chaos.drills.scene import Scene
 from holdfast.errors import InternalError
 
 #: A crowd may take so long to connect, and after its time to get its last answers.
-_GATHERING_S = 60.0
+_GATHERING_S = 240.0
 _ENDING_S = 45.0
 _WARM_UP_S = 2.0
 
@@ -46,6 +46,7 @@ class Crowds:
         if line != b"ready\n":
             log = await asyncio.to_thread(_tail, self._programs.log_name)
             raise InternalError(f"crowd {plan.name} did not connect:\n{log}")
+        self._scene.say(f"{plan.clients} clients of {plan.name} are connected")
         if begin:
             self.begin(process, plan)
         return process
@@ -74,10 +75,11 @@ class Crowds:
         )
         return report
 
-    async def run(self, *plans: Plan) -> list[Report]:
+    async def run(self, *plans: Plan, gather_in_turn: bool = False) -> list[Report]:
         """Have crowds publish at the same time, and wait for their ends."""
         # One that publishes already would hold up those that still connect.
-        processes = await asyncio.gather(*[self.gather(plan, begin=False) for plan in plans])
+        gatherings = (self.gather(plan, begin=False) for plan in plans)
+        processes = [await one for one in gatherings] if gather_in_turn else await asyncio.gather(*gatherings)
         for process, plan in zip(processes, plans, strict=True):
             self.begin(process, plan)
         found = await asyncio.gather(

@@ -84,6 +84,12 @@ class Gauges:
             f"no answer to (seconds, node) {unanswered[:5]}; {self.others()}",
         )
 
+    def check_memory(self, bound: float) -> None:
+        """Require that no broker had more than so many MiB."""
+        most = self.most_memory()
+        self._scene.facts["memory_mib"] = round(most)
+        self._scene.require(most <= bound, "memory-is-bounded", f"{most:.0f} MiB; {bound:.0f} are allowed")
+
     def check_elections(self, most: int = 0) -> None:
         """Require that the term rose no more often than the drill's faults explain."""
         self._scene.require(

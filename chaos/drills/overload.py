@@ -68,13 +68,7 @@ class Overload(UnderLoad):
         _check_throughput(scene, gauges, best, reports)
         _check_latency(scene, gauges, calm, admitted)
         _check_order(scene, *reports)
-        bound = idle + _SLACK * _allowed_bytes(len(_PRIORITIES) * _CLIENTS) / _MIB
-        scene.facts["memory_mib"] = round(gauges.most_memory())
-        scene.require(
-            gauges.most_memory() <= bound,
-            "memory-is-bounded",
-            f"{gauges.most_memory():.0f} MiB; the settings allow {bound:.0f}",
-        )
+        gauges.check_memory(idle + _SLACK * _allowed_bytes(len(_PRIORITIES) * _CLIENTS) / _MIB)
         gauges.check_answers()
         gauges.check_elections()
         await crowds.judge(everything)

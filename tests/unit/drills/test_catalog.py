@@ -18,7 +18,7 @@ PROMISED = (
     "partition-majority", "partition-one-way", "partition-bridge", "slow-network", "slow-disk", "full-disk",
     "clock-skew", "slow-consumer", "wiped-node", "power-loss-one", "power-loss-all", "bit-flip",
     "exactly-once", "exactly-once-postgres", "delivery", "grow-and-shrink", "replace-broker",
-    "restore", "overload", "noisy-neighbour", "retry-storm", "reconnect-storm",
+    "restore", "overload", "noisy-neighbour", "retry-storm", "reconnect-storm", "many-clients",
 )  # fmt: skip
 
 
