@@ -3,25 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 
 class Alarm:
-    """Sets an event no later than asked, and maybe sooner: whoever wakes looks at the time.
+    """Calls back no later than asked, and maybe sooner: the callback looks at the time.
 
     A timer that rings soon enough is kept. To make one for each message and cancel it costs more than to
     wake once in vain.
     """
 
-    __slots__ = ("_at", "_event", "_loop", "_timer")
+    __slots__ = ("_at", "_callback", "_loop", "_timer")
 
-    def __init__(self, event: asyncio.Event) -> None:
-        self._event = event
+    def __init__(self, callback: Callable[[], None]) -> None:
+        self._callback = callback
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
-        self._at = 0.0
+        self._at = 0.0  # of a time that has come, uvloop gives a handle that does not say when
 
     def ring_by(self, at: float) -> None:
-        """Have the event set by this time of the loop."""
+        """Call back by this time of the loop."""
         if self._timer is not None:
             if self._at <= at:
                 return
@@ -36,4 +37,4 @@ class Alarm:
 
     def _ring(self) -> None:
         self._timer = None
-        self._event.set()
+        self._callback()

@@ -12,7 +12,8 @@ from holdfast.chaos.drills.under_load import UnderLoad, watched
 
 _SECONDS = 24.0
 _CROWDS, _CLIENTS, _GROUPS = 2, 75, 2
-_JOINING = 5.0
+#: The clients publish for so long before the leader is killed.
+_BEFORE_S = 6.0
 #: Every client is served again within this time after the leader's death; a status call waits among them.
 _BACK_S = 10.0
 
@@ -39,10 +40,8 @@ class ReconnectStorm(UnderLoad):
             for number in range(_CROWDS)
         ]
         processes = await asyncio.gather(*[crowds.gather(plan) for plan in plans])
-        # Members join groups for a while yet.
-        await scene.settle(_JOINING)
         async with watched(gauges):
-            await scene.settle(1.0)
+            await scene.settle(_BEFORE_S)
             leader = await scene.target.leader()
             killed = scene.now()
             with scene.fault("kill", leader, "the leader, kill -9"):

@@ -16,9 +16,10 @@ from typing import Any
 import grpc
 
 from holdfast.cli.events import Event
-from holdfast.client.connection import Connection, settle
+from holdfast.client.connection import Connection
 from holdfast.client.endpoint import GET_TOPIC, PUBLISH, Endpoint
 from holdfast.client.failures import from_rpc, is_uncertain, said_by_broker
+from holdfast.client.tasks import settle
 from holdfast.client.types import BatchAck
 from holdfast.errors import (
     ClosedError,

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import grpc
 from google.protobuf.message import Message
 
 from holdfast.client.backoff import Backoff
+from holdfast.client.broker_search import BrokerSearch, Condition
 from holdfast.client.circuit_breaker import CircuitBreaker
 from holdfast.client.effects import REAL, Effects
 from holdfast.client.election_watch import ElectionWatch
@@ -20,8 +21,8 @@ from holdfast.client.forking import FORKS
 from holdfast.client.green_threads import check_threads
 from holdfast.client.options import ClientOptions
 from holdfast.client.retry_budget import RetryBudget
-from holdfast.client.shared_leader import SharedLeader
 from holdfast.client.shared_look import SharedLook
+from holdfast.client.tasks import cancel
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,
@@ -43,18 +44,14 @@ _TRY_SECONDS = 4.0
 #: No other try begins with less time left: it would hide what was wrong behind the end of the time.
 _LEAST_TRY_SECONDS = 0.1
 _PROBE_SECONDS = 0.5
+#: How long a follower is looked for, to take the place of a leader whose calls fail.
+_FOLLOWER_SECONDS = 1.0
 #: A status call waits for an election for up to so long.
 _WATCH_SECONDS = 60.0
 #: Between two looks at the files of certificates and tokens.
 _FILES_SECONDS = 5.0
 #: What still runs on the connection to a broker that has left the cluster may end for so long.
 _FAREWELL_SECONDS = 5.0
-#: Between two questions who leads: a quarter of the time already waited, within these bounds, so that a short
-#: outage ends for the client when it ends, and a long one is not a storm of questions.
-_ASK_SECONDS = (0.02, 0.25)
-_ASK_SHARE = 0.25
-#: How long to insist on the leader itself before any broker that forwards will do.
-_INSIST_SECONDS = 1.0
 
 _Request = TypeVar("_Request", bound=Message)
 _Response = TypeVar("_Response", bound=Message)
@@ -104,12 +101,12 @@ class Connection:
         self._endpoints: dict[str, Endpoint] = {}
         self._breakers: dict[Endpoint, CircuitBreaker] = {}
         self.budget = RetryBudget(options.retry_budget, _loop_time)
-        #: When the search for a leader began that has not found one yet.
-        self._leaderless_since: float | None = None
+        #: The last search for the leader (None), and for a follower instead of a leader that fails.
+        self._searches: dict[Endpoint | None, BrokerSearch] = {}
         self._looks = SharedLook(self._look_for_newer)
         self._elections = ElectionWatch(self._await_election)
-        #: ``leader`` for subscriptions.
-        self.shared_leader = SharedLeader(self.leader, lambda: self._term)
+        #: The broker that the last subscription was opened at, until one of them ends.
+        self.subscribed_at: Endpoint | None = None
         self._preferred: Endpoint | None = None
         self._following: list[asyncio.Task[None]] = []
         self._term = 0
@@ -164,8 +161,10 @@ class Connection:
         for address in seeds:
             self._endpoint(address)
         try:
-            timeout = self._options.connect_timeout
-            await self._first(self.endpoints, lambda _: True, timeout, self.loop.time(), starts=True)
+            search = BrokerSearch(
+                self.endpoints, lambda _: True, self._learn, self.effects.jitter, starts=True
+            )
+            await search.result(self._options.connect_timeout)
         except (TlsError, UnauthenticatedError, PermissionDeniedError):
             await self.close()
             raise
@@ -187,7 +186,9 @@ class Connection:
     async def close(self) -> None:
         self._closed = True
         FORKS.discard(self)
-        await _cancel([*self._following, *self._elections.calls, *self.shared_leader.searches])
+        await cancel([*self._following, *self._elections.calls])
+        for search in list(self._searches.values()):
+            await search.close()
         await self._looks.close()
         endpoints, self._endpoints = self._endpoints, {}
         await asyncio.gather(*[endpoint.close() for endpoint in endpoints.values()])
@@ -330,37 +331,26 @@ class Connection:
     # -- the leader ----------------------------------------------------------------
 
     async def leader(self, timeout: float) -> Endpoint:
-        """The leader; after a while without one, a broker that may know of one and forwards.
+        """Find the leader, or a follower that forwards to it; callers of the same time share one search.
 
         Raises:
             NoLeaderError: nobody answers, or nobody knows of one.
         """
-        endpoints = self.endpoints
-        if not endpoints:
+        if self._closed or not self._endpoints:
             raise ClosedError("the client is not connected")
-        insist = min(_INSIST_SECONDS, timeout)
-        if self._leaderless_since is None:
-            self._leaderless_since = asyncio.get_running_loop().time()
-        since = self._leaderless_since
         try:
-            leader = await self._first(
-                endpoints, lambda status: self._leads(status) or self._unreachable(status), insist, since
-            )
-        except DeadlineExceededError:
-            # The leader may not be reachable from here, behind a proxy for instance.
-            try:
-                leader = await self._first(
-                    self.endpoints,
-                    lambda status: bool(status.leader_id) and status.term >= self._term,
-                    timeout,
-                    since,
-                )
-            except DeadlineExceededError as error:
-                raise NoLeaderError(error.message) from None
-        self._leaderless_since = None
-        return await self._or_follower(leader, insist, since)
+            leader = await self._search(self.endpoints, self._is_nearest_to_leader).result(timeout)
+        except DeadlineExceededError as error:
+            raise NoLeaderError(error.message) from None
+        return await self._or_follower(leader, min(_FOLLOWER_SECONDS, timeout))
 
-    async def _or_follower(self, leader: Endpoint, timeout: float, since: float) -> Endpoint:
+    async def leader_to_subscribe(self, timeout: float) -> Endpoint:
+        """Return the leader that serves other subscriptions, or else find it as ``leader`` does."""
+        if self.subscribed_at is not None and self.subscribed_at.leads:
+            return self.subscribed_at
+        return await self.leader(timeout)
+
+    async def _or_follower(self, leader: Endpoint, timeout: float) -> Endpoint:
         """The leader, unless what is sent to it fails over and over: then a follower, which passes it on."""
         breaker = self._breakers.get(leader)
         if breaker is None or breaker.admits():  # None: it has left the cluster meanwhile
@@ -369,11 +359,22 @@ class Connection:
         if not others:
             return leader
         try:
-            return await self._first(
-                others, lambda status: bool(status.leader_id) and status.term >= self._term, timeout, since
-            )
+            return await self._search(others, self._knows_leader, instead_of=leader).result(timeout)
         except DeadlineExceededError:
             return leader
+
+    def _search(
+        self, endpoints: list[Endpoint], wanted: Condition, instead_of: Endpoint | None = None
+    ) -> BrokerSearch:
+        """Join the search that is under way, or begin one."""
+        search = self._searches.get(instead_of)
+        if search is None or search.over:
+            # The leader may not be reachable from here, behind a proxy for instance.
+            search = self._searches[instead_of] = BrokerSearch(
+                endpoints, wanted, self._learn, self.effects.jitter, fallback=self._knows_leader
+            )
+        search.ask(endpoints)
+        return search
 
     async def newer_leader(self, than: int, *, besides: str = "") -> bool:
         """Whether a broker has been elected in a term after this one.
@@ -411,110 +412,27 @@ class Connection:
                     return True
             return False
         finally:
-            await _cancel(looks)
+            await cancel(looks)
 
-    def _leads(self, status: cluster_pb2.ClusterStatus) -> bool:
-        return status.role == cluster_pb2.ROLE_LEADER and status.term >= self._term
+    def _knows_leader(self, status: cluster_pb2.ClusterStatus) -> bool:
+        return bool(status.leader_id) and status.term >= self._term
 
-    def _unreachable(self, status: cluster_pb2.ClusterStatus) -> bool:
-        """Whether this broker follows a leader that is not to be looked for: then it has to forward."""
-        if self._options.discover or not status.leader_id or status.term < self._term:
-            return False
-        return status.leader_address not in self._endpoints
-
-    async def _first(
-        self,
-        endpoints: Sequence[Endpoint],
-        wanted: Callable[[cluster_pb2.ClusterStatus], bool],
-        timeout: float,
-        since: float,
-        *,
-        starts: bool = False,
-    ) -> Endpoint:
-        """The first broker whose status is as wanted; all are asked over and over, at the same time.
-
-        Args:
-            since: when the wait began, of which this may be a part.
-            starts: the client does not run yet: it need not wait for certificates to be renewed.
-
-        Raises:
-            DeadlineExceededError: there was none.
-            UnauthenticatedError, PermissionDeniedError: every broker refuses the client.
-            TlsError: client and brokers do not trust each other.
-        """
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + timeout
-        found: asyncio.Future[Endpoint] = loop.create_future()
-        last = ["no answer"]
-        polls: list[asyncio.Task[None]] = []
-        refusals: dict[str, HoldfastError] = {}
-
-        async def poll(endpoint: Endpoint) -> None:
-            patience = _PROBE_SECONDS
-            request = cluster_pb2.GetStatusRequest()
-            while not found.done():
-                try:
-                    seconds = max(0.01, min(patience, timeout)) + request.wait_ms / 1000
-                    status = await endpoint.unary(GET_STATUS, request, seconds)
-                except grpc.aio.AioRpcError as failure:
-                    request.wait_ms = 0
-                    if failure.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-                        # With too much to do it gets to each call, given up or not: further ones do not help.
-                        patience *= 2
-                    error = await endpoint.explain(failure)
-                    last[0] = error.message
-                    refusal = _refusal(error, starts=starts)
-                    if refusal is None:
-                        refusals.pop(endpoint.address, None)
-                    else:
-                        refusals[endpoint.address] = refusal
-                    if refusal is not None and len(refusals) == len(polls) and not found.done():
-                        found.set_exception(refusal)
-                except grpc.aio.UsageError:
-                    return  # closed meanwhile
-                else:
-                    for learned in self._learn(status):
-                        begin(learned)
-                    # A broker that has named a leader has nothing new to say before the next election.
-                    request.after_term = status.term
-                    request.wait_ms = round(_INSIST_SECONDS * 1000) if status.leader_id else 0
-                    if wanted(status) and not found.done():
-                        leads = endpoint.leads = status.role == cluster_pb2.ROLE_LEADER
-                        # Who forwards may do so to any member. Brokers of release 0.1 know of no levels.
-                        level = status.highest_level if leads else status.level
-                        endpoint.first_protocol = level <= (0 if leads else 1)
-                        found.set_result(endpoint)
-                pause = min(max(_ASK_SECONDS[0], _ASK_SHARE * (loop.time() - since)), _ASK_SECONDS[1])
-                await asyncio.sleep(pause * (0.5 + self.effects.jitter() / 2))
-
-        def begin(endpoint: Endpoint) -> None:
-            task = loop.create_task(poll(endpoint))
-            task.add_done_callback(ended)
-            polls.append(task)
-
-        def ended(task: asyncio.Task[None]) -> None:
-            # A fault of ours must not look like a cluster without a leader.
-            failure = None if task.cancelled() else task.exception()
-            if failure is not None and not found.done():
-                found.set_exception(failure)
-
-        for endpoint in endpoints:
-            begin(endpoint)
-        try:
-            async with asyncio.timeout_at(deadline):
-                return await found
-        except TimeoutError:
-            # That somebody refuses tells more than that others are away.
-            why = next((refusal.message for refusal in refusals.values()), last[0])
-            raise DeadlineExceededError(
-                f"no leader found within {timeout:g} s: {why}", metadata={"last": why}
-            ) from None
-        finally:
-            await _cancel(polls)
+    def _is_nearest_to_leader(self, status: cluster_pb2.ClusterStatus) -> bool:
+        """Tell whether this broker leads, or follows a leader that is not to be looked for."""
+        if status.role == cluster_pb2.ROLE_LEADER:
+            return status.term >= self._term
+        hidden = not self._options.discover and status.leader_address not in self._endpoints
+        return hidden and self._knows_leader(status)
 
     def _learn(self, status: cluster_pb2.ClusterStatus) -> list[Endpoint]:
-        """Addresses of brokers not known yet."""
-        self._term = max(self._term, status.term)
+        """Note the term and its leader, and return the brokers that were not known yet."""
+        if status.term > self._term:
+            self._term = status.term
+            for endpoint in self._endpoints.values():
+                endpoint.leads = False
+            self.subscribed_at = None
+        if self._knows_leader(status) and status.leader_address in self._endpoints:
+            self._endpoints[status.leader_address].leads = True
         if not self._options.discover or self._closed:
             return []
         addresses = [member.client_address for member in status.members] + [status.leader_address]
@@ -532,7 +450,7 @@ class Connection:
                 endpoint = self.after(endpoint)  # a follower knows them as well, and has more time
             informed = False
             try:
-                status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), _PROBE_SECONDS)
+                status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), _TRY_SECONDS)
             except grpc.aio.AioRpcError as failure:
                 self.failed(endpoint, await endpoint.explain(failure))
                 continue
@@ -553,6 +471,7 @@ class Connection:
         for address in self._endpoints.keys() - present:
             endpoint = self._endpoints.pop(address)
             self._breakers.pop(endpoint, None)
+            self._searches.pop(endpoint, None)
             if self._preferred is endpoint:
                 self._preferred = None
             await endpoint.close(_FAREWELL_SECONDS)
@@ -572,33 +491,6 @@ def _loop_time() -> float:
     return asyncio.get_running_loop().time()
 
 
-def _refusal(error: HoldfastError, *, starts: bool) -> HoldfastError | None:
-    """The error to raise, if it makes no sense to ask this broker again."""
-    if isinstance(error, UnauthenticatedError | PermissionDeniedError):
-        return error
-    if starts and error.metadata.get("fault") == "tls":
-        return TlsError(error.message, metadata=error.metadata)
-    return None
-
-
 def _blames_broker(error: HoldfastError) -> bool:
     """Whether another broker may do better."""
     return error.retriable and not isinstance(error, OverloadedError | StorageFullError)
-
-
-async def _cancel(tasks: Sequence[asyncio.Task[Any]]) -> None:
-    for task in tasks:
-        task.cancel()
-    await settle(tasks)
-
-
-async def settle(tasks: Sequence[asyncio.Task[Any]]) -> None:
-    """Wait for cancelled tasks, whatever became of them."""
-    await asyncio.gather(*tasks, return_exceptions=True)
-    for task in tasks:
-        try:
-            task.result()
-        except BaseException as error:  # noqa: BLE001  (it was told by another way, or is of no interest)
-            # It would keep the frames it passed, and gRPC's calls with them, until the garbage collector
-            # runs: gRPC would live on after its last client, and a fork of this process would inherit it.
-            error.__traceback__ = None

@@ -75,7 +75,7 @@ class Endpoint:
         self._credentials = credentials
         #: It leads to a leader that may be of release 0.1; see ``first_protocol.py``.
         self.first_protocol = False
-        #: It was the leader when a search found it last.
+        #: It leads in the highest term that a broker has named.
         self.leads = False
         self._trust = TrustCheck(address, credentials)
         self._link = Link(partial(connect, address), credentials)

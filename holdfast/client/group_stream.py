@@ -9,9 +9,10 @@ from collections.abc import Callable
 import grpc
 
 from holdfast.client.backoff import Backoff
-from holdfast.client.connection import Connection, settle
+from holdfast.client.connection import Connection
 from holdfast.client.endpoint import Endpoint
 from holdfast.client.events import Disconnected, SubscriptionEvent
+from holdfast.client.tasks import cancel
 from holdfast.errors import ClosedError, HoldfastError, InternalError, NoLeaderError, UnavailableError
 from holdfast.v1 import bus_pb2
 
@@ -108,7 +109,7 @@ class GroupStream:
         while True:
             began = self._loop.time()
             try:
-                endpoint = await self._connection.shared_leader.find(patience)
+                endpoint = await self._connection.leader_to_subscribe(patience)
                 await self._serve(endpoint, backoff)
                 return  # it said all it had to say
             except HoldfastError as failed:
@@ -142,7 +143,7 @@ class GroupStream:
             self._loop.create_task(self._write(call)),
             self._loop.create_task(self._watch()),
         ]
-        self._connection.shared_leader.serves(endpoint, self._term)
+        self._connection.subscribed_at = endpoint
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             # Writing to a dead call does not tell why it died, reading does.
@@ -162,10 +163,8 @@ class GroupStream:
         except asyncio.InvalidStateError:
             raise UnavailableError(f"broker {endpoint.address} ended the subscription") from None
         finally:
-            self._connection.shared_leader.forget()
-            for task in tasks:
-                task.cancel()
-            await settle(tasks)
+            self._connection.subscribed_at = None  # its leader may be gone, or go unnoticed
+            await cancel(tasks)
             call.cancel()
 
     async def _watch(self) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from holdfast.client.connection import Connection, Tries, settle
+from holdfast.client.connection import Connection, Tries
 from holdfast.client.encoding import Value, to_value
 from holdfast.client.endpoint import GET_TOPIC, PUBLISH
 from holdfast.client.expiry import Expiry
@@ -25,6 +25,7 @@ from holdfast.client.pauses import Pauses
 from holdfast.client.publish_batches import RECORD_OVERHEAD, AckFuture
 from holdfast.client.publish_spans import PublishSpans
 from holdfast.client.record_traces import traces_of
+from holdfast.client.tasks import settle
 from holdfast.client.times import to_us
 from holdfast.client.types import Ack
 from holdfast.errors import (

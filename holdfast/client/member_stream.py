@@ -149,7 +149,7 @@ class MemberStream(GroupStream):
 
     async def _write(self, call: Stream) -> None:
         await self._send(call, self._greeting())
-        heartbeat = Alarm(self._flush_now)
+        heartbeat = Alarm(self._flush_now.set)
         try:
             await self._keep_writing(call, heartbeat)
         finally:

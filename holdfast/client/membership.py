@@ -9,12 +9,13 @@ from itertools import islice
 from types import TracebackType
 from typing import Self
 
-from holdfast.client.connection import Connection, settle
+from holdfast.client.connection import Connection
 from holdfast.client.events import AckRefused, SubscriptionEvent
 from holdfast.client.handed import Nack
 from holdfast.client.handlers.errors import MAX_DELAY
 from holdfast.client.inputs import check_least
 from holdfast.client.member_stream import MemberStream
+from holdfast.client.tasks import settle
 from holdfast.client.types import Record
 from holdfast.errors import (
     ClosedError,

@@ -14,7 +14,7 @@ import grpc
 
 from holdfast.client.backoff import Backoff
 from holdfast.client.batcher import Batcher
-from holdfast.client.connection import Connection, settle
+from holdfast.client.connection import Connection
 from holdfast.client.encoding import Value, to_value, to_values
 from holdfast.client.endpoint import GET_TOPIC, Endpoint
 from holdfast.client.expiry import Expiry
@@ -25,6 +25,7 @@ from holdfast.client.options import ClientOptions
 from holdfast.client.pauses import Pauses, scope
 from holdfast.client.publish_batches import RECORD_OVERHEAD, AckFuture, Delivery, PublishBatch, TopicQueue
 from holdfast.client.publish_spans import PublishSpans, ending
+from holdfast.client.tasks import cancel
 from holdfast.client.times import to_us
 from holdfast.client.types import BatchAck, PublishSummary
 from holdfast.errors import (
@@ -329,9 +330,7 @@ class Producer:
         tasks = [*self._lookups.values()]
         if self._runner is not None:
             tasks.append(self._runner)
-        for task in tasks:
-            task.cancel()
-        await settle(tasks)
+        await cancel(tasks)
         self._batcher.fail_all(error)
         self._expiry.close()
         if self._ticker is not None:
@@ -589,9 +588,7 @@ class Producer:
             self._sending = False
             if self._pause is not None:
                 self._pause.cancel()
-            for task in tasks:
-                task.cancel()
-            await settle(tasks)
+            await cancel(tasks)
             call.cancel()
 
     async def _write(self, call: _Stream) -> None:

@@ -4,38 +4,34 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 #: What was seen so many seconds ago is not looked for again.
 FRESH_SECONDS = 0.25
 
 
-_Question = TypeVar("_Question")
-
-
-class SharedLook(Generic[_Question]):
+class SharedLook:
     """Asks once for all subscriptions of a client whether there is a newer leader.
 
     Each of them asks when the program has stood still: a hundred must not ask every broker a hundred times.
 
     Args:
-        look: answers a question, such as whether there is a leader of a later term than a given one.
+        look: tells whether there is a leader of a later term than a given one.
     """
 
-    def __init__(self, look: Callable[[_Question], Awaitable[bool]]) -> None:
+    def __init__(self, look: Callable[[int], Awaitable[bool]]) -> None:
         self._look = look
-        self._question: _Question | None = None
+        self._term: int | None = None
         self._began = 0.0
         self._task: asyncio.Task[bool] | None = None
 
-    async def shared(self, question: _Question) -> bool:
+    async def shared(self, term: int) -> bool:
         """The answer of the look that is under way or has just been made, else of one that begins now."""
         now = asyncio.get_running_loop().time()
         task = self._task
         stale = task is not None and task.done() and now - self._began >= FRESH_SECONDS
-        if task is None or stale or self._question != question:
-            task = self._task = asyncio.ensure_future(self._ask(question))
-            self._question, self._began = question, now
+        if task is None or stale or self._term != term:
+            task = self._task = asyncio.ensure_future(self._ask(term))
+            self._term, self._began = term, now
         # Who asked may be cancelled; the others still wait.
         return await asyncio.shield(task)
 
@@ -45,5 +41,5 @@ class SharedLook(Generic[_Question]):
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
 
-    async def _ask(self, question: _Question) -> bool:
-        return await self._look(question)
+    async def _ask(self, term: int) -> bool:
+        return await self._look(term)

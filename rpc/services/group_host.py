@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 
+from holdfast.alarm import Alarm
 from holdfast.cluster.commands import check_op
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.group.claims import Claim
@@ -59,10 +60,7 @@ class GroupHost:
         self._bridge = bridge
         self._settings = settings
         self._loop = asyncio.get_running_loop()
-        self._timer: asyncio.TimerHandle | None = None
-        self._timer_at = (
-            0.0  # kept here: of a time that has come, uvloop gives a handle that does not say when
-        )
+        self._alarm = Alarm(self._tick)
         self._waits: set[asyncio.Task[None]] = set()
         #: Why it is over; None: it is not.
         self.ended: HoldfastError | None = None
@@ -84,7 +82,7 @@ class GroupHost:
                 damaged=self._damaged,
             ),
             self._loop.time,
-            self._alarm,
+            self._tick_by,
         )
         bridge.inform(self)
         bridge.follow_groups(self._changed)
@@ -95,8 +93,7 @@ class GroupHost:
         self._bridge.inform(None)
         self._bridge.follow_groups(None)
         self.live.end_all(error)
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.cancel()
         for task in self._waits:
             task.cancel()
 
@@ -204,17 +201,11 @@ class GroupHost:
 
     # -- times --------------------------------------------------------------------
 
-    def _alarm(self, at: float) -> None:
-        if self.ended is not None:
-            return
-        if self._timer is not None:
-            if self._timer_at <= at:
-                return
-            self._timer.cancel()
-        self._timer, self._timer_at = self._loop.call_at(at, self._tick), at
+    def _tick_by(self, at: float) -> None:
+        if self.ended is None:
+            self._alarm.ring_by(at)
 
     def _tick(self) -> None:
-        self._timer = None
         if self.ended is not None:
             return
         try:
@@ -225,7 +216,7 @@ class GroupHost:
             logger.exception("what was due in a group failed unexpectedly")
             at = self._loop.time() + _AFTER_A_FAULT_S
         if at is not None:
-            self._alarm(at)
+            self._tick_by(at)
 
 
 class SessionClaim:

@@ -81,7 +81,7 @@ class MemberSession:
         self._egress = egress
         self._heartbeat_s = settings.first_heartbeat
         self._loop = asyncio.get_running_loop()
-        self._alarm = Alarm(wake)
+        self._alarm = Alarm(wake.set)
         #: Acks that wait until the next delivery has left.
         self._put_off: bus_pb2.SubscribeRequest | None = None
         self._notice_due = session.holder.credits == 0

@@ -9,7 +9,7 @@ from holdfast.alarm import Alarm
 def test_a_timer_is_replaced_only_by_a_sooner_one(monkeypatch) -> None:
     loop, event = Mock(), asyncio.Event()
     monkeypatch.setattr(asyncio, "get_running_loop", lambda: loop)
-    alarm = Alarm(event)
+    alarm = Alarm(event.set)
     for at in (5.0, 6.0, 4.0):
         alarm.ring_by(at)
     loop.call_at.call_args.args[1]()

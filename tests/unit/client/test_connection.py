@@ -13,6 +13,7 @@ from google.rpc import error_details_pb2, status_pb2
 
 import holdfast
 from holdfast.client.backoff import Backoff
+from holdfast.client.broker_search import BrokerSearch
 from holdfast.client.connection import Connection, Tries, parse_endpoints
 from holdfast.client.effects import REAL
 from holdfast.client.endpoint import GET_STATUS
@@ -179,10 +180,9 @@ async def test_a_broker_that_does_not_answer_is_given_more_time() -> None:
         return ClusterStatus(role=ROLE_LEADER, term=1)
 
     endpoint = Mock(address="a:1", unary=unary, explain=AsyncMock(return_value=UnavailableError("late")))
-    connection = Connection(["a:1"], ClientOptions())
-    since = asyncio.get_running_loop().time()
-    assert await connection._first([endpoint], lambda status: status.term == 1, 20.0, since) is endpoint
-    assert given == [0.5, 1.0, 2.0, 4.0, 8.0]
+    search = BrokerSearch([endpoint], lambda status: status.term == 1, lambda _: [], lambda: 0.0)
+    assert await search.result(20.0) is endpoint
+    assert given == [4.0, 8.0, 16.0, 16.0, 16.0]
 
 
 async def test_a_silent_leader_is_not_asked_who_leads() -> None:

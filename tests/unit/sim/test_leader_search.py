@@ -37,6 +37,7 @@ def test_a_long_outage_is_no_storm_of_questions_and_ends_soon(monkeypatch: pytes
             await asyncio.sleep(2.0)  # whoever led has noticed
             asked.clear()
             waiting = asyncio.ensure_future(bus.publish("t", b"1"))
+            bus.subscribe("t", "g")
             await asyncio.sleep(OUTAGE_S)
             questions = len(asked)
             sim.network.heal_all()
@@ -44,8 +45,7 @@ def test_a_long_outage_is_no_storm_of_questions_and_ends_soon(monkeypatch: pytes
                 await asyncio.sleep(0.01)
             elected = sim.world.now
             await waiting
-            # Three brokers; quickly at first, then four to eight times a second each.
-            assert 3 * 4 * (OUTAGE_S - 1) < questions < 3 * (8 * OUTAGE_S + 15)
+            assert questions <= 3 * (OUTAGE_S + 3), "producer and subscription ask each broker once a second"
             return sim.world.now - elected
 
     process = front.process("c")

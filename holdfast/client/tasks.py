@@ -1,0 +1,26 @@
+"""Ends tasks so that they keep none of gRPC's calls alive."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any
+
+
+async def cancel(tasks: Sequence[asyncio.Task[Any]]) -> None:
+    """Cancel tasks, and wait for their end."""
+    for task in tasks:
+        task.cancel()
+    await settle(tasks)
+
+
+async def settle(tasks: Sequence[asyncio.Task[Any]]) -> None:
+    """Wait for cancelled tasks, whatever became of them."""
+    await asyncio.gather(*tasks, return_exceptions=True)
+    for task in tasks:
+        try:
+            task.result()
+        except BaseException as error:  # noqa: BLE001  (it was told by another way, or is of no interest)
+            # It would keep the frames it passed, and gRPC's calls with them, until the garbage collector
+            # runs: gRPC would live on after its last client, and a fork of this process would inherit it.
+            error.__traceback__ = None
