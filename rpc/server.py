@@ -13,7 +13,7 @@ from typing import Any
 import grpc
 
 from holdfast.errors import ConfigurationError, PortInUseError
-from holdfast.rpc import descriptors
+from holdfast.rpc import call_intake, descriptors
 from holdfast.rpc.access.caller import Port
 from holdfast.rpc.certificates import Certificates, Files
 from holdfast.rpc.logs import quiet_grpc
@@ -51,6 +51,11 @@ URGENT = (
     "/holdfast.v1.Cluster/GetStatus",
     "/holdfast.v1.EventBus/Settle",
     "/holdfast.v1.EventBus/Transact",
+    "/grpc.health.v1.Health/Check",
+    # What clients need to go on at a new leader.
+    "/holdfast.v1.Topics/GetTopic",
+    "/holdfast.v1.EventBus/PublishStream",
+    "/holdfast.v1.EventBus/Subscribe",
 )
 
 
@@ -67,14 +72,14 @@ def create(read_ahead_bytes: int = Limits().read_ahead_bytes, *, ports: int = 1)
     # gRPC counts for each port by itself.
     most = ("grpc.max_allowed_incoming_connections", descriptors.most_connections(ports))
     window = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", read_ahead_bytes))
-    return grpc.aio.server(options=(*OPTIONS, most, *window))
+    return call_intake.server((*OPTIONS, most, *window))
 
 
 def queue_apart(server: grpc.aio.Server, handlers: Iterable[Any], paths: Iterable[str] = URGENT) -> None:
     """Have the calls of each of these methods wait in a queue of its own; before the server starts.
 
     gRPC takes a new call out of a queue in about five turns of the event loop. With much to do in each turn,
-    a few publishes in the queue hold up a status call for seconds.
+    a few publishes in the queue hold up a status call for seconds. See also ``call_intake``.
 
     Args:
         handlers: generic ones, that serve these methods.

@@ -107,9 +107,9 @@ class Gauges:
 
     async def _look(self, node: str) -> None:
         scene, target = self._scene, self._scene.target
-        serving = 0
+        serving = target.pid(node)
         while True:
-            if not (pid := target.pid(node)):
+            if not target.pid(node):
                 await asyncio.sleep(_INTERVAL_S)
                 continue
             at, began = scene.now(), time.monotonic()
@@ -117,8 +117,10 @@ class Gauges:
             status = await asyncio.to_thread(target.status, node, _PATIENCE_S)
             took = time.monotonic() - began
             if status is not None:
-                serving = pid
-                self.answers[node].append((at, took * 1e3))
+                # A call to a broker that is killed, or just starts, waits until one listens.
+                if target.pid(node) == serving:
+                    self.answers[node].append((at, took * 1e3))
+                serving = target.pid(node)
                 if not self.terms or status.term > self.terms[-1]:
                     self.terms.append(status.term)
             elif took >= _PATIENCE_S / 2 and target.pid(node) == serving:
