@@ -23,17 +23,17 @@ logger = logging.getLogger("holdfast.broker")
 
 #: After a failed engine or a second signal, the process ends by force after this long.
 _LAST_RESORT_S = 10.0
-_SWITCH_INTERVAL_S = 0.0002
+#: Engine and event loop take the interpreter from each other after so long. With 0.2 ms they switch so often
+#: that a busy broker stores a fifth fewer small publishes; with Python's 5 ms a publish beside readers of
+#: decoded records takes half as long again.
+SWITCH_INTERVAL_S = 0.001
 #: How often free memory and open files are looked at.
 _TIDY_S = 2.0
 
 
 def run(settings: Settings) -> None:
     """See ``broker.run``."""
-    # The engine and the loop hand work to each other within microseconds; the
-    # default of 5 ms would let whoever runs keep the other waiting that long.
-    # Still shorter intervals (50 and 10 µs) gain nothing.
-    sys.setswitchinterval(_SWITCH_INTERVAL_S)
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
     keep_freed_memory()
     descriptors.raise_limit()
     logs.configure(settings.log, settings.node_id)

@@ -27,6 +27,7 @@ from holdfast.records import check_batch, encode_batch
 from holdfast.rpc.clock import SystemClock
 from holdfast.rpc.malloc import keep_freed_memory
 from holdfast.rpc.peer.tcp import TcpTransport
+from holdfast.rpc.process import SWITCH_INTERVAL_S
 from holdfast.storage.identity import open_store
 from holdfast.v1 import log_pb2
 
@@ -64,7 +65,7 @@ def node(
     folder: str, node_id: str, ports: list[int], sizes: list[int], rounds: int, seconds: float
 ) -> Engines:
     """One of the three: the leader measures and returns; the others run until they are killed."""
-    sys.setswitchinterval(0.0002)
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
     keep_freed_memory()
     clock, sink = SystemClock(), _Sink()
     links = {name: ("127.0.0.1", port) for name, port in zip(_NODES, ports, strict=True)}

@@ -19,6 +19,7 @@ from benchmarks.limits.apart import Apart
 from holdfast.client.options import CHANNEL_OPTIONS
 from holdfast.rpc import server as grpc_server
 from holdfast.rpc.malloc import keep_freed_memory
+from holdfast.rpc.process import SWITCH_INTERVAL_S
 from holdfast.rpc.settings import Address
 
 _PATH = "/limits.Alone/"
@@ -74,7 +75,7 @@ async def _serve() -> None:
 
 def serve() -> dict[str, int]:
     """The server's process: says its port, and ends with the next line it is given."""
-    sys.setswitchinterval(0.0002)
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
     keep_freed_memory()
     gc.freeze()
     uvloop.run(_serve())
