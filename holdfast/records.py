@@ -9,12 +9,12 @@ statement per record would cost more than the rest of a broker's work.
 from __future__ import annotations
 
 import threading
+from array import array
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from functools import cache, lru_cache
-from itertools import starmap
-from operator import add, attrgetter, lt
+from itertools import accumulate, compress
+from operator import add
 
 import google_crc32c
 import xxhash
@@ -23,11 +23,10 @@ from google.protobuf.message import DecodeError, EncodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from holdfast.errors import CorruptBatchError, MalformedBatchError, RecordTooLargeError
+from holdfast.header_column import HeaderColumn, encode_headers
+from holdfast.header_column import Headers as Headers  # noqa: PLC0414  (others import it from here)
 from holdfast.v1 import records_pb2
 from holdfast.wire_format import OpenBatch, ValueColumn, find_values, join_values, open_batch, varint
-
-#: Headers of one record: names may repeat, order is kept.
-Headers = Sequence[tuple[str, bytes]]
 
 _MIN_TIME = -(1 << 63)
 _MAX_TIME = (1 << 63) - 1
@@ -39,12 +38,11 @@ _ZSTD_LEVEL = 3
 _ZSTD_WINDOW = 16 << 20
 #: From this size of its values on a column is read and written in place; below, protobuf is faster.
 _IN_PLACE_BYTES = 32 << 10
+#: Translates the last byte of a varint to 1, and all others to 0.
+_ENDS_VARINT = bytes(byte < 0x80 for byte in range(256))
 
 _crc32c = google_crc32c.value
 _hash_key = xxhash.xxh64_intdigest
-_header_index = attrgetter("index")
-_header_pair = attrgetter("name", "value")
-_header_bytes = records_pb2.RecordHeaders.ByteSize
 
 
 class Compression(IntEnum):
@@ -94,10 +92,20 @@ class DecodedBatch:
     Every column has ``count`` entries; do not change the lists.
     """
 
-    __slots__ = ("_column", "_headers", "_keys", "_records", "_timestamps", "_values", "count")
+    __slots__ = (
+        "_column",
+        "_headers",
+        "_keys",
+        "_records",
+        "_timestamps",
+        "_values",
+        "count",
+        "header_column",
+    )
 
     def __init__(self, records: records_pb2.Records, count: int, column: ValueColumn | None = None) -> None:
         self.count = count
+        self.header_column = HeaderColumn(records, count) if records.headers else None
         self._records = records
         #: Where the values are, when ``records`` holds the other columns only.
         self._column = column
@@ -117,7 +125,7 @@ class DecodedBatch:
     @property
     def has_headers(self) -> bool:
         """False when no record has headers."""
-        return len(self._records.headers) > 0
+        return self.header_column is not None
 
     @property
     def values(self) -> list[bytes]:
@@ -145,11 +153,8 @@ class DecodedBatch:
     def headers(self) -> list[Headers]:
         """One sequence of (name, value) pairs per record; empty for most."""
         if self._headers is None:
-            column: list[Headers] = [()] * self.count
-            # Slices: a loop over a repeated field ends with an exception, which costs more than a header.
-            for entry in self._records.headers[:]:
-                column[entry.index] = tuple(map(_header_pair, entry.headers[:]))
-            self._headers = column
+            column = self.header_column
+            self._headers = [()] * self.count if column is None else column.decode()
         return self._headers
 
     def header(self, name: str) -> list[bytes]:
@@ -224,7 +229,7 @@ def encode_parts(
         )
         payload = records.SerializeToString()
         if headers is not None and any(headers):
-            payload += _encode_headers(headers)
+            payload += encode_headers(headers)
         if in_place:
             payload = join_values(values, payload)
     except (TypeError, ValueError, EncodeError) as error:
@@ -234,6 +239,36 @@ def encode_parts(
     elif compression != records_pb2.COMPRESSION_NONE:
         raise MalformedBatchError(f"unknown compression {compression}")
     return _envelope(count, int(compression), payload)
+
+
+class BatchCutter:
+    """Makes batches of consecutive records of a decoded one, from slices of its encoded columns."""
+
+    __slots__ = ("_base", "_columns", "_delta_starts", "_deltas", "_headers")
+
+    def __init__(self, batch: DecodedBatch) -> None:
+        make, whole = records_pb2.Records, batch._records
+        #: Values and keys as they are on the wire, and where those of each record begin.
+        self._columns = [(make(values=batch.values).SerializeToString(), _starts(batch.values))]
+        if batch.has_keys:
+            self._columns.append((make(keys=batch.keys).SerializeToString(), _starts(batch.keys)))
+        self._base = make(base_timestamp_us=whole.base_timestamp_us).SerializeToString()
+        # A packed field is varints only: its tag, its length, and then one for each record.
+        self._deltas = make(timestamp_deltas_us=whole.timestamp_deltas_us[:]).SerializeToString()
+        ends = compress(range(1, len(self._deltas) + 1), self._deltas.translate(_ENDS_VARINT))
+        self._delta_starts = array("I", ends)[1:]
+        self._headers = batch.header_column
+
+    def cut(self, first: int, end: int) -> bytes:
+        """Serialise a RecordBatch of the records from ``first`` up to ``end``; at least one."""
+        parts = [column[starts[first] : starts[end]] for column, starts in self._columns]
+        parts.append(self._base)
+        if self._deltas:
+            deltas = self._deltas[self._delta_starts[first] : self._delta_starts[end]]
+            parts += (self._deltas[:1], varint(len(deltas)), deltas)
+        if self._headers is not None:
+            parts.append(self._headers.cut(first, end))
+        return b"".join(_envelope(end - first, Compression.NONE, b"".join(parts)))
 
 
 def decode_batch(data: bytes | OpenBatch, *, max_bytes: int = 64 << 20) -> DecodedBatch:
@@ -301,6 +336,7 @@ def check_batch(
     if records.headers:
         _check_headers(
             records,
+            count,
             limits.max_headers if max_headers is None else max_headers,
             limits.max_header_bytes if max_header_bytes is None else max_header_bytes,
         )
@@ -316,6 +352,13 @@ def check_batch(
 # -- encoding ------------------------------------------------------------------
 
 
+def _starts(column: Sequence[bytes]) -> Sequence[int]:
+    """List where each entry of an encoded column begins, and where the last one ends."""
+    lengths = list(map(len, column))
+    encoded = {length: 1 + _varint(length) + length for length in set(lengths)}
+    return array("I", accumulate(map(encoded.__getitem__, lengths), initial=0))
+
+
 def _encode_times(timestamps_us: Sequence[int] | int | None, count: int) -> tuple[int, list[int] | None]:
     if timestamps_us is None:
         return 0, None
@@ -327,73 +370,6 @@ def _encode_times(timestamps_us: Sequence[int] | int | None, count: int) -> tupl
     if timestamps_us.count(base) == count:
         return base, None
     return base, [time_us - base for time_us in timestamps_us]
-
-
-def _encode_headers(headers: Sequence[Headers | None]) -> bytes:
-    """The column of headers, by hand: messages would cost ten times as much.
-
-    Records that were published together often have the same ones: a run of these is put together by one call.
-    """
-    parts: list[bytes] = []
-    first, last = 0, headers[0]
-    for index, pairs in enumerate(headers):
-        if pairs is not last:
-            if last:
-                _encode_run(parts, first, index, last)
-            first, last = index, pairs
-    if last:
-        _encode_run(parts, first, len(headers), last)
-    return b"".join(parts)
-
-
-def _encode_run(parts: list[bytes], first: int, end: int, headers: Headers) -> None:
-    """Add the same headers for the records from ``first`` up to ``end``."""
-    encoded = b"".join(starmap(_encode_header, headers))
-    if end - first == 1:
-        parts += (_encode_entry(first, len(encoded)), encoded)
-        return
-    while first < end:
-        numbers = _indexes()[first:end] or [_encode_index(first)]
-        # Equally long numbers make equally long entries.
-        length = len(numbers[0])
-        if len(numbers[-1]) != length:
-            numbers = [number for number in numbers if len(number) == length]
-        head = b"\x2a" + varint(length + len(encoded))
-        parts += (head, (encoded + head).join(numbers), encoded)
-        first += len(numbers)
-
-
-@lru_cache(4096)
-def _encode_entry(index: int, size: int) -> bytes:
-    """Encode all of a record's entry that comes before its headers, which have this size."""
-    number = _encode_index(index)
-    return b"\x2a" + varint(len(number) + size) + number
-
-
-def _encode_index(index: int) -> bytes:
-    return b"\x08" + varint(index) if index else b""
-
-
-@cache
-def _indexes() -> list[bytes]:
-    """The encoded indexes of a batch of the SDK; made when first needed, for that takes a millisecond."""
-    return [_encode_index(index) for index in range(4096)]
-
-
-def _encode_header(name: str, value: bytes) -> bytes:
-    if type(value) is not bytes:
-        raise TypeError(f"the value of header {name!r} is not bytes")
-    return _encode_name(name, len(value)) + value
-
-
-@lru_cache(1024)
-def _encode_name(name: str, size: int) -> bytes:
-    """All of a header that comes before its value: names and lengths are mostly the same."""
-    text = str.encode(name)
-    start = b"\x0a" + varint(len(text)) + text if text else b""
-    if size:
-        start += b"\x12" + varint(size)
-    return b"\x12" + varint(len(start) + size) + start
 
 
 def _envelope(count: int, compression: int, payload: bytes) -> tuple[bytes, bytes]:
@@ -500,19 +476,16 @@ def _check_columns(records: records_pb2.Records, count: int, column: ValueColumn
     times = len(records.timestamp_deltas_us)
     if times and times != count:
         raise MalformedBatchError(f"{times} timestamps for {count} values")
-    if records.headers:
-        indexes = list(map(_header_index, records.headers[:]))
-        if indexes[-1] >= count or not all(map(lt, indexes, indexes[1:])):
-            raise MalformedBatchError("header indexes must ascend and stay below the record count")
 
 
-def _check_headers(records: records_pb2.Records, max_headers: int, max_header_bytes: int) -> None:
+def _check_headers(records: records_pb2.Records, count: int, max_headers: int, max_header_bytes: int) -> None:
     # An entry this small exceeds no limit whatever it holds; most are.
     unsuspicious = min(max_header_bytes, max_headers * _MIN_HEADER_ENCODED, _MAX_HEADER_NAME_BYTES)
-    entries = records.headers[:]
-    for entry, encoded in zip(entries, map(_header_bytes, entries), strict=True):
-        if encoded > unsuspicious:
-            _check_record_headers(entry, max_headers, max_header_bytes)
+    bodies = HeaderColumn(records, count).bodies
+    if max(map(len, bodies)) > unsuspicious:
+        for entry, body in zip(records.headers[:], bodies, strict=True):
+            if len(body) > unsuspicious:
+                _check_record_headers(entry, max_headers, max_header_bytes)
 
 
 def _check_record_headers(entry: records_pb2.RecordHeaders, max_headers: int, max_header_bytes: int) -> None:

@@ -1,0 +1,165 @@
+"""Reads and writes the headers of a batch, mostly without a message object for each record; a leaf module.
+
+In a traced program every record has a header, and such an object costs more than the rest of a record.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from functools import cache, lru_cache
+from itertools import chain, repeat, starmap
+from operator import attrgetter, lt, sub
+
+from holdfast.errors import MalformedBatchError
+from holdfast.v1 import header_views_pb2, records_pb2
+from holdfast.wire_format import varint
+
+#: Headers of one record: names may repeat, order is kept.
+Headers = Sequence[tuple[str, bytes]]
+
+#: Fewer entries, and those of less than one record in so many, are read faster one by one.
+_MANY = 8
+
+_pair = attrgetter("name", "value")
+
+
+class HeaderColumn:
+    """The headers of a batch of ``count`` records, of which at least one has some.
+
+    Attributes:
+        indexes: of the records that have an entry, ascending.
+        bodies: for each of them its encoded headers.
+
+    Raises:
+        MalformedBatchError: the indexes do not ascend, or are no records'.
+    """
+
+    __slots__ = ("_count", "_records", "bodies", "indexes")
+
+    def __init__(self, records: records_pb2.Records, count: int) -> None:
+        self._records = records
+        self._count = count
+        indexes, entries = _entries(records, count)
+        self.indexes = indexes
+        if len(indexes) != len(entries) or indexes[-1] >= count or not all(map(lt, indexes, indexes[1:])):
+            raise MalformedBatchError("header indexes must ascend and stay below the record count")
+        known = _indexes()
+        numbers = map(known.__getitem__, indexes) if count <= len(known) else map(_encode_index, indexes)
+        self.bodies = list(map(bytes.removeprefix, entries, numbers))
+
+    def decode(self) -> list[Headers]:
+        """List the headers of each record; records with the same ones share them."""
+        places = dict(zip(self.bodies, range(len(self.bodies)), strict=True))
+        found = self._decode_distinct(places)
+        if len(found) < len(self.bodies):
+            found = list(map(dict(zip(places, found, strict=True)).__getitem__, self.bodies))
+        if len(found) == self._count:
+            return found
+        column: list[Headers] = [()] * self._count
+        for index, headers in zip(self.indexes, found, strict=True):
+            column[index] = headers
+        return column
+
+    def _decode_distinct(self, places: dict[bytes, int]) -> list[Headers]:
+        # Slices: a loop over a repeated field ends with an exception, which costs more than a header.
+        entries = self._records.headers
+        if len(places) >= _MANY and len(entries[0].headers) == 1 and b"" not in places:
+            joined = records_pb2.RecordHeaders.FromString(b"".join(places)).headers
+            if len(joined) == len(places):  # each has one
+                return list(zip(map(_pair, joined[:])))
+        distinct = entries[:] if len(places) == len(entries) else [entries[at] for at in places.values()]
+        return [tuple(map(_pair, entry.headers[:])) for entry in distinct]
+
+    def cut(self, first: int, end: int) -> bytes:
+        """Encode the column of a batch that has the records from ``first`` up to ``end``."""
+        part = slice(bisect_left(self.indexes, first), bisect_left(self.indexes, end))
+        bodies = self.bodies[part]
+        heads = map(_encode_entry, map(sub, self.indexes[part], repeat(first)), map(len, bodies))
+        return b"".join(chain.from_iterable(zip(heads, bodies, strict=True)))
+
+
+def _entries(records: records_pb2.Records, count: int) -> tuple[list[int], list[bytes]]:
+    """List the indexes of all entries, and these serialised anew: encoders may order fields as they like.
+
+    An index 0 that is not the first may be left out.
+    """
+    records.DiscardUnknownFields()
+    if len(records.headers) < max(_MANY, count // _MANY):
+        few = records.headers[:]
+        return [entry.index for entry in few], [entry.SerializeToString() for entry in few]
+    wire = records.SerializeToString()
+    indexes = header_views_pb2.HeaderIndexesView.FromString(wire).merged.indexes[:]
+    entries = header_views_pb2.EncodedHeadersView.FromString(wire).entries[:]
+    return indexes if records.headers[0].index else [0, *indexes], entries
+
+
+def encode_headers(headers: Sequence[Headers | None]) -> bytes:
+    """Encode the column of headers by hand: messages would cost ten times as much.
+
+    Records that were published together often have the same ones: a run of these is put together by one call.
+    """
+    parts: list[bytes] = []
+    first, last = 0, headers[0]
+    for index, pairs in enumerate(headers):
+        if pairs is not last:
+            if last:
+                _encode_run(parts, first, index, last)
+            first, last = index, pairs
+    if last:
+        _encode_run(parts, first, len(headers), last)
+    return b"".join(parts)
+
+
+def _encode_run(parts: list[bytes], first: int, end: int, headers: Headers) -> None:
+    """Add the same headers for the records from ``first`` up to ``end``."""
+    if len(headers) == 1:
+        name, value = headers[0]
+        encoded = _encode_header(name, value)
+    else:
+        encoded = b"".join(starmap(_encode_header, headers))
+    if end - first == 1:
+        parts += (_encode_entry(first, len(encoded)), encoded)
+        return
+    while first < end:
+        numbers = _indexes()[first:end] or [_encode_index(first)]
+        # Equally long numbers make equally long entries.
+        length = len(numbers[0])
+        if len(numbers[-1]) != length:
+            numbers = [number for number in numbers if len(number) == length]
+        head = b"\x2a" + varint(length + len(encoded))
+        parts += (head, (encoded + head).join(numbers), encoded)
+        first += len(numbers)
+
+
+@lru_cache(4096)
+def _encode_entry(index: int, size: int) -> bytes:
+    """Encode all of a record's entry that comes before its headers, which have this size."""
+    number = _encode_index(index)
+    return b"\x2a" + varint(len(number) + size) + number
+
+
+def _encode_index(index: int) -> bytes:
+    return b"\x08" + varint(index) if index else b""
+
+
+@cache
+def _indexes() -> list[bytes]:
+    """The encoded indexes of a batch of the SDK; made when first needed, for that takes a millisecond."""
+    return [_encode_index(index) for index in range(4096)]
+
+
+def _encode_header(name: str, value: bytes) -> bytes:
+    if type(value) is not bytes:
+        raise TypeError(f"the value of header {name!r} is not bytes")
+    return _encode_name(name, len(value)) + value
+
+
+@lru_cache(1024)
+def _encode_name(name: str, size: int) -> bytes:
+    """All of a header that comes before its value: names and lengths are mostly the same."""
+    text = str.encode(name)
+    start = b"\x0a" + varint(len(text)) + text if text else b""
+    if size:
+        start += b"\x12" + varint(size)
+    return b"\x12" + varint(len(start) + size) + start
