@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any
 
 import grpc
-from grpc._cython import cygrpc  # type: ignore[import-untyped]
+from grpc._cython import cygrpc  # type: ignore[attr-defined]
 
 #: Calls of one method that may be taken in together. Their messages stay with gRPC until they are served.
 AT_ONCE = 16

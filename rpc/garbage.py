@@ -60,7 +60,7 @@ class Collector:
 
 
 def take_over(stand_still: StandStill) -> asyncio.Task[None]:
-    """Take over this process's garbage collection, until the returned task is cancelled."""
+    """Take over this process's garbage collection for good, and return the task that collects."""
     # What a broker is made of stays, and need not be looked at again.
     gc.collect()
     gc.freeze()

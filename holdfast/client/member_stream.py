@@ -105,7 +105,7 @@ class MemberStream(GroupStream):
         #: Callers that wait until what was said is durable.
         self._awaiting = 0
         #: The last Settle said that nobody waits for it.
-        self._put_off = False
+        self._said_may_wait = False
         self._heartbeat_s = 1.0
         self._said = 0.0
         #: Names this connection in transactions; empty between connections.
@@ -189,16 +189,16 @@ class MemberStream(GroupStream):
     def _messages(self) -> Iterator[bus_pb2.SubscribeRequest]:
         """What there is to say now, each message made when the one before it is sent."""
         handed = self._handed
-        settles = handed.collect(even_empty=self._awaiting > 0 and self._put_off and handed.unconfirmed)
+        settles = handed.collect(even_empty=self._awaiting > 0 and self._said_may_wait and handed.unconfirmed)
         if settles:
             settles[-1].credits = self._grant()
         for message in settles:
-            message.may_wait = self._put_off = not self._awaiting
+            message.may_wait = self._said_may_wait = not self._awaiting
             yield bus_pb2.SubscribeRequest(settle=message)
         if self._going:
             yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=self._going))
             self._going = []
-        if self._paused_there != self._paused:
+        if self._paused_there != self._paused and not self._leaving:  # a Leave pauses, too
             self._paused_there = self._paused
             yield bus_pb2.SubscribeRequest(pause=bus_pb2.PauseRequest(paused=self._paused_there))
             self._granted = 0  # a pause takes them back
@@ -235,9 +235,14 @@ class MemberStream(GroupStream):
             if self._stood_still(now) and not response.HasField("heartbeat"):
                 await self._check_leader()
                 self._turned = self._loop.time()
-            if self._hear(response) == "assignment":
+            kind = self._hear(response)
+            if kind == "assignment":
                 self._connected(call, backoff)
                 self._flush_now.set()
+            elif kind == "delivery" and not self._granted:
+                # The broker waits for credits, and to begin a read takes gRPC a twentieth of a round trip.
+                await asyncio.sleep(0)  # the application's turn
+                await asyncio.sleep(0)  # the writer's
 
     def _hear(self, response: bus_pb2.SubscribeResponse) -> str | None:
         """Take a message; its kind."""

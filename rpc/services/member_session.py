@@ -83,7 +83,7 @@ class MemberSession:
         self._loop = asyncio.get_running_loop()
         self._alarm = Alarm(wake.set)
         #: Acks that wait until the next delivery has left.
-        self._put_off: bus_pb2.SubscribeRequest | None = None
+        self._deferred_settle: bus_pb2.SubscribeRequest | None = None
         self._notice_due = session.holder.credits == 0
         #: When what became durable is told by itself.
         self._news_at: float | None = None
@@ -96,7 +96,7 @@ class MemberSession:
         """Take the acks that were read, and let go of the timer; before the session leaves its group."""
         self._alarm.cancel()
         try:
-            self._take_put_off()
+            self._take_deferred()
         except HoldfastError:
             self.garbage = True
 
@@ -142,13 +142,13 @@ class MemberSession:
     async def _send_then_settle(self, request: bus_pb2.SubscribeRequest) -> None:
         """Take a Settle's credits first, and its acks while the member works on the next records."""
         credits, request.settle.credits = request.settle.credits, 0
-        self._put_off = request
+        self._deferred_settle = request
         self._live.credit(self._session, credits)
         await asyncio.sleep(0)  # ``messages`` has its turn
-        self._take_put_off()
+        self._take_deferred()
 
-    def _take_put_off(self) -> None:
-        request, self._put_off = self._put_off, None
+    def _take_deferred(self) -> None:
+        request, self._deferred_settle = self._deferred_settle, None
         if request is not None:
             self._take(request)
 
@@ -296,8 +296,9 @@ class MemberSession:
         if session.ended is not None:
             return None
         wanted = settings.decoded_message_bytes if self._records else settings.default_message_bytes
+        room = self._egress.allowance(wanted)
         with self._store.read() as reader:
-            return self._live.fetch(reader, session, self._egress.allowance(wanted))
+            return self._live.fetch(reader, session, room, settles_next=self._deferred_settle is not None)
 
     def _serialise(self, fetched: Fetched) -> bytes:
         if self._emit is not None:

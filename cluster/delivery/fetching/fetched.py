@@ -12,9 +12,12 @@ from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from, runs
 from holdfast.cluster.delivery.log.reading import Slice
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.records import encode_batch
+from holdfast.storage.partitions import IndexRow
 
 #: A part of a batch larger than this, in bytes, that is less than half of it is cut out.
 LARGE_BATCH = 16 << 10
+#: Shorter runs, such as a record that is retried, do not pay for encoding their whole batch.
+_LONG_RUN = 8
 
 
 class Picked(NamedTuple):
@@ -95,6 +98,8 @@ def _of_one(columns: Columns, offsets: list[int]) -> bytes:
     first, end = offsets[0] - columns.base, offsets[-1] + 1 - columns.base
     taken: Callable[[Any], Any]
     if end - first == len(offsets):
+        if _LONG_RUN <= len(offsets) < columns.batch.count and (cutter := columns.cutter) is not None:
+            return cutter.cut(first, end)
         taken = itemgetter(slice(first, end))
     else:
         taken = itemgetter(*[offset - columns.base for offset in offsets])
@@ -131,6 +136,6 @@ def as_slices(picks: list[Pick], stored: Mapping[Columns, bytes]) -> list[Slice]
     return slices
 
 
-def is_small_part(it: Slice) -> bool:
-    """It is worth cutting out: the rest of the batch would go along for nothing."""
-    return it.row.length > LARGE_BATCH and 2 * it.records < it.row.count
+def is_small_part(row: IndexRow, records: int) -> bool:
+    """Tell whether so many records are worth cutting out, for most of their batch is not wanted."""
+    return row.length > LARGE_BATCH and 2 * records < row.count

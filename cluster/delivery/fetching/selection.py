@@ -8,7 +8,7 @@ from typing import Protocol
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Pick, as_slices, cut, is_small_part
 from holdfast.cluster.delivery.log.batch_cache import BatchCache, Columns
-from holdfast.cluster.delivery.log.reading import PartitionRef, Slice, Step, read_step
+from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import Effect, Exhausted, PauseChanged, Trimmed, Vanished
@@ -85,7 +85,7 @@ class Selection:
         self._came_to_due = False  # the cursor came to a record that failed and is due
         self._end = 0  # of the flow at hand: its log's
         self._lease = holder.lease + 1
-        self._parcel = Fetched()
+        self._fetched = Fetched()
         #: Stored batches of picks, for a client that takes no others.
         self._stored: dict[Columns, bytes] = {}
 
@@ -115,7 +115,7 @@ class Selection:
                 if self._look_at(flows[at]):
                     self._from(flows[at])
             except DamagedRowError:
-                if not self._parcel.records:
+                if not self._fetched.records:
                     raise
                 break  # what is whole goes first; the damaged one is next
             holder.turn = at + 1
@@ -124,10 +124,10 @@ class Selection:
     @property
     def _left(self) -> int:
         """Bytes left of the message."""
-        return self._room - self._parcel.bytes
+        return self._room - self._fetched.bytes
 
     def _done(self) -> Fetched | None:
-        fetched, holder = self._parcel, self._holder
+        fetched, holder = self._fetched, self._holder
         if not fetched.records:
             return fetched if self._came_to_due or self._looked_at >= MOST_LOOKED_AT else None
         if not fetched.spent:
@@ -302,9 +302,9 @@ class Selection:
     def _send(self, flow: Flow, picks: list[Pick]) -> None:
         self._holder.credits -= len(picks)
         if self._holder.whole_only:
-            self._parcel.add_whole(flow, as_slices(picks, self._stored))
+            self._fetched.add_whole(flow, as_slices(picks, self._stored))
         else:
-            self._parcel.add_sparse(cut(flow, picks))
+            self._fetched.add_sparse(cut(flow, picks))
 
     # -- runs ---------------------------------------------------------------
 
@@ -314,51 +314,50 @@ class Selection:
         most = min(holder.credits, flow.room) if run.fresh else holder.credits
         if most <= 0:
             return
-        step = self._read(flow, run, most)
-        if step is None or not step.slices:
-            return
-        slices = step.slices
-        if self._waits_for_credits(step):
-            slices.pop()
-        if not holder.whole_only:
-            for place, it in enumerate(slices):
-                if is_small_part(it):
-                    if not place:
-                        self._cut_out(flow, it)
-                    slices = slices[:place]
-                    break
-        if slices:
-            self._take(flow, slices[0].first, slices[-1].last + 1)
-            self._parcel.add_whole(flow, slices)
-
-    def _read(self, flow: Flow, run: Run, most: int) -> Step | None:
-        topic_id, partition = flow.key
-        columns = None if self._holder.whole_only else self._cache.cached(topic_id, partition, run.first)
+        # A part that is cut out needs no stored batch, which would be read and checked for each part.
+        columns = None if holder.whole_only else self._cache.cached(*flow.key, run.first)
         if columns is not None:
-            # A part that is cut out needs no stored batch, which would be read and checked for each part.
             end = min(columns.end, run.first + most, columns.end if run.stop is None else run.stop)
-            part = Slice(columns.row, run.first, end - 1, b"")
-            if part.records > 0 and is_small_part(part):
-                return Step([part], end, columns.base, self._end, records=part.records)
-        return read_step(
+            if end > run.first and is_small_part(columns.row, end - run.first):
+                if end == columns.end or not self._waits_for_credits(end - run.first, batches=1):
+                    self._cut_out(flow, run.first, end)
+                return
+        self._send_stored(flow, run, most)
+
+    def _send_stored(self, flow: OrderedFlow | UnorderedFlow, run: Run, most: int) -> None:
+        step = read_step(
             self._reader,
-            PartitionRef(flow.topic, topic_id, partition),
+            PartitionRef(flow.topic, *flow.key),
             run.first,
             stop=run.stop,
             max_bytes=self._left,
             max_records=most,
             max_rows=self._group.settings.max_rows_per_read,
         )
+        if step is None or not step.slices:
+            return
+        slices, tail = step.slices, step.slices[-1]
+        if tail.last + 1 < tail.row.next_offset and self._waits_for_credits(step.records, len(slices)):
+            slices.pop()
+        if not self._holder.whole_only:
+            for place, it in enumerate(slices):
+                if is_small_part(it.row, it.records):
+                    if not place:
+                        self._cut_out(flow, it.first, it.last + 1)
+                    slices = slices[:place]
+                    break
+        if slices:
+            self._take(flow, slices[0].first, slices[-1].last + 1)
+            self._fetched.add_whole(flow, slices)
 
-    def _waits_for_credits(self, step: Step) -> bool:
-        """The last batch does not fit the credits: better to wait a little than to send it twice."""
-        tail = step.slices[-1]
-        if step.records < self._holder.credits or tail.last + 1 >= tail.row.next_offset:
+    def _waits_for_credits(self, records: int, batches: int) -> bool:
+        """Tell whether the last batch, which would leave in part, waits a little so as to be sent once."""
+        if records < self._holder.credits:
             return False
         by_acks = self._group.definition.semantics != Semantics.AT_MOST_ONCE
-        if by_acks and not self._holder.in_flight and len(step.slices) == 1:
+        if by_acks and not self._holder.in_flight and batches == 1:
             return False  # credits come with acks, and the member has nothing to acknowledge
-        if self._lingered is None or len(step.slices) > 1:
+        if self._lingered is None or batches > 1:
             self._holder.linger_until = self._now + self._group.settings.credit_linger
             return True
         if self._now < self._lingered:
@@ -366,16 +365,16 @@ class Selection:
             return True
         return False
 
-    def _cut_out(self, flow: OrderedFlow | UnorderedFlow, it: Slice) -> None:
+    def _cut_out(self, flow: OrderedFlow | UnorderedFlow, first: int, end: int) -> None:
         """A small part of a large batch, as a batch of its own."""
-        columns = self._columns(flow, it.first)
-        self._take(flow, it.first, it.last + 1)
-        self._parcel.add_sparse(cut(flow, list(zip(range(it.first, it.last + 1), repeat(columns)))))
+        columns = self._columns(flow, first)
+        self._take(flow, first, end)
+        self._fetched.add_sparse(cut(flow, list(zip(range(first, end), repeat(columns)))))
 
     def _take(self, flow: OrderedFlow | UnorderedFlow, first: int, end: int) -> None:
         self._holder.credits -= end - first
         if self._group.definition.semantics == Semantics.AT_MOST_ONCE:
             flow.spend(first, end)
-            self._parcel.spent.append((flow, (first, end)))
+            self._fetched.spent.append((flow, (first, end)))
         else:
             flow.hand_out_run(first, end, self._holder, self._lease)

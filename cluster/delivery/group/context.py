@@ -87,8 +87,7 @@ class GroupContext:
         visible: the log index readers see.
         level: the feature level of the log.
         damaged: told of a row a group cannot do without, and cannot read on this node.
-        readers: names of the groups that read a partition; changed by whole values, for other threads look
-            into it.
+        readers: names of the groups that read a partition; other threads look at its keys only.
         looks_at: when a group reads ahead next; see ``next_look``.
     """
 
@@ -103,7 +102,7 @@ class GroupContext:
     visible: int = 0
     level: Callable[[], int] = lambda: LATEST
     damaged: Callable[[DamagedRowError], None] = lambda _: None
-    readers: dict[PartitionKey, tuple[str, ...]] = field(default_factory=dict)
+    readers: dict[PartitionKey, dict[str, None]] = field(default_factory=dict)
     looks_at: float = 0.0
 
     def next_look(self, now: float, pause: float) -> float:

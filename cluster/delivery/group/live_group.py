@@ -276,7 +276,7 @@ class LiveGroup:
             handler.take(message)
         finally:
             if not message.may_wait or self.state.holds_up_producers:
-                self.settling.awaited()
+                self.settling.end_spacing()
             tally = handler.tally
             if tally.acked:
                 self.state.throughput.note(tally.acked, now)

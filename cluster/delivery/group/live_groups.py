@@ -223,8 +223,13 @@ class LiveGroups:
         if group is not None:
             group.notifications.carry_news(session, delivery)
 
-    def fetch(self, reader: Reader, session: Session, room: int) -> Fetched | None:
-        """What it is sent next.
+    def fetch(
+        self, reader: Reader, session: Session, room: int, *, settles_next: bool = False
+    ) -> Fetched | None:
+        """Choose what a member is sent next.
+
+        Args:
+            settles_next: ``settle`` or ``leave`` follows at once, and works out what is due in the group.
 
         Raises:
             DamagedRowError: a batch is damaged on this node.
@@ -233,7 +238,8 @@ class LiveGroups:
         try:
             return group.fetch(reader, session, room, now)
         finally:
-            self._after(group, now)
+            if not settles_next:
+                self._after(group, now)
 
     def wait(self, session: Session) -> None:
         """Note that a stream waits for ``notify``; it has looked for records."""

@@ -208,6 +208,7 @@ class Loading:
         """Take over the positions in all partitions."""
         state = self.state
         state.topics = topics
+        state.holds_up_producers = any(topic.backlog for topic in topics.values())
         wanted = {(row.id, n) for row in topics.values() for n in range(row.partitions)}
         fenced: set[PartitionKey] = set()
         for key in [key for key in state.partitions.by_key if key not in wanted]:

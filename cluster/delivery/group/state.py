@@ -31,6 +31,7 @@ class GroupState:
         implicit: it was defined for members that define nothing.
         unstored: what of it cannot be stored yet; None: all of it is.
         topics: the topics it reads, by id.
+        holds_up_producers: one of them has a backlog limit: producers wait for stored acks then.
         topics_seen: ids of the topics it has met.
         missing: topics it names that are not there.
         broken: why it cannot be read as it is defined.
@@ -51,6 +52,7 @@ class GroupState:
         self.implicit = False
         self.unstored: UnstoredRows | None = None
         self.topics: dict[int, TopicRow] = {}
+        self.holds_up_producers = False
         self.topics_seen: frozenset[int] = frozenset()
         self.missing: tuple[str, ...] = ()
         self.broken: HoldfastError | None = None
@@ -98,18 +100,16 @@ class GroupState:
         if topic is None or known is not None:
             return known
         partition = self.partitions.add(key, topic.name, self.definition)
-        readers = self.context.readers
-        readers[key] = (*readers.get(key, ()), self.name)
+        self.context.readers.setdefault(key, {})[self.name] = None
         return partition
 
     def remove(self, key: PartitionKey) -> None:
         """Stop reading a partition."""
         self.partitions.remove(key)
         readers = self.context.readers
-        left = tuple(name for name in readers.get(key, ()) if name != self.name)
-        if left:
-            readers[key] = left
-        else:
+        names = readers.get(key, {})
+        names.pop(self.name, None)
+        if not names:
             readers.pop(key, None)
 
     def give(self, partition: GroupPartition, owner: str) -> None:
@@ -125,11 +125,6 @@ class GroupState:
         """Have every member told anew what it reads."""
         for session in self.members.sessions.values():
             session.assignment_due = True
-
-    @property
-    def holds_up_producers(self) -> bool:
-        """Tell whether one of its topics has a backlog limit: producers wait for stored acks then."""
-        return any(topic.backlog for topic in self.topics.values())
 
     def fence_of(self, partition: GroupPartition) -> int:
         """Give the fence under which the log takes what is settled in a partition."""

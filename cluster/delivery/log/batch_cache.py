@@ -8,7 +8,7 @@ from operator import add
 
 from holdfast.cluster.delivery.log.keys import lane_of, lane_within, lanes_of, tenant_of
 from holdfast.cluster.group_definition import BY_KEY
-from holdfast.records import DecodedBatch, Headers, decode_batch
+from holdfast.records import BatchCutter, DecodedBatch, Headers, decode_batch
 from holdfast.storage import partitions
 from holdfast.storage.port import Reader
 
@@ -16,6 +16,8 @@ from holdfast.storage.port import Reader
 _RECORD_OVERHEAD = 200
 #: What a record's own frame takes in a message, about.
 _FRAME = 16
+#: Records up to this average size are kept encoded as well. For larger ones that would save little time.
+_SMALL = 512
 
 
 class TenantColumn:
@@ -52,7 +54,8 @@ class Columns:
     """A stored batch, decoded. Its records are ``base`` up to, not including, ``end``."""
 
     __slots__ = (
-        "_headers",
+        "_cutter",
+        "_is_small",
         "_keys",
         "_lanes",
         "_sizes",
@@ -72,16 +75,23 @@ class Columns:
         self.batch = batch
         self.values = batch.values
         self._keys = batch.keys if batch.has_keys else None
-        self._headers = batch.headers if batch.has_headers else None
+        self._cutter: BatchCutter | None = None
         self._lanes: list[int] | None = None
         self._sizes: list[int] | None = None
         self._tenants: TenantColumn | None = None
+        content = sum(map(len, self.values)) + sum(map(len, self._keys or ()))
+        self._is_small = content <= _SMALL * batch.count
         #: Memory it takes, in bytes, about: values stand in the message that was decoded, and by themselves.
-        self.size = 2 * sum(map(len, self.values)) + _RECORD_OVERHEAD * batch.count
-        if self._keys is not None:
-            self.size += 2 * sum(map(len, self._keys))
-        if self._headers is not None:
-            self.size += 2 * row.length
+        self.size = (3 if self._is_small else 2) * content + _RECORD_OVERHEAD * batch.count
+        if (headers := batch.header_column) is not None:
+            self.size += 3 * sum(map(len, headers.bodies)) + _RECORD_OVERHEAD * len(headers.bodies)
+
+    @property
+    def cutter(self) -> BatchCutter | None:
+        """Give what cuts runs out of a batch of small records; made once."""
+        if self._cutter is None and self._is_small:
+            self._cutter = BatchCutter(self.batch)
+        return self._cutter
 
     @property
     def keys(self) -> list[bytes] | None:
@@ -91,7 +101,7 @@ class Columns:
     @property
     def headers(self) -> list[Headers] | None:
         """One sequence per record; None: no record has any."""
-        return self._headers
+        return self.batch.headers if self.batch.has_headers else None
 
     @property
     def lanes(self) -> list[int]:
@@ -108,9 +118,9 @@ class Columns:
             sizes = [len(value) + _FRAME for value in self.values]
             if self._keys is not None:
                 sizes = list(map(add, sizes, map(len, self._keys)))
-            if self._headers is not None:
-                for index, headers in enumerate(self._headers):
-                    sizes[index] += sum(len(name) + len(value) + 6 for name, value in headers or ())
+            if (headers := self.batch.header_column) is not None:
+                for index, body in zip(headers.indexes, headers.bodies, strict=True):
+                    sizes[index] += len(body)
             self._sizes = sizes
         return self._sizes
 

@@ -210,7 +210,7 @@ class Settling:
             at = max(at, self._no_room_until)
         return at
 
-    def awaited(self) -> None:
+    def end_spacing(self) -> None:
         """Put off nothing beyond the usual delay: somebody waits for it after all."""
         self._may_wait = False
 
