@@ -19,7 +19,9 @@ _PRIORITIES = ("normal", "bulk")
 _CLIENTS, _BYTES = 30, 4_000
 #: Records of each client that wait for their answer: as many as fit, and ten times that.
 _FITS, _TOO_MANY = 20, 200
-_FITTING_SECONDS, _CALM_SECONDS, _SECONDS = 6.0, 8.0, 8.0
+_FITTING_SECONDS, _SECONDS = 6.0, 8.0
+#: Of both loads whose latencies are compared. In 8 s a slow machine's slowest hundredth is a single publish.
+_CALM_SECONDS = 20.0
 #: The load to compare latencies with, as a share of that throughput. Its publishes are as large as those of
 #: the flood: 200 records take longer than 20, whatever the load.
 _CALM = 0.7
@@ -39,7 +41,7 @@ class Overload(UnderLoad):
     summary = (
         "ten times the load that fits, normal and bulk records; as much is stored, and critical ones go on"
     )
-    limit_seconds = 240.0
+    limit_seconds = 360.0
 
     async def press(self, scene: Scene, crowds: Crowds, gauges: Gauges) -> None:
         bus = await scene.load.connect()
