@@ -37,6 +37,7 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from opentelemetry.sdk.trace.sampling import ParentBasedTraceIdRatio
 
 import holdfast
+from benchmarks.scrapes import processor_seconds
 from holdfast.chaos.processes import LocalCluster
 
 VALUE = b"x" * 100
@@ -85,6 +86,18 @@ async def serve_requests(bus: holdfast.Client, count: int) -> None:
     await asyncio.gather(*[requests() for _ in range(REQUESTS)])
 
 
+async def bare_spans(bus: holdfast.Client, count: int) -> None:
+    """Publish nothing: make and export the one span that a publish in a kept trace needs at least."""
+    parent = trace.SpanContext(1, 1, is_remote=True, trace_flags=trace.TraceFlags(trace.TraceFlags.SAMPLED))
+    context = trace.set_span_in_context(trace.NonRecordingSpan(parent))
+    attributes = {f"messaging.attribute.{number}": "value" for number in range(8)}
+    for _ in range(round(count * RATIO)):
+        TRACER.start_span("send", context, attributes=attributes).end()
+    provider = trace.get_tracer_provider()
+    assert isinstance(provider, TracerProvider)
+    provider.force_flush()
+
+
 async def publish_many(bus: holdfast.Client, count: int) -> None:
     """Publish in columns."""
     for _ in range(0, count, WINDOW):
@@ -107,6 +120,7 @@ async def handle(bus: holdfast.Client, count: int) -> None:
     await bus.run(signals=False)
 
 
+FLOOR = "bare spans"
 WORK: dict[str, tuple[Callable[[holdfast.Client, int], Awaitable[None]], int]] = {
     "publish": (publish, 4),
     "publish in requests": (serve_requests, 1),
@@ -114,17 +128,14 @@ WORK: dict[str, tuple[Callable[[holdfast.Client, int], Awaitable[None]], int]] =
     "publish_many": (publish_many, 20),
     "handle": (handle, 1),
     "handle what was published in spans": (handle, 1),
+    FLOOR: (bare_spans, 2),
 }
 TRACER = trace.get_tracer("bench")
 
 
 def _processor_seconds(brokers: list[int]) -> float:
     """Add up the processor time of this process and of the brokers."""
-    ticks = 0
-    for pid in brokers:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        ticks += int(fields[11]) + int(fields[12])
-    return time.process_time() + ticks / os.sysconf("SC_CLK_TCK")
+    return time.process_time() + sum(map(processor_seconds, brokers))
 
 
 def work(endpoints: list[str], collector: str) -> None:
@@ -171,7 +182,7 @@ class Side:
         settings = {"HOLDFAST_TELEMETRY_ENABLED": "true", "HOLDFAST_TELEMETRY_OTLP_ENDPOINT": collector}
         self._cluster = stack.enter_context(LocalCluster(directory, settings=settings if telemetry else None))
         self._client = subprocess.Popen(
-            [sys.executable, __file__, "--client", collector, *self._cluster.endpoints],
+            [sys.executable, "-m", "benchmarks.telemetry", "--client", collector, *self._cluster.endpoints],
             env=os.environ | {"BENCH_TELEMETRY": "on" if telemetry else "off"},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -229,6 +240,10 @@ def main() -> None:
         within = Side(stack, Path(directory, "on"), collector, telemetry=True)
         for name, (_, times) in WORK.items():
             if given.only not in ("", name):
+                continue
+            if name == FLOOR:
+                costs = [within.measure(name, given.records * times).time for _ in range(given.rounds)]
+                print(f"{name}: OpenTelemetry's SDK alone takes {statistics.median(costs):.2f} µs a record")
                 continue
             found: list[tuple[Cost, Cost]] = []
             for round_ in range(given.rounds + 1):

@@ -458,7 +458,10 @@ class Batcher(Settlement):
 
 
 def _size_of(headers: Headers) -> int:
-    return sum([len(name) + len(value) for name, value in headers])
+    size = 0
+    for name, value in headers:
+        size += len(name) + len(value)
+    return size
 
 
 def _average(values: Sequence[bytes]) -> int:

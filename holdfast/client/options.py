@@ -77,7 +77,7 @@ class ClientOptions:
             puts its W3C context into the headers of the record. Calls of handlers are its children. "links":
             they begin traces of their own, with a link to it. False: neither.
         propagate_unsampled: records carry the context of a trace that is not sampled, too, and can be found
-            by its id. False saves them 70 bytes each, and most of the time that tracing takes.
+            by its id. False saves them 66 bytes each, and part of the time that tracing takes.
         discover: learn the other brokers' addresses from the cluster; off
             when they cannot be reached from here.
         ca: file of the authorities whose certificates brokers have, in PEM. With any of ``ca``, ``cert`` and

@@ -178,7 +178,7 @@ class PublishBatch:
         """
         headers = None
         if self.headers:
-            headers = [self.headers.get(index) for index in range(len(self.values))]
+            headers = list(map(self.headers.get, range(len(self.values))))
             if traced:
                 self.traces = traces_of(self.headers, self.queue.number)
         self.data = encode_parts(self.values, self.keys, self.times, headers, compression)

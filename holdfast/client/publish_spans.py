@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 #: Publishes outside any span that begin a trace, in each tenth of a second. A span costs as much as ten
 #: publishes: of a flood some are traced.
 _ROOTS = 100
+#: Fewer begin one after a tenth of a second with more publishes than this: time is short then.
+_FLOOD, _ROOTS_IN_FLOOD = 1_000, 10
 
 
 class PublishSpans:
@@ -44,6 +46,7 @@ class PublishSpans:
         self._inject = make_inject(enabled, unsampled=unsampled)
         self._tracer = _tracer() if enabled else None
         self._roots = _ROOTS
+        self._outside = 0
         #: The context of the last publish, and what follows for all within it: the headers that records
         #: carry where the span is not sampled, and whether there is a span.
         self._context: Context | None = None
@@ -63,7 +66,8 @@ class PublishSpans:
 
     def refill(self) -> None:
         """Let further publishes begin traces; call it every tenth of a second."""
-        self._roots = _ROOTS
+        self._roots = _ROOTS_IN_FLOOD if self._outside > _FLOOD else _ROOTS
+        self._outside = 0
 
     def begin(self, topic: str, records: int = 1) -> Headers | None:
         """Begin the span of a publish if it is traced; gives the headers that its records carry."""
@@ -75,9 +79,9 @@ class PublishSpans:
         if self._headers is not None:
             return self._headers or None
         if not self._within:
-            if self._roots <= 0:
+            self._outside += 1
+            if self._outside > self._roots:
                 return None
-            self._roots -= 1
         return self._start(self._tracer, topic, records)
 
     def _enter(self, context: Context) -> None:

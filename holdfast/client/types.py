@@ -115,7 +115,10 @@ class Record(NamedTuple):
 
     def header(self, name: str) -> bytes | None:
         """The first header of this name."""
-        return next((value for found, value in self.headers if found == name), None)
+        for found, value in self.headers:
+            if found == name:
+                return value
+        return None
 
     def trace_context(self) -> Context | None:
         """The OpenTelemetry context of the span that published the record, if any.
@@ -130,9 +133,10 @@ class Record(NamedTuple):
         Raises:
             FailedPreconditionError: the record was replayed, not consumed.
         """
-        if self.subscription is None:
+        subscription = self.subscription
+        if subscription is None:
             raise FailedPreconditionError("a replayed record has nothing to acknowledge; use subscribe()")
-        return self.subscription.ack(self)
+        return subscription.ack(self)
 
     def nack(self, delay: float | None = None, error: str = "") -> Awaitable[None]:
         """The handler failed: hand the record out again, or give it up after its last attempt.

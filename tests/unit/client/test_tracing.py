@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import pytest
 from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags, TraceState
 
 from holdfast.client.handlers import spans
 from holdfast.client.inputs import to_headers
+from holdfast.client.publish_spans import PublishSpans
 from holdfast.client.tracing import extract, make_inject, no_context
 
 CONTEXT = SpanContext(
@@ -63,3 +65,13 @@ def test_a_flood_of_handler_calls_begins_fewer_traces(monkeypatch: pytest.Monkey
         monkeypatch.setattr(spans.time, "monotonic", lambda at=second: at)
         begun.append(sum(made._may_begin() for _ in range(calls)))
     assert begun == [25, 25, 5, 25]
+
+
+def test_a_flood_of_publishes_begins_fewer_traces(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(trace, "get_tracer_provider", lambda: TracerProvider(shutdown_on_exit=False))
+    made = PublishSpans(enabled=True)
+    begun = []
+    for publishes in (500, 5_000, 500, 500):
+        begun.append(sum(made.begin("t") is not None for _ in range(publishes)))
+        made.refill()
+    assert begun == [100, 100, 10, 100]
