@@ -84,9 +84,13 @@ def _attempts_in_memory() -> AbstractContextManager[None]:
     def write(w: Writer, flow: bytes, offset: int, row: RetryRow) -> None:
         write_stock(w, flow, offset, msgspec.structs.replace(row, attempts=0))
 
-    def result(self: FlowRows, offset: int, attempts: int, state: State, due_us: int, lane: int = 0) -> None:
+    def result(
+        self: FlowRows, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0
+    ) -> None:
         known = self.retrying.get(offset)
-        result_stock(self, offset, attempts + (0 if known is None else known.attempts), state, due_us, lane)
+        result_stock(
+            self, offset, attempts + (0 if known is None else known.attempts), state, due_us, queue_id
+        )
 
     def next_row(
         before: RetryRow | None, item: log_pb2.RetryItem, definition: Definition, flow: bytes, now_us: int
@@ -165,7 +169,7 @@ def _jitter_by_chance() -> AbstractContextManager[None]:
     return replaced(retry_rules, "backoff_ms", longer)
 
 
-# -- lanes ---------------------------------------------------------------------
+# -- queues ---------------------------------------------------------------------
 
 
 def _lane_opens_on_nack() -> AbstractContextManager[None]:
@@ -173,9 +177,9 @@ def _lane_opens_on_nack() -> AbstractContextManager[None]:
     stock = Flow.charge_lease
 
     def charge(self: KeyedFlow, it: Lease) -> Charged:
-        charged = stock(self, it._replace(lane=0))
-        if it.lane:
-            self.open_lane(it.lane)
+        charged = stock(self, it._replace(queue_id=0))
+        if it.queue_id:
+            self.open_queue(it.queue_id)
         return charged
 
     return replaced(KeyedFlow, "charge_lease", charge)
@@ -187,10 +191,10 @@ def _lane_follows_floor() -> AbstractContextManager[None]:
 
     def raise_floor(self: KeyedFlow, floor: int) -> bool:
         moved = stock(self, floor)
-        for offset, (holder, lease, lane) in list(self.leases.held.items()):
-            if lane and offset < self.window.floor:
+        for offset, (holder, lease, queue_id) in list(self.leases.held.items()):
+            if queue_id and offset < self.window.floor:
                 self.leases.held[offset] = holder, lease, 0
-                self.open_lane(lane)
+                self.open_queue(queue_id)
         return moved
 
     return replaced(KeyedFlow, "raise_floor", raise_floor)
@@ -236,8 +240,10 @@ def _limit_by_worker() -> AbstractContextManager[None]:
         finally:
             asks = None
 
-    def add_of(self: TenantLeases, tenant: int, holder: Holder, offset: int, lease: int, lane: int) -> None:
-        add_stock(self, tenant, holder, offset, lease, lane)
+    def add_of(
+        self: TenantLeases, tenant: int, holder: Holder, offset: int, lease: int, queue_id: int
+    ) -> None:
+        add_stock(self, tenant, holder, offset, lease, queue_id)
         has.setdefault(self._limits, Counter())[holder, tenant] += 1
 
     def end(self: TenantLeases, lease: Lease) -> Lease:

@@ -1,4 +1,4 @@
-"""Planted bugs of what runs handlers: of its lanes, its stop, and the hooks.
+"""Planted bugs of what runs handlers: of its queues, its stop, and the hooks.
 
 The brokers see nothing of these: only a program whose handlers the SDK runs does.
 """
@@ -15,12 +15,12 @@ from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.hooks import Hooks
 from holdfast.client.handlers.job import Decision, Job, Partition, Why
 from holdfast.client.handlers.partition_ownership import PartitionOwnership
-from holdfast.client.handlers.queues import Lanes
+from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.verdicts import Verdicts
 
 
 def _lane_freed_early() -> AbstractContextManager[None]:
-    """A call that is told to end is given up then, and the next of its lane begun."""
+    """A call that is told to end is given up then, and the next of its queue begun."""
     stock = RunnerCore._end
 
     def end(self: RunnerCore, job: Job, why: Why, now: float, out: list[Decision]) -> None:
@@ -62,13 +62,13 @@ def _open_unhooked() -> AbstractContextManager[None]:
         return
 
     return together(
-        replaced(Lanes, "close", lambda *_: None),
+        replaced(JobQueues, "close", lambda *_: None),
         replaced(PartitionOwnership, "opened", opened),
     )
 
 
 PLANTED = (
-    Planted("lane_freed_early", "a lane goes on while its call is told to end", _lane_freed_early),
+    Planted("lane_freed_early", "a queue goes on while its call is told to end", _lane_freed_early),
     Planted("stop_charges", "what a stop ends is charged an attempt", _stop_charges),
     Planted("let_go_early", "a partition is let go before its hook has returned", _let_go_early),
     Planted("open_unhooked", "records are handled while their hook is called", _open_unhooked),

@@ -113,7 +113,7 @@ def take_up(
     clipped = [(max(first, low), min(end, top)) for first, end in ranges]
     wanted = [(first, end) for first, end in clipped if first < end]
     effort = effort or Effort()
-    lanes: dict[int, int] = {}
+    queue_ids: dict[int, int] = {}
     columns: Columns | None = None
     for first, end in wanted:
         for offset in range(max(first, flow.cursor), end):
@@ -122,13 +122,13 @@ def take_up(
             effort.claims -= 1
             if offset in flow.window:
                 continue
-            lanes[offset] = 0
+            queue_ids[offset] = 0
             if isinstance(flow, KeyedFlow):
                 if columns is None or offset >= columns.end:
                     columns = cache.at(reader, topic_id, partition, offset)
                     effort.claims -= _BATCH_CLAIMS + columns.size // _BYTES_PER_CLAIM
-                lanes[offset] = flow.meet(columns, offset)
-    return flow.hold(holder, wanted, lanes, stamp_us, before)
+                queue_ids[offset] = flow.meet(columns, offset)
+    return flow.hold(holder, wanted, queue_ids, stamp_us, before)
 
 
 def _stands_aside(group: Delivering, holder: Holder, flows: Sequence[Flow], stamp_us: int) -> bool:

@@ -228,7 +228,7 @@ class Selection:
         return used
 
     def _pick_ready(self, flow: KeyedFlow, picks: list[Pick], used: int) -> int:
-        """The first records of lanes that opened, and what was given back."""
+        """The first records of queues that opened, and what was given back."""
         most = self._holder.credits - len(picks)
         found, size = flow.pick_ready(
             lambda offset: self._columns(flow, offset), self._holder, self._lease, most, self._left - used
@@ -249,7 +249,7 @@ class Selection:
             used += sum(columns.size_of(offset - columns.base) for offset, columns in found)
 
     def _pick_fresh(self, flow: KeyedFlow, picks: list[Pick], used: int) -> None:
-        """What has not been read, from the cursor on, as far as its lanes are free."""
+        """What has not been read, from the cursor on, as far as its queues are free."""
         while self._fits(picks, used) and self._looked_at < MOST_LOOKED_AT:
             at, room = flow.cursor, flow.room
             flow.at_end = at >= self._end

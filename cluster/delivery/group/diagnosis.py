@@ -159,10 +159,10 @@ def _largest_key(behind: list[GroupPartition]) -> _Cause | None:
     for partition in behind:
         if not isinstance(partition.flow, KeyedFlow):
             continue
-        lanes = partition.flow.lanes
-        for lane, queue in lanes.queues.items():
+        key_queues = partition.flow.key_queues
+        for queue_id, queue in key_queues.queues.items():
             if queue and (found is None or len(queue) > found.records):
-                if lane in lanes.waiting:
+                if queue_id in key_queues.waiting:
                     found = _Cause(len(queue), groups_pb2.BOTTLENECK_RECORD, partition, queue[0])
                 else:
                     found = _Cause(len(queue), groups_pb2.BOTTLENECK_KEY, partition, queue[0], BY_KEY)

@@ -48,7 +48,7 @@ class Progress:
         error: str = "",
     ) -> None:
         """Have the log count an attempt, or set a record aside."""
-        self._settling.charge(Charge(partition.key, charged.offset, cause, charged.lane, error), now)
+        self._settling.charge(Charge(partition.key, charged.offset, cause, charged.queue_id, error), now)
 
     def end_exhausted(self, partition: GroupPartition, now: float) -> None:
         """Make dead letters of records that have had all their attempts, by what the group is now."""
@@ -59,7 +59,7 @@ class Progress:
         """Note what the log made of a charge; False: it was not made."""
         flow, offset = partition.flow, retry.offset
         if retry.state:
-            flow.result(offset, retry.attempts, State(retry.state), retry.due_us, charge.lane)
+            flow.result(offset, retry.attempts, State(retry.state), retry.due_us, charge.queue_id)
             heappush(self._dues, (retry.due_us, partition.key))
         elif charge.dead or offset in flow.window:  # it died, or was trimmed meanwhile
             flow.settled_in_log([(offset, offset + 1)])

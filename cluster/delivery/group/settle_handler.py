@@ -167,7 +167,7 @@ class SettleHandler(NamedTuple):
                 partition.key,
                 nack.offset,
                 _CAUSES[kind],
-                nacked.charge.lane,
+                nacked.charge.queue_id,
                 _TOO_OFTEN if released else cut(nack.error),
                 nack.delay_ms if nack.HasField("delay_ms") and not released else None,
                 receipt,

@@ -6,7 +6,7 @@ from bisect import bisect_right, insort
 from collections import OrderedDict
 from operator import add
 
-from holdfast.cluster.delivery.log.keys import lane_of, lane_within, lanes_of, tenant_of
+from holdfast.cluster.delivery.log.keys import queue_id_of, queue_id_within, queue_ids_of, tenant_of
 from holdfast.cluster.group_definition import BY_KEY
 from holdfast.records import BatchCutter, DecodedBatch, Headers, decode_batch
 from holdfast.storage import partitions
@@ -44,10 +44,12 @@ class TenantColumn:
         """The tenant of a record."""
         return self.tenants[offset - self.base]
 
-    def lane_at(self, offset: int) -> int:
-        """The lane of a record's key within its tenant; 0: it has no key."""
+    def queue_id_at(self, offset: int) -> int:
+        """The queue of a record's key within its tenant; 0: it has no key."""
         place = offset - self.base
-        return 0 if self._keys is None else lane_within(self.tenants[place], lane_of(self._keys[place]))
+        return (
+            0 if self._keys is None else queue_id_within(self.tenants[place], queue_id_of(self._keys[place]))
+        )
 
 
 class Columns:
@@ -57,7 +59,7 @@ class Columns:
         "_cutter",
         "_is_small",
         "_keys",
-        "_lanes",
+        "_queue_ids",
         "_sizes",
         "_tenants",
         "base",
@@ -76,7 +78,7 @@ class Columns:
         self.values = batch.values
         self._keys = batch.keys if batch.has_keys else None
         self._cutter: BatchCutter | None = None
-        self._lanes: list[int] | None = None
+        self._queue_ids: list[int] | None = None
         self._sizes: list[int] | None = None
         self._tenants: TenantColumn | None = None
         content = sum(map(len, self.values)) + sum(map(len, self._keys or ()))
@@ -104,12 +106,12 @@ class Columns:
         return self.batch.headers if self.batch.has_headers else None
 
     @property
-    def lanes(self) -> list[int]:
-        """The lane of each record, see ``keys.lane_of``; worked out once."""
-        if self._lanes is None:
+    def queue_ids(self) -> list[int]:
+        """The queue of each record, see ``keys.lane_of``; worked out once."""
+        if self._queue_ids is None:
             keys = self._keys
-            self._lanes = [0] * len(self.values) if keys is None else lanes_of(keys)
-        return self._lanes
+            self._queue_ids = [0] * len(self.values) if keys is None else queue_ids_of(keys)
+        return self._queue_ids
 
     @property
     def sizes(self) -> list[int]:

@@ -2,7 +2,7 @@
 
 The cursor reads far ahead of what is handed out, and sorts records by tenant. So between floor and cursor
 there is one place more than in other flows, ``tenants``: records that nobody was given yet, and those that
-may go out again. A lane belongs to one tenant, and is taken when its record goes out.
+may go out again. A queue belongs to one tenant, and is taken when its record goes out.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
 from holdfast.cluster.delivery.log.batch_cache import Columns, TenantColumn
-from holdfast.cluster.delivery.log.keys import NOBODY, PartitionKey, tenant_of_lane
+from holdfast.cluster.delivery.log.keys import NOBODY, PartitionKey, tenant_of_queue
 from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
@@ -33,7 +33,7 @@ MOST_DEFERRED = 50_000
 #: Gives the batch that holds a record; it may raise DamagedRowError.
 Find = Callable[[int], Columns]
 
-#: A record that may go out: its offset, its batch, and its lane.
+#: A record that may go out: its offset, its batch, and its queue.
 _Next = tuple[int, Columns, int]
 
 
@@ -45,7 +45,7 @@ class FairFlow(KeyedFlow):
     """
 
     leases: TenantLeases
-    lanes: CountedKeyQueues
+    key_queues: CountedKeyQueues
 
     def __init__(self, key: PartitionKey, topic: str, definition: Definition, limits: TenantLimits) -> None:
         self.limits = limits
@@ -54,11 +54,11 @@ class FairFlow(KeyedFlow):
         self._by_key = definition.ordering == Ordering.KEY
         #: Failed records of each tenant, counted at most once a call.
         self._failed: Counter[int] | None = None
-        #: See ``_lanes_ahead``; None: it has to be looked for anew.
+        #: See ``_queues_ahead``; None: it has to be looked for anew.
         self._ahead: dict[int, int] | None = None
         super().__init__(key, topic, definition)
         self.leases = TenantLeases(limits)
-        self.lanes = CountedKeyQueues()
+        self.key_queues = CountedKeyQueues()
 
     # -- reading ahead --------------------------------------------------------
 
@@ -80,18 +80,18 @@ class FairFlow(KeyedFlow):
         offset = self.cursor
         ahead: dict[int, int] = {}
         if self._by_key and offset < seen:
-            ahead = self._ahead = self._lanes_ahead() if self._ahead is None else self._ahead
+            ahead = self._ahead = self._queues_ahead() if self._ahead is None else self._ahead
         while offset < stop:
             if offset < seen:
-                lane = column.lane_at(offset) if self._by_key else 0
-                if self._known(offset, lane):
+                queue_id = column.queue_id_at(offset) if self._by_key else 0
+                if self._known(offset, queue_id):
                     row = self.retrying.get(offset)
                     if row is not None:
                         row.tenant = column.tenant_at(offset)
                     offset += 1
                     continue
-                if offset < ahead.get(lane, 0) and self.lanes.count < MOST_DEFERRED:
-                    self._queue_up(lane, offset)
+                if offset < ahead.get(queue_id, 0) and self.key_queues.count < MOST_DEFERRED:
+                    self._queue_up(queue_id, offset)
                     offset += 1
                     continue
             tenant = tenants[offset - base]
@@ -104,7 +104,7 @@ class FairFlow(KeyedFlow):
         self.cursor = offset
         self.seen = max(seen, offset)
 
-    def _lanes_ahead(self) -> dict[int, int]:
+    def _queues_ahead(self) -> dict[int, int]:
         """The keys of records that were handed out before and come again, with the last one.
 
         Earlier records of these keys go first, so they may not wait for their tenant's turn elsewhere.
@@ -113,24 +113,24 @@ class FairFlow(KeyedFlow):
         for offset in self.retrying:
             row = self.retrying.get(offset)
             if offset >= self.cursor and row is not None:
-                found[row.lane] = offset
+                found[row.queue_id] = offset
         for it in self.leases:
             if it.first >= self.cursor:
-                found[it.lane] = max(it.first, found.get(it.lane, 0))
+                found[it.queue_id] = max(it.first, found.get(it.queue_id, 0))
         found.pop(0, None)
         return found
 
-    def _queue_up(self, lane: int, offset: int) -> None:
-        """Have a record that nobody was given wait in the lane of its key."""
-        free = lane not in self.lanes.queues
+    def _queue_up(self, queue_id: int, offset: int) -> None:
+        """Have a record that nobody was given wait in the queue of its key."""
+        free = queue_id not in self.key_queues.queues
         if free:
-            self.lanes.hold(lane)
-        self.lanes.defer(lane, offset)
+            self.key_queues.hold(queue_id)
+        self.key_queues.defer(queue_id, offset)
         if free:
-            self.open_lane(lane)
-            while self.lanes.ready:
-                ready = self.lanes.ready.popleft()
-                self.tenants.add_lane(tenant_of_lane(ready), ready)
+            self.open_queue(queue_id)
+            while self.key_queues.ready:
+                ready = self.key_queues.ready.popleft()
+                self.tenants.add_queue(tenant_of_queue(ready), ready)
 
     # -- handing out ------------------------------------------------------------
 
@@ -167,8 +167,8 @@ class FairFlow(KeyedFlow):
                     looked += passed
                     if found is None:
                         continue
-                offset, columns, lane = found
-                self.leases.add_of(tenant.number, holder, offset, lease, lane)
+                offset, columns, queue_id = found
+                self.leases.add_of(tenant.number, holder, offset, lease, queue_id)
                 self.limits.spend(tenant.number)
                 self.tenants.served()
                 picked.append((offset, columns))
@@ -185,14 +185,14 @@ class FairFlow(KeyedFlow):
             if offset not in self.window:
                 self.tenants.add_again(find(offset).tenants(self.fair_by).tenant_at(offset), offset)
             self.returned.popleft()
-        ready = self.lanes.ready
+        ready = self.key_queues.ready
         while ready:
-            lane = ready.popleft()
-            self.tenants.add_lane(tenant_of_lane(lane), lane)
+            queue_id = ready.popleft()
+            self.tenants.add_queue(tenant_of_queue(queue_id), queue_id)
         while (due := self.retrying.next_due(stamp_us)) is not None:
             row = self.retrying.get(due)
             assert row is not None, "what is due has a row"
-            tenant = tenant_of_lane(row.lane) or row.tenant
+            tenant = tenant_of_queue(row.queue_id) or row.tenant
             self.tenants.add_again(tenant or find(due).tenants(self.fair_by).tenant_at(due), due)
             self.retrying.take_due()
 
@@ -209,26 +209,26 @@ class FairFlow(KeyedFlow):
             del tenant.again[0]
             if columns is not None:
                 if row is None:
-                    if self._by_key and columns.tenants(self.fair_by).lane_at(offset):
-                        continue  # it has no row any more, and comes with its lane
+                    if self._by_key and columns.tenants(self.fair_by).queue_id_at(offset):
+                        continue  # it has no row any more, and comes with its queue
                     return offset, columns, 0
                 self.retrying.disarm(offset)
-                if row.lane:
-                    self.lanes.take(row.lane)
-                return offset, columns, row.lane
-        while tenant.lanes:
-            lane = tenant.lanes[0]
-            queue = self.lanes.queues[lane]
-            assert queue, "a lane that is ready has a first record"
+                if row.queue_id:
+                    self.key_queues.take(row.queue_id)
+                return offset, columns, row.queue_id
+        while tenant.queue_ids:
+            queue_id = tenant.queue_ids[0]
+            queue = self.key_queues.queues[queue_id]
+            assert queue, "a queue that is ready has a first record"
             if queue[0] in self.window:  # it was trimmed
-                del tenant.lanes[0]
-                self.open_lane(lane)
-                while self.lanes.ready:
-                    tenant.lanes.append(self.lanes.ready.popleft())
+                del tenant.queue_ids[0]
+                self.open_queue(queue_id)
+                while self.key_queues.ready:
+                    tenant.queue_ids.append(self.key_queues.ready.popleft())
                 continue
             columns = find(queue[0])
-            del tenant.lanes[0]
-            return self.lanes.take(lane), columns, lane
+            del tenant.queue_ids[0]
+            return self.key_queues.take(queue_id), columns, queue_id
         return None
 
     def _fresh_of(self, tenant: Tenant, find: Find, looks: int) -> tuple[_Next | None, int]:
@@ -247,37 +247,37 @@ class FairFlow(KeyedFlow):
                 self.tenants.wait_for_retries()
                 return None, passed
             columns = find(offset)
-            lane = columns.tenants(self.fair_by).lane_at(offset) if self._by_key else 0
-            if lane and lane in self.lanes.queues:
-                if self.lanes.count >= MOST_DEFERRED:
-                    self.tenants.wait_behind(lane)
+            queue_id = columns.tenants(self.fair_by).queue_id_at(offset) if self._by_key else 0
+            if queue_id and queue_id in self.key_queues.queues:
+                if self.key_queues.count >= MOST_DEFERRED:
+                    self.tenants.wait_behind(queue_id)
                     return None, passed
                 fresh.pop()
-                self._defer(tenant, lane, offset)
+                self._defer(tenant, queue_id, offset)
                 passed += 1
                 if passed >= looks:
                     return None, passed
                 continue
             fresh.pop()
-            if lane:
-                self.lanes.hold(lane)
-            return (offset, columns, lane), passed
+            if queue_id:
+                self.key_queues.hold(queue_id)
+            return (offset, columns, queue_id), passed
         return None, passed
 
-    def _defer(self, tenant: Tenant, lane: int, offset: int) -> None:
+    def _defer(self, tenant: Tenant, queue_id: int, offset: int) -> None:
         """Have a record wait behind the one of its key that is out, or failed.
 
         It goes before one that failed and comes later in the partition: these were of two tenants before
         ``fair_by`` was changed.
         """
-        failed = self.lanes.waiting.get(lane)
-        self.lanes.defer(lane, offset)
+        failed = self.key_queues.waiting.get(queue_id)
+        self.key_queues.defer(queue_id, offset)
         if failed is not None and offset < failed:
             self.retrying.disarm(failed)
-            self.open_lane(lane)
-            while self.lanes.ready:
-                ready = self.lanes.ready.popleft()
-                self.tenants.add_lane(tenant.number, ready)
+            self.open_queue(queue_id)
+            while self.key_queues.ready:
+                ready = self.key_queues.ready.popleft()
+                self.tenants.add_queue(tenant.number, ready)
 
     def _fails_too_often(self, tenant: int) -> bool:
         """A tenant has as many failed records as there is room left for those of others.
@@ -290,14 +290,16 @@ class FairFlow(KeyedFlow):
             return False
         if self._failed is None:
             rows = (self.retrying.get(offset) for offset in self.retrying)
-            self._failed = Counter(tenant_of_lane(row.lane) or row.tenant for row in rows if row is not None)
+            self._failed = Counter(
+                tenant_of_queue(row.queue_id) or row.tenant for row in rows if row is not None
+            )
         return self._failed[tenant] >= self.max_retrying - total
 
     def meet(self, columns: Columns, offset: int) -> int:
         """See ``KeyedFlow``."""
         column = columns.tenants(self.fair_by)
         self.leases.met[offset] = column.tenant_at(offset)
-        return column.lane_at(offset) if self._by_key else 0
+        return column.queue_id_at(offset) if self._by_key else 0
 
     def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
         """See ``Flow``. It counts for the limits of its tenant, and does not wait for them."""
@@ -333,11 +335,11 @@ class FairFlow(KeyedFlow):
             row.tenant = ended.tenant
         super().fail(ended)
 
-    def result(self, offset: int, attempts: int, state: State, due_us: int, lane: int = 0) -> None:
+    def result(self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0) -> None:
         """See ``FlowRows``."""
         if offset >= self.cursor:
             self._ahead = None
-        super().result(offset, attempts, state, due_us, lane)
+        super().result(offset, attempts, state, due_us, queue_id)
 
     def _give_again(self, ended: Lease) -> None:
         """See ``KeyedFlow``. Whose it is is known, so nothing has to be read before its turn."""
@@ -358,9 +360,9 @@ class FairFlow(KeyedFlow):
             return Pause(PauseReason.MAX_UNACKED, self.window.floor)
         return None
 
-    def open_lane(self, lane: int) -> None:
-        super().open_lane(lane)
-        self.tenants.opened(lane)
+    def open_queue(self, queue_id: int) -> None:
+        super().open_queue(queue_id)
+        self.tenants.opened(queue_id)
 
     def _void_leases(self) -> None:
         super()._void_leases()

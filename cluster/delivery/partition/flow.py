@@ -66,7 +66,7 @@ class Flow(FlowRows):
     ) -> Nacked:
         """A record failed, is parked, rejected, or given back as it was (released).
 
-        Its lane waits; of a partition in order everything behind the record is void.
+        Its queue waits; of a partition in order everything behind the record is void.
         A release of what ``holder`` does not have is harmless.
         """
         releases = kind == bus_pb2.NACK_KIND_RELEASE
@@ -163,7 +163,7 @@ class Flow(FlowRows):
 
         Args:
             ranges: below the end of the log; see ``scheduler.take_up``, which sees to that.
-            new: those of them that the cursor has not come to, ascending; and their lanes, see ``lane_of``.
+            new: those of them that the cursor has not come to, ascending; and their ``queue_id_of``.
             before: its stream before, when this leader knew it.
         """
         kept: list[Range] = []
@@ -173,11 +173,11 @@ class Flow(FlowRows):
                     self.leases.restore(it._replace(holder=holder, lease=0))
                     kept.append((it.first, it.end))
                     holder.alone = holder.alone or before.alone
-        for offset, lane in new.items():
+        for offset, queue_id in new.items():
             row = self.retrying.get(offset)
             if self.leases.at(offset) is not None or (row is not None and not row.is_due(stamp_us)):
                 continue
-            it = Lease(holder, offset, offset + 1, 0, lane)
+            it = Lease(holder, offset, offset + 1, 0, queue_id)
             if self._may_hold(it):
                 self.leases.restore(it)
                 self.seen = max(self.seen, offset + 1)
@@ -265,7 +265,7 @@ class Flow(FlowRows):
 
     @abstractmethod
     def suspected(self, holder: Holder) -> list[Lease]:
-        """What ``holder`` may have begun: the records that were first in their lanes."""
+        """What ``holder`` may have begun: the records that were first in their queues."""
 
     @abstractmethod
     def next_suspect(self, holder: Holder, stamp_us: int) -> int | None:
@@ -281,16 +281,16 @@ class Flow(FlowRows):
 
     @abstractmethod
     def fail(self, ended: Lease) -> None:
-        """The lease of a record is over, and its row is charged: its lane waits."""
+        """The lease of a record is over, and its row is charged: its queue waits."""
 
-    def open_lane(self, lane: int) -> None:
-        """A record left its lane."""
+    def open_queue(self, queue_id: int) -> None:
+        """A record left its queue."""
 
-    def _leave(self, offset: int, lane: int) -> None:
-        """See ``FlowRows``; without lanes there is nothing to leave."""
+    def _leave(self, offset: int, queue_id: int) -> None:
+        """See ``FlowRows``; without queues there is nothing to leave."""
 
     def _may_hold(self, lease: Lease) -> bool:
-        """Nothing is in the way of a member that goes on with a record; its lane is taken."""
+        """Nothing is in the way of a member that goes on with a record; its queue is taken."""
         return True
 
     def _may_resume(self, lease: Lease) -> bool:
@@ -298,14 +298,14 @@ class Flow(FlowRows):
         return True
 
     def _is_ghost(self, it: Lease) -> bool:
-        """What the lease is of is settled, or was handed out before a seek: it only holds its lane."""
+        """What the lease is of is settled, or was handed out before a seek: it only holds its queue."""
         if it.end == it.first + 1:  # by key all are: once for each record
             return it.first in self.window
         return self.window.next_open(it.first) >= it.end
 
     def _end_ghost(self, it: Lease) -> None:
-        if it.lane:
-            self.open_lane(it.lane)
+        if it.queue_id:
+            self.open_queue(it.queue_id)
 
     # -- helpers ------------------------------------------------------------
 
@@ -325,16 +325,16 @@ class Flow(FlowRows):
         if len(self.retrying):
             for offset in self.retrying.within(it.first, it.end):
                 self.retrying.drop(offset)
-        if it.lane:
-            self.open_lane(it.lane)
+        if it.queue_id:
+            self.open_queue(it.queue_id)
 
     def charge_lease(self, it: Lease) -> Charged:
         """End the lease of a record that failed."""
-        self.retrying.charge(it.first, it.lane)
+        self.retrying.charge(it.first, it.queue_id)
         self._releases.pop(it.first, None)
         self._forget_extension(it)
         self.fail(it)
-        return Charged(it.first, it.lane)
+        return Charged(it.first, it.queue_id)
 
     def _forget_extension(self, it: Lease) -> None:
         if self._extended:

@@ -140,16 +140,16 @@ class FlowRows(ABC):
 
     # -- what became of what was proposed -----------------------------------
 
-    def result(self, offset: int, attempts: int, state: State, due_us: int, lane: int = 0) -> None:
+    def result(self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0) -> None:
         """The row of a record that was charged, as it is now; of one that is gone: ``settled_in_log``.
 
         Args:
-            lane: as stored; 0: the one known here.
+            queue_id: as stored; 0: the one known here.
         """
         if offset in self.window:
             self._forget_row(offset)
             return
-        self.retrying.put(offset, attempts, state, due_us, lane)
+        self.retrying.put(offset, attempts, state, due_us, queue_id)
         self.seen = max(self.seen, offset + 1)
         self._arm(offset)
 
@@ -187,7 +187,7 @@ class FlowRows(ABC):
         """The log has no row of a record that is not settled: it is handed out as if it had never failed."""
         row = self.retrying.drop(offset)
         if row is not None and self.leases.at(offset) is None:
-            self._unfail(offset, row.lane)
+            self._unfail(offset, row.queue_id)
 
     @property
     def dying(self) -> bool:
@@ -258,7 +258,7 @@ class FlowRows(ABC):
         """The row of a record may have changed: it goes out when due, if it is its turn."""
 
     @abstractmethod
-    def _unfail(self, offset: int, lane: int) -> None:
+    def _unfail(self, offset: int, queue_id: int) -> None:
         """A record nobody holds has no row any more: it may go out."""
 
     @abstractmethod
@@ -266,8 +266,8 @@ class FlowRows(ABC):
         """A seek made all leases void."""
 
     @abstractmethod
-    def _leave(self, offset: int, lane: int) -> None:
-        """A settled record that waited leaves its lane."""
+    def _leave(self, offset: int, queue_id: int) -> None:
+        """A settled record that waited leaves its queue."""
 
     # -- helpers ------------------------------------------------------------
 
@@ -279,12 +279,12 @@ class FlowRows(ABC):
 
     def _recharge(self, offset: int) -> Charged:
         row = self.retrying.get(offset)
-        lane = 0 if row is None else row.lane
-        self.retrying.charge(offset, lane)
-        return Charged(offset, lane)
+        queue_id = 0 if row is None else row.queue_id
+        self.retrying.charge(offset, queue_id)
+        return Charged(offset, queue_id)
 
     def _forget_row(self, offset: int) -> None:
         """A record that failed is settled by now."""
         row = self.retrying.drop(offset)
         if row is not None:
-            self._leave(offset, row.lane)
+            self._leave(offset, row.queue_id)

@@ -1,6 +1,6 @@
-"""Lanes of keys: which is taken, and what waits for its turn in it.
+"""Key queues: which is taken, and what waits for its turn in it.
 
-A lane holds the records of one key that are handled one at a time. It is
+A queue holds the records of one key that are handled one at a time. It is
 
 =======  =============================================  =====================================
 free     nothing of it is out                           not in ``queues``
@@ -9,7 +9,7 @@ waiting  its first record failed, and is not due        until that goes out, or 
 ready    its first record may go out                    until somebody takes it
 =======  =============================================  =====================================
 
-Nothing but the end of a lease frees a held lane: not a floor that passes, not a seek.
+Nothing but the end of a lease frees a held queue: not a floor that passes, not a seek.
 (Pulsar's Key_Shared let go of a key when the mark-delete position passed it: issue 25627.)
 """
 
@@ -26,87 +26,87 @@ Queue = list[int] | deque[int]
 
 
 class KeyQueues:
-    """The lanes of one flow. Lane 0 is not kept here: its records wait for nothing."""
+    """The queues of one flow. Queue 0 is not kept here: its records wait for nothing."""
 
     __slots__ = ("queues", "ready", "shared", "waiting")
 
     def __init__(self) -> None:
-        #: Lanes that are not free, and the offsets that wait in each, ascending. None: nothing does.
+        #: Queues that are not free, and the offsets that wait in each, ascending. None: nothing does.
         self.queues: dict[int, Queue | None] = {}
-        #: Lanes whose first record may go out.
+        #: Queues whose first record may go out.
         self.ready: deque[int] = deque()
-        #: Lanes whose first record failed and is nobody's: which it is.
+        #: Queues whose first record failed and is nobody's: which it is.
         self.waiting: dict[int, int] = {}
-        #: Lanes of which members that came back hold more than one record: how many beside the one. They have
+        #: Queues of which members that came back hold more than one record: how many more. They have
         #: told of all but the last on streams that nobody heard the end of.
         self.shared: dict[int, int] = {}
 
-    def hold(self, lane: int) -> None:
-        """A record of a free lane goes out."""
-        self.queues[lane] = None
+    def hold(self, queue_id: int) -> None:
+        """A record of a free queue goes out."""
+        self.queues[queue_id] = None
 
-    def defer(self, lane: int, offset: int) -> None:
-        """A record waits behind what is in a lane that is not free."""
-        queue = self.queues[lane]
+    def defer(self, queue_id: int, offset: int) -> None:
+        """A record waits behind what is in a queue that is not free."""
+        queue = self.queues[queue_id]
         if queue is None:
-            self.queues[lane] = [offset]
+            self.queues[queue_id] = [offset]
         elif not queue or offset > queue[-1]:
             if len(queue) == _SHORT and isinstance(queue, list):
-                self.queues[lane] = queue = deque(queue)
+                self.queues[queue_id] = queue = deque(queue)
             queue.append(offset)
         elif offset < queue[0]:
             queue.insert(0, offset)
         else:
-            self.queues[lane] = sorted({*queue, offset})
+            self.queues[queue_id] = sorted({*queue, offset})
 
-    def wait(self, lane: int, offset: int) -> None:
-        """A record of a free lane failed, and is first in it until it goes out."""
-        self.queues[lane] = [offset]
-        self.waiting[lane] = offset
+    def wait(self, queue_id: int, offset: int) -> None:
+        """A record of a free queue failed, and is first in it until it goes out."""
+        self.queues[queue_id] = [offset]
+        self.waiting[queue_id] = offset
 
-    def take(self, lane: int) -> int:
-        """The first record of a lane, ready or waiting, goes out: the lane is held."""
-        queue = self.queues[lane]
-        assert queue, "a lane that waits has a first record"
+    def take(self, queue_id: int) -> int:
+        """The first record of a queue, ready or waiting, goes out: the queue is held."""
+        queue = self.queues[queue_id]
+        assert queue, "a queue that waits has a first record"
         offset = queue[0]
         if len(queue) == 1:
-            self.queues[lane] = None
+            self.queues[queue_id] = None
         else:
             del queue[0]
-        self.waiting.pop(lane, None)
+        self.waiting.pop(queue_id, None)
         return offset
 
-    def open(self, lane: int, is_over: Callable[[int], bool], waits: Callable[[int], bool]) -> int | None:
-        """The lane is not held any more: it is free, ready or waiting from now on.
+    def open(self, queue_id: int, is_over: Callable[[int], bool], waits: Callable[[int], bool]) -> int | None:
+        """The queue is not held any more: it is free, ready or waiting from now on.
 
         Args:
-            is_over: whether a record is settled; such leave the lane.
+            is_over: whether a record is settled; such leave the queue.
             waits: whether a record failed, and waits until it is due.
 
         Returns:
             The record it waits for, if it does.
         """
-        queue = self.queues[lane]
+        queue = self.queues[queue_id]
         while queue and is_over(queue[0]):
             del queue[0]
-        self.waiting.pop(lane, None)
+        self.waiting.pop(queue_id, None)
         if not queue:
-            del self.queues[lane]
+            del self.queues[queue_id]
             return None
         if waits(queue[0]):
-            self.waiting[lane] = queue[0]
+            self.waiting[queue_id] = queue[0]
             return queue[0]
-        self.ready.append(lane)
+        self.ready.append(queue_id)
         return None
 
     @property
     def deferred(self) -> int:
-        """Records that wait in lanes, first ones included."""
+        """Records that wait in queues, first ones included."""
         return sum(len(queue) for queue in self.queues.values() if queue)
 
 
 class CountedKeyQueues(KeyQueues):
-    """Knows at any time how many records wait in lanes.
+    """Knows at any time how many records wait in queues.
 
     Attributes:
         count: see ``deferred``.
@@ -118,25 +118,25 @@ class CountedKeyQueues(KeyQueues):
         super().__init__()
         self.count = 0
 
-    def defer(self, lane: int, offset: int) -> None:
+    def defer(self, queue_id: int, offset: int) -> None:
         """See ``KeyQueues``."""
-        before = len(self.queues[lane] or ())
-        super().defer(lane, offset)
-        self.count += len(self.queues[lane] or ()) - before
+        before = len(self.queues[queue_id] or ())
+        super().defer(queue_id, offset)
+        self.count += len(self.queues[queue_id] or ()) - before
 
-    def wait(self, lane: int, offset: int) -> None:
+    def wait(self, queue_id: int, offset: int) -> None:
         """See ``KeyQueues``."""
-        super().wait(lane, offset)
+        super().wait(queue_id, offset)
         self.count += 1
 
-    def take(self, lane: int) -> int:
+    def take(self, queue_id: int) -> int:
         """See ``KeyQueues``."""
         self.count -= 1
-        return super().take(lane)
+        return super().take(queue_id)
 
-    def open(self, lane: int, is_over: Callable[[int], bool], waits: Callable[[int], bool]) -> int | None:
+    def open(self, queue_id: int, is_over: Callable[[int], bool], waits: Callable[[int], bool]) -> int | None:
         """See ``KeyQueues``."""
-        before = len(self.queues[lane] or ())
-        waits_for = super().open(lane, is_over, waits)
-        self.count += len(self.queues.get(lane) or ()) - before
+        before = len(self.queues[queue_id] or ())
+        waits_for = super().open(queue_id, is_over, waits)
+        self.count += len(self.queues.get(queue_id) or ()) - before
         return waits_for

@@ -1,4 +1,4 @@
-"""A partition by key: a lane for each key, one record of it out at a time."""
+"""A partition by key: a queue for each key, one record of it out at a time."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ _MANY = 8
 
 
 class KeyedFlow(Flow):
-    """``ordering=key``. A record without a key has a lane of its own, 0."""
+    """``ordering=key``. A record without a key has a queue of its own, 0."""
 
     leases: RecordLeases
 
     def __init__(self, key: PartitionKey, topic: str, definition: Definition) -> None:
         self.leases = RecordLeases()
-        self.lanes = KeyQueues()
+        self.key_queues = KeyQueues()
         #: Records without a key, handed out once and given back without a failure.
         self.returned: deque[int] = deque()
-        #: Leased before a seek: such a lease settles nothing, and holds its lane.
+        #: Leased before a seek: such a lease settles nothing, and holds its queue.
         self._ghosts: set[int] = set()
-        #: Lanes held by claims of members that came back, and by nothing that was handed out here.
+        #: Queues held by claims of members that came back, and by nothing that was handed out here.
         self._claimed: set[int] = set()
         super().__init__(key, topic, definition)
 
@@ -44,12 +44,12 @@ class KeyedFlow(Flow):
             if self.returned[0] not in self.window:
                 return self.returned[0]
             self.returned.popleft()
-        lanes = self.lanes
-        while lanes.ready:
-            queue = lanes.queues[lanes.ready[0]]
+        key_queues = self.key_queues
+        while key_queues.ready:
+            queue = key_queues.queues[key_queues.ready[0]]
             if queue and queue[0] not in self.window:
                 return queue[0]
-            self.open_lane(lanes.ready.popleft())  # its first record was trimmed
+            self.open_queue(key_queues.ready.popleft())  # its first record was trimmed
         return None
 
     def pick_ready(
@@ -64,7 +64,7 @@ class KeyedFlow(Flow):
         Returns:
             Each record with its batch, and their bytes.
         """
-        lanes, held = self.lanes, self.leases.held
+        key_queues, held = self.key_queues, self.leases.held
         picked: list[tuple[int, Columns]] = []
         used = 0
         columns: Columns | None = None
@@ -80,34 +80,34 @@ class KeyedFlow(Flow):
                         raise
                     break
             if self.returned:
-                lane = 0
+                queue_id = 0
                 self.returned.popleft()
             else:
-                lane = lanes.ready.popleft()
-                lanes.take(lane)
-            held[offset] = (holder, lease, lane)
+                queue_id = key_queues.ready.popleft()
+                key_queues.take(queue_id)
+            held[offset] = (holder, lease, queue_id)
             picked.append((offset, columns))
             used += columns.size_of(offset - columns.base)
         holder.in_flight += len(picked)
         return picked, used
 
     def meet(self, columns: Columns, offset: int) -> int:
-        """Note what a record's batch says of it, before it is held; gives its lane."""
-        return columns.lanes[offset - columns.base]
+        """Note what a record's batch says of it, before it is held; gives its queue."""
+        return columns.queue_ids[offset - columns.base]
 
     def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
         """See ``Flow``."""
         row = self.retrying.get(offset)
         assert row is not None, "what failed has a row"
         self.retrying.disarm(offset)
-        if row.lane:
-            self.lanes.take(row.lane)
-        self.leases.add(holder, offset, lease, row.lane)
+        if row.queue_id:
+            self.key_queues.take(row.queue_id)
+        self.leases.add(holder, offset, lease, row.queue_id)
 
     def pick(
         self, columns: Columns, stop: int, holder: Holder, lease: int, most: int, room: int
     ) -> tuple[list[int], int]:
-        """Go on from the cursor through a batch: hand out what has a free lane, defer what has not.
+        """Go on from the cursor through a batch: hand out what has a free queue, defer what has not.
 
         Args:
             stop: where to end, within the batch.
@@ -117,15 +117,15 @@ class KeyedFlow(Flow):
         Returns:
             The offsets handed out, and their bytes.
         """
-        queues, held, defer = self.lanes.queues, self.leases.held, self.lanes.defer
-        lanes, sizes = columns.lanes, columns.sizes
+        queues, held, defer = self.key_queues.queues, self.leases.held, self.key_queues.defer
+        queue_ids, sizes = columns.queue_ids, columns.sizes
         base, seen, offset = columns.base, self.seen, self.cursor
         picked: list[int] = []
         used = 0
         if offset >= seen:
             # Mostly all are new, of different keys, and free: then they need no look one by one.
             part = slice(offset - base, min(stop, offset + most) - base)
-            wanted, size = lanes[part], sum(sizes[part])
+            wanted, size = queue_ids[part], sum(sizes[part])
             taken = dict.fromkeys(wanted)
             if len(taken) == len(wanted) and size < room and queues.keys().isdisjoint(taken):
                 taken.pop(0, None)
@@ -134,17 +134,17 @@ class KeyedFlow(Flow):
                 held.update(zip(picked, zip(repeat(holder), repeat(lease), wanted), strict=True))
                 offset += len(wanted)
         while offset < stop and len(picked) < most and used < room:
-            lane = lanes[offset - base]
-            if offset < seen and self._known(offset, lane):
+            queue_id = queue_ids[offset - base]
+            if offset < seen and self._known(offset, queue_id):
                 offset += 1
                 continue
-            if lane:
-                if lane in queues:
-                    defer(lane, offset)
+            if queue_id:
+                if queue_id in queues:
+                    defer(queue_id, offset)
                     offset += 1
                     continue
-                queues[lane] = None
-            held[offset] = (holder, lease, lane)
+                queues[queue_id] = None
+            held[offset] = (holder, lease, queue_id)
             picked.append(offset)
             used += sizes[offset - base]
             offset += 1
@@ -153,24 +153,24 @@ class KeyedFlow(Flow):
         holder.in_flight += len(picked)
         return picked, used
 
-    def _known(self, offset: int, lane: int) -> bool:
+    def _known(self, offset: int, queue_id: int) -> bool:
         """The cursor passes a record of which something is known: settled, held, or failed."""
         if offset in self.window:
             return True
         if offset in self.leases.held:
             if offset in self._ghosts:
-                self.lanes.defer(lane, offset)
+                self.key_queues.defer(queue_id, offset)
             return True
         row = self.retrying.get(offset)
         if row is None:
             return False
-        row.lane = lane  # a row of a group that had another ordering does not know it
+        row.queue_id = queue_id  # a row of a group that had another ordering does not know it
         self.cursor = offset + 1
-        if lane:
-            if lane in self.lanes.queues:
-                self.lanes.defer(lane, offset)
+        if queue_id:
+            if queue_id in self.key_queues.queues:
+                self.key_queues.defer(queue_id, offset)
                 return True
-            self.lanes.wait(lane, offset)
+            self.key_queues.wait(queue_id, offset)
         self._arm(offset)
         return True
 
@@ -178,8 +178,8 @@ class KeyedFlow(Flow):
 
     def settle(self, holder: Holder, lease: int, ranges: Iterable[Range]) -> Outcome:
         """See ``Flow``: the same, without an object for each record where nothing special is the matter."""
-        held, queues = self.leases.held, self.lanes.queues
-        known = self._ghosts or self._claimed or self.lanes.shared
+        held, queues = self.leases.held, self.key_queues.queues
+        known = self._ghosts or self._claimed or self.key_queues.shared
         plain = not (known or self._extended or self._releases)
         floor, retrying = self.window.floor, len(self.retrying) > 0
         done: list[int] = []
@@ -198,14 +198,14 @@ class KeyedFlow(Flow):
                     continue
                 del held[offset]
                 done.append(offset)
-                lane = entry[2]
+                queue_id = entry[2]
                 if retrying and offset in self.retrying:
                     self.retrying.drop(offset)
-                if lane:
-                    if queues[lane] is None:
-                        del queues[lane]
+                if queue_id:
+                    if queues[queue_id] is None:
+                        del queues[queue_id]
                     else:
-                        self.open_lane(lane)
+                        self.open_queue(queue_id)
         holder.in_flight -= len(done)
         done.sort()
         settled = ranges_from(done)
@@ -222,10 +222,10 @@ class KeyedFlow(Flow):
     @property
     def idle(self) -> bool:
         """See ``Flow``."""
-        return super().idle and not self.returned and not self.lanes.ready
+        return super().idle and not self.returned and not self.key_queues.ready
 
     def suspected(self, holder: Holder) -> list[Lease]:
-        """See ``Flow``: every record it holds is the first of its lane."""
+        """See ``Flow``: every record it holds is the first of its queue."""
         return [it for it in self.leases.of(holder) if not self._is_ghost(it)]
 
     def next_suspect(self, holder: Holder, stamp_us: int) -> int | None:
@@ -236,7 +236,7 @@ class KeyedFlow(Flow):
         for it in ended:
             if self._is_ghost(it):
                 self._end_ghost(it)
-            elif it.lane:
+            elif it.queue_id:
                 self._give_back(it)
             elif it.first >= self.cursor:
                 pass  # kept from an earlier stream: the cursor will come to it
@@ -250,14 +250,14 @@ class KeyedFlow(Flow):
         self.returned.append(ended.first)
 
     def fail(self, ended: Lease) -> None:
-        if ended.lane:
+        if ended.queue_id:
             self._give_back(ended)
 
     def _give_back(self, it: Lease) -> None:
-        """A record is first in its lane again; one that the cursor has not come to will be."""
+        """A record is first in its queue again; one that the cursor has not come to will be."""
         if it.first < self.cursor:
-            self.lanes.defer(it.lane, it.first)
-        self.open_lane(it.lane)
+            self.key_queues.defer(it.queue_id, it.first)
+        self.open_queue(it.queue_id)
 
     def _arm(self, offset: int) -> None:
         row = self.retrying.get(offset)
@@ -266,43 +266,45 @@ class KeyedFlow(Flow):
         if self.retrying.exhausted(offset):
             self.retrying.disarm(offset)
             self._dying.append(offset)
-        elif offset < self.cursor and (not row.lane or self.lanes.waiting.get(row.lane) == offset):
+        elif offset < self.cursor and (
+            not row.queue_id or self.key_queues.waiting.get(row.queue_id) == offset
+        ):
             self.retrying.arm(offset)
 
-    def _unfail(self, offset: int, lane: int) -> None:
+    def _unfail(self, offset: int, queue_id: int) -> None:
         if offset >= self.cursor:
             return
-        if not lane:
+        if not queue_id:
             self.returned.append(offset)
-        elif self.lanes.waiting.get(lane) == offset:
-            self.open_lane(lane)
+        elif self.key_queues.waiting.get(queue_id) == offset:
+            self.open_queue(queue_id)
 
-    def open_lane(self, lane: int) -> None:
-        shared = self.lanes.shared
-        if lane in shared:
-            shared[lane] -= 1
-            if not shared[lane]:
-                del shared[lane]
+    def open_queue(self, queue_id: int) -> None:
+        shared = self.key_queues.shared
+        if queue_id in shared:
+            shared[queue_id] -= 1
+            if not shared[queue_id]:
+                del shared[queue_id]
             return
-        self._claimed.discard(lane)
-        waits_for = self.lanes.open(lane, self.window.__contains__, self.retrying.__contains__)
+        self._claimed.discard(queue_id)
+        waits_for = self.key_queues.open(queue_id, self.window.__contains__, self.retrying.__contains__)
         if waits_for is not None:
             self._arm(waits_for)
 
-    def _leave(self, offset: int, lane: int) -> None:
-        if lane and self.lanes.waiting.get(lane) == offset:
-            self.open_lane(lane)
+    def _leave(self, offset: int, queue_id: int) -> None:
+        if queue_id and self.key_queues.waiting.get(queue_id) == offset:
+            self.open_queue(queue_id)
 
     def _may_hold(self, lease: Lease) -> bool:
-        lane = lease.lane
-        if lane in self.lanes.queues:
+        queue_id = lease.queue_id
+        if queue_id in self.key_queues.queues:
             # The second was handed out, to whomever, after the first was settled; that is not known here.
-            if lane not in self._claimed or self.lanes.queues[lane] is not None:
+            if queue_id not in self._claimed or self.key_queues.queues[queue_id] is not None:
                 return False
-            self.lanes.shared[lane] = self.lanes.shared.get(lane, 0) + 1
-        elif lane:
-            self.lanes.hold(lane)
-            self._claimed.add(lane)
+            self.key_queues.shared[queue_id] = self.key_queues.shared.get(queue_id, 0) + 1
+        elif queue_id:
+            self.key_queues.hold(queue_id)
+            self._claimed.add(queue_id)
         return True
 
     def _is_ghost(self, it: Lease) -> bool:
@@ -313,16 +315,16 @@ class KeyedFlow(Flow):
         super()._end_ghost(it)
 
     def _void_leases(self) -> None:
-        self.lanes = type(self.lanes)()
+        self.key_queues = type(self.key_queues)()
         self.returned.clear()
         self._ghosts.clear()
         self._claimed.clear()
         for it in list(self.leases):
-            if it.lane:
-                if it.lane in self.lanes.queues:
-                    self.lanes.shared[it.lane] = self.lanes.shared.get(it.lane, 0) + 1
+            if it.queue_id:
+                if it.queue_id in self.key_queues.queues:
+                    self.key_queues.shared[it.queue_id] = self.key_queues.shared.get(it.queue_id, 0) + 1
                 else:
-                    self.lanes.hold(it.lane)
+                    self.key_queues.hold(it.queue_id)
                 self._ghosts.add(it.first)
                 self.seen = max(self.seen, it.end)
             else:

@@ -109,7 +109,7 @@ class Lease(NamedTuple):
     first: int
     end: int
     lease: int  # 0: kept from an earlier stream
-    lane: int = 0  # of a keyed record; 0: it has a lane of its own, or lanes are not by key
+    queue_id: int = 0  # of a keyed record; 0: it has a queue of its own, or queues are not by key
     tenant: int = 0  # of groups with tenants; 0: there are none, or it is not known
 
 
@@ -239,7 +239,7 @@ class RunLeases:
 class RecordLeases:
     """Leases of flows in which single records are handed out: one tuple for each.
 
-    ``held`` is what others may look into: ``offset -> (holder, lease, lane)``.
+    ``held`` is what others may look into: ``offset -> (holder, lease, queue)``.
     """
 
     __slots__ = ("held",)
@@ -247,9 +247,9 @@ class RecordLeases:
     def __init__(self) -> None:
         self.held: dict[int, tuple[Holder, int, int]] = {}
 
-    def add(self, holder: Holder, offset: int, lease: int, lane: int) -> None:
+    def add(self, holder: Holder, offset: int, lease: int, queue_id: int) -> None:
         """Hand out a record nobody holds."""
-        self.held[offset] = (holder, lease, lane)
+        self.held[offset] = (holder, lease, queue_id)
         holder.in_flight += 1
 
     def take(self, holder: Holder, lease: int, first: int, end: int) -> list[Lease]:
@@ -293,11 +293,11 @@ class RecordLeases:
 
     def restore(self, lease: Lease) -> None:
         """See ``Leases``."""
-        self.add(lease.holder, lease.first, lease.lease, lease.lane)
+        self.add(lease.holder, lease.first, lease.lease, lease.queue_id)
 
     def __iter__(self) -> Iterator[Lease]:
-        for offset, (holder, lease, lane) in self.held.items():
-            yield Lease(holder, offset, offset + 1, lease, lane)
+        for offset, (holder, lease, queue_id) in self.held.items():
+            yield Lease(holder, offset, offset + 1, lease, queue_id)
 
 
 def in_delivery_order(held: Iterable[tuple[int, list[Lease]]], limit: int) -> list[tuple[int, int]]:

@@ -1,4 +1,4 @@
-"""A partition in order: one deep lane, handed to its owner in runs."""
+"""A partition in order: one deep queue, handed to its owner in runs."""
 
 from __future__ import annotations
 
@@ -180,7 +180,7 @@ class OrderedFlow(Flow):
         if self.retrying.exhausted(offset) and self.leases.at(offset) is None:
             self._dying.append(offset)
 
-    def _unfail(self, offset: int, lane: int) -> None:
+    def _unfail(self, offset: int, queue_id: int) -> None:
         self.cursor = min(self.cursor, offset)
         self.at_end = False
 

@@ -20,7 +20,7 @@ class Charged(NamedTuple):
     """A record whose row the log has to change; it waits until the flow is told what became of that."""
 
     offset: int
-    lane: int
+    queue_id: int
 
 
 class Nacked(NamedTuple):

@@ -21,12 +21,12 @@ class Retry(msgspec.Struct):
     attempts: int  # charged so far, as the log has it
     state: State
     due_us: int
-    lane: int = 0  # hash of its key; 0: it has a lane of its own
+    queue_id: int = 0  # hash of its key; 0: it has a queue of its own
     #: It has a row; else it has only been charged so far.
     stored: bool = True
     #: Something about it is on its way to the log: it waits until the result is in.
     charged: bool = False
-    #: It is first in its lane and nobody works on it: it goes out when it is due.
+    #: It is first in its queue and nobody works on it: it goes out when it is due.
     armed: bool = False
     #: Of groups with tenants: whose it is.
     tenant: int = 0
@@ -97,24 +97,24 @@ class Retrying:
         self._parks = [(row.due_us, at) for at, row in self._rows.items() if row.state == State.PARKED]
         heapify(self._parks)
 
-    def charge(self, offset: int, lane: int) -> None:
+    def charge(self, offset: int, queue_id: int) -> None:
         """Something about the record is on its way to the log; it may have no row yet."""
         row = self._rows.get(offset)
         if row is None:
-            row = self._rows[offset] = Retry(0, State.WAITING, 0, lane, stored=False)
+            row = self._rows[offset] = Retry(0, State.WAITING, 0, queue_id, stored=False)
             insort(self._offsets, offset)
         row.charged = True
         row.armed = False
 
-    def put(self, offset: int, attempts: int, state: State, due_us: int, lane: int = 0) -> None:
-        """The log says this of the record now; it is not armed. ``lane`` 0: the one it has."""
+    def put(self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0) -> None:
+        """The log says this of the record now; it is not armed. ``queue_id`` 0: the one it has."""
         row = self._rows.get(offset)
         if row is None:
-            self._rows[offset] = Retry(attempts, state, due_us, lane)
+            self._rows[offset] = Retry(attempts, state, due_us, queue_id)
             insort(self._offsets, offset)
         else:
             row.attempts, row.state, row.due_us = attempts, state, due_us
-            row.lane = lane or row.lane
+            row.queue_id = queue_id or row.queue_id
             row.stored = True
             row.charged = row.armed = False
         if state == State.PARKED:
@@ -145,7 +145,7 @@ class Retrying:
     # -- turns --------------------------------------------------------------
 
     def arm(self, offset: int) -> None:
-        """It is first in its lane and nobody works on it: it goes out when it is due.
+        """It is first in its queue and nobody works on it: it goes out when it is due.
 
         Does nothing when it is parked, on its way to the log or exhausted.
         """
@@ -156,7 +156,7 @@ class Retrying:
         self._push(self._suspects if row.state == State.SUSPECT else self._armed, row.due_us, offset)
 
     def disarm(self, offset: int) -> None:
-        """It goes out, or something else is first in its lane."""
+        """It goes out, or something else is first in its queue."""
         row = self._rows.get(offset)
         if row is not None:
             row.armed = False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from holdfast.cluster.delivery.log.keys import NOBODY, tenant_of_lane
+from holdfast.cluster.delivery.log.keys import NOBODY, tenant_of_queue
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, RecordLeases
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 
@@ -16,7 +16,7 @@ class TenantLeases(RecordLeases):
         limits: of the group.
 
     Attributes:
-        met: tenants of records that are about to be held, and have no lane that says it.
+        met: tenants of records that are about to be held, and have no queue that says it.
     """
 
     __slots__ = ("_limits", "_tenants", "met")
@@ -27,13 +27,15 @@ class TenantLeases(RecordLeases):
         self._tenants: dict[int, int] = {}
         self.met: dict[int, int] = {}
 
-    def add(self, holder: Holder, offset: int, lease: int, lane: int) -> None:
+    def add(self, holder: Holder, offset: int, lease: int, queue_id: int) -> None:
         """See ``RecordLeases``."""
-        self.add_of(self.met.pop(offset, 0) or tenant_of_lane(lane) or NOBODY, holder, offset, lease, lane)
+        self.add_of(
+            self.met.pop(offset, 0) or tenant_of_queue(queue_id) or NOBODY, holder, offset, lease, queue_id
+        )
 
-    def add_of(self, tenant: int, holder: Holder, offset: int, lease: int, lane: int) -> None:
+    def add_of(self, tenant: int, holder: Holder, offset: int, lease: int, queue_id: int) -> None:
         """Hand out a record of a tenant that nobody holds."""
-        super().add(holder, offset, lease, lane)
+        super().add(holder, offset, lease, queue_id)
         self._tenants[offset] = tenant
         self._limits.begin(tenant)
 
@@ -48,7 +50,7 @@ class TenantLeases(RecordLeases):
     def restore(self, lease: Lease) -> None:
         """See ``Leases``."""
         if lease.tenant:
-            self.add_of(lease.tenant, lease.holder, lease.first, lease.lease, lease.lane)
+            self.add_of(lease.tenant, lease.holder, lease.first, lease.lease, lease.queue_id)
         else:
             super().restore(lease)
 

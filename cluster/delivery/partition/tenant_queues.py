@@ -20,23 +20,23 @@ class Tenant:
     """What waits of one tenant in a partition.
 
     Attributes:
-        again: records that were handed out before and have no lane: given back, or due after a failure.
-        lanes: keys whose first record may go out again.
+        again: records that were handed out before and have no queue: given back, or due after a failure.
+        queue_ids: keys whose first record may go out again.
         fresh: records that were never handed out. A key of theirs may be busy.
         in_turn: it stands among those who take turns.
     """
 
-    __slots__ = ("again", "fresh", "in_turn", "lanes", "number")
+    __slots__ = ("again", "fresh", "in_turn", "number", "queue_ids")
 
     def __init__(self, number: int) -> None:
         self.number = number
         self.again: list[int] = []
-        self.lanes: list[int] = []
+        self.queue_ids: list[int] = []
         self.fresh = OffsetQueue()
         self.in_turn = False
 
     def __bool__(self) -> bool:
-        return bool(self.fresh or self.lanes or self.again)
+        return bool(self.fresh or self.queue_ids or self.again)
 
 
 class TenantQueues:
@@ -58,7 +58,7 @@ class TenantQueues:
         self._limits = limits
         #: Tenants that get no new records before some of their failed ones are settled.
         self.failing: list[Tenant] = []
-        #: Tenants whose next record waits for a key of theirs, by its lane.
+        #: Tenants whose next record waits for a key of theirs, by its queue.
         self._behind: dict[int, Tenant] = {}
 
     @property
@@ -76,15 +76,15 @@ class TenantQueues:
         return True
 
     def add_again(self, tenant: int, offset: int) -> None:
-        """Add a record that has no lane and was handed out before."""
+        """Add a record that has no queue and was handed out before."""
         it = self._of(tenant)
         it.again.append(offset)
         self._queue(it)
 
-    def add_lane(self, tenant: int, lane: int) -> None:
+    def add_queue(self, tenant: int, queue_id: int) -> None:
         """Add a key whose first record may go out."""
         it = self._of(tenant)
-        it.lanes.append(lane)
+        it.queue_ids.append(queue_id)
         self._queue(it)
 
     def next(self) -> Tenant | None:
@@ -106,11 +106,11 @@ class TenantQueues:
         """The tenant whose turn it was has a record: the next one follows."""
         self.turns.rotate(-1)
 
-    def wait_behind(self, lane: int) -> None:
+    def wait_behind(self, queue_id: int) -> None:
         """The tenant whose turn it was has nothing that may go out before a key of its own is free."""
         it = self.turns[0]
         self._leave(it)
-        self._behind[lane] = it
+        self._behind[queue_id] = it
 
     def wait_for_retries(self) -> None:
         """The tenant whose turn it was has as many failed records as it may: it gets no new ones."""
@@ -124,9 +124,9 @@ class TenantQueues:
         for it in failing:
             self._queue(it)
 
-    def opened(self, lane: int) -> None:
+    def opened(self, queue_id: int) -> None:
         """A key is free, or has another record to go out."""
-        it = self._behind.pop(lane, None)
+        it = self._behind.pop(queue_id, None)
         if it is not None:
             self._queue(it)
 

@@ -1,4 +1,4 @@
-"""A partition in no order: runs for whoever asks, every record a lane of its own."""
+"""A partition in no order: runs for whoever asks, every record a queue of its own."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ class UnorderedFlow(Flow):
         elif offset < self.cursor:
             self.retrying.arm(offset)
 
-    def _unfail(self, offset: int, lane: int) -> None:
+    def _unfail(self, offset: int, queue_id: int) -> None:
         if offset < self.cursor:
             self._return(offset, offset + 1)
 

@@ -45,7 +45,7 @@ class Charge:
     key: PartitionKey
     offset: int
     cause: log_pb2.RetryCause
-    lane: int
+    queue_id: int
     error: str = ""
     delay_ms: int | None = None
     receipt: Receipt | None = None

@@ -406,7 +406,7 @@ def _item(charge: Charge, letter: DeadLetter | None) -> log_pb2.RetryItem:
         offset=charge.offset,
         cause=charge.cause,
         delay_ms=charge.delay_ms,
-        lane=charge.lane,
+        lane=charge.queue_id,
         error=charge.error,
         dead=letter is not None,
     )

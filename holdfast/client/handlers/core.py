@@ -1,6 +1,6 @@
 """The handler runner without its loop: records in, decisions out. No I/O, no clock.
 
-A record waits behind the others of its *lane* (its partition, or its key), then
+A record waits behind the others of its *queue* (its partition, or its key), then
 for a free *slot*, of which there are ``concurrency``. When its call has ended,
 or has been given up, the broker is told of it once.
 
@@ -25,15 +25,15 @@ from holdfast.client.handlers.job import (
     Cancel,
     Decision,
     Job,
-    Lane,
     Leave,
     Partition,
+    QueueId,
     Settle,
     Warn,
     Why,
 )
 from holdfast.client.handlers.partition_ownership import PartitionOwnership
-from holdfast.client.handlers.queues import Lanes
+from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.handlers.verdicts import Policy, Verdicts, gone
 from holdfast.client.types import Record
@@ -74,7 +74,7 @@ class RunnerCore:
         self.stop_at = 0.0
         #: Records of one call; None: one, and not as a batch.
         self._batch = options.batch
-        self._lanes = Lanes(deep=options.ordering == "partition")
+        self._queues = JobQueues(deep=options.ordering == "partition")
         #: Records at work.
         self._working = 0
         #: At work, in the order they were begun: that of their deadlines.
@@ -86,7 +86,7 @@ class RunnerCore:
         #: What a partition's records need is there from one hook to the other, and not without.
         self._hooked = options.on_assigned is not None or options.on_revoked is not None
         held = self._hooked or options.lets_go
-        self._tenure = PartitionOwnership(self._lanes, keeps=self._keeps) if held else None
+        self._ownership = PartitionOwnership(self._queues, keeps=self._keeps) if held else None
 
     # -- how it stands ------------------------------------------------------------
 
@@ -98,7 +98,7 @@ class RunnerCore:
     @property
     def room(self) -> int:
         """Records that may come."""
-        return self._capacity - self._lanes.waiting - self._working
+        return self._capacity - self._queues.waiting - self._working
 
     @property
     def busy(self) -> int:
@@ -113,22 +113,22 @@ class RunnerCore:
     @property
     def waiting(self) -> int:
         """Records that are here and not begun."""
-        return self._lanes.waiting
+        return self._queues.waiting
 
     @property
     def watched(self) -> bool:
         """Something will be due: ``tick`` is to be called now and then."""
         timed = self._options.timeout is not None and bool(self._running)
-        going = self._tenure is not None and self._tenure.ends
+        going = self._ownership is not None and self._ownership.ends
         return timed or self._gate.resting or going or bool(self._ending) or self._phase is _Phase.STOPPING
 
     @property
     def batch_due(self) -> float | None:
         """When ``tick`` is to begin a batch that waits for company; None: none that could begin waits."""
-        waits = self._batch is not None and self._options.max_wait > 0 and self._lanes.ready
+        waits = self._batch is not None and self._options.max_wait > 0 and self._queues.ready
         if not waits or self.busy >= self._options.concurrency or not self._may_begin():
             return None
-        return self._lanes.oldest + self._options.max_wait
+        return self._queues.oldest + self._options.max_wait
 
     @property
     def left(self) -> bool:
@@ -147,20 +147,20 @@ class RunnerCore:
                 continue
             # What has failed before is handed over alone: it is nobody else's fault, nor risk.
             most = 1 if self._batch is None or record.attempt > 1 else self._batch
-            job = Job(record, self._lane(record), most, now)
+            job = Job(record, self._queue_id(record), most, now)
             if record.headers and self._foreign(record):
                 if not once:  # there, only a transaction settles
                     out.append(Settle(record, DONE))
                     continue
                 job.skip = True
             place = record.topic, record.partition
-            if self._tenure is not None and not self._tenure.met(place, out) and self._hooked:
+            if self._ownership is not None and not self._ownership.met(place, out) and self._hooked:
                 # At most once: settled for this member, of a partition that went meanwhile.
                 out.append(Settle(record, self._verdicts.possible(record, LET_GO, out)))
                 continue
-            self._lanes.add(job)
+            self._queues.add(job)
         self._fill(now, out)
-        if self._gate.tries and not self._lanes.waiting:
+        if self._gate.tries and not self._queues.waiting:
             self._steer(out, again=True)  # what came was another group's: one is still to be tried
         return out
 
@@ -175,7 +175,7 @@ class RunnerCore:
 
         Args:
             apart: records of its batch that it was not called with, and why not. Those behind one in its
-                lane were not either.
+                queue were not either.
         """
         out: list[Decision] = []
         if job.told:
@@ -190,8 +190,8 @@ class RunnerCore:
                 verdict = self._verdicts.of(job, error, stopping=self._phase is not _Phase.RUNNING)
                 self._tell(job, verdict, now, out, apart)
         self._fill(now, out)
-        if self._tenure is not None:
-            self._tenure.part(self._busy_places, now, out)
+        if self._ownership is not None:
+            self._ownership.part(self._busy_places, now, out)
         self._finish(out)
         return out
 
@@ -209,8 +209,8 @@ class RunnerCore:
             for job in list(self._running):
                 self._end(job, Why.STOPPED, now, out)
         self._fill(now, out)
-        if self._tenure is not None:
-            self._tenure.part(self._busy_places, now, out)
+        if self._ownership is not None:
+            self._ownership.part(self._busy_places, now, out)
         self._finish(out)
         return out
 
@@ -225,19 +225,19 @@ class RunnerCore:
             if meant(each):
                 each.lost = True
         out: list[Decision] = []
-        if self._lanes.remove(meant, self._whole(topic, partition)):
+        if self._queues.remove(meant, self._whole(topic, partition)):
             self._steer(out, again=True)
         return out
 
     def assigned(self, fences: Mapping[Partition, int]) -> list[Decision]:
         """These partitions are this member's, each since the generation that is its fence."""
         out: list[Decision] = []
-        if self._tenure is None:
+        if self._ownership is None:
             return out
-        taken_away = self._tenure.assigned(fences, out)
+        taken_away = self._ownership.assigned(fences, out)
         for topic, partition in taken_away if self._hooked else ():
             # Of at most once: elsewhere it was taken away before.
-            gone = self._lanes.remove(partial(_of, topic, partition), self._whole(topic, partition))
+            gone = self._queues.remove(partial(_of, topic, partition), self._whole(topic, partition))
             for job in gone:
                 out.append(Settle(job.record, self._verdicts.possible(job.record, LET_GO, out)))
         return out
@@ -245,8 +245,8 @@ class RunnerCore:
     def opened(self, partitions: Iterable[Partition], now: float) -> list[Decision]:
         """Their hook has been called: what has come of them may be begun."""
         out: list[Decision] = []
-        if self._tenure is not None:
-            self._tenure.opened(partitions)
+        if self._ownership is not None:
+            self._ownership.opened(partitions)
         self._fill(now, out)
         self._finish(out)
         return out
@@ -258,20 +258,20 @@ class RunnerCore:
             within: seconds after which it goes all the same.
         """
         out = [] if self._keeps else self._revoke(topic, partition)
-        if self._tenure is not None:
-            self._tenure.revoked((topic, partition), now + within)
-            self._tenure.part(self._busy_places, now, out)
+        if self._ownership is not None:
+            self._ownership.revoked((topic, partition), now + within)
+            self._ownership.part(self._busy_places, now, out)
         return out
 
     def parted(self, partition: Partition) -> bool:
         """Its hook has been called, for it is to go: whether it may."""
-        return self._tenure is None or self._tenure.parted(partition)
+        return self._ownership is None or self._ownership.parted(partition)
 
     def _revoke(self, topic: str, partition: int) -> list[Decision]:
         meant = partial(_of, topic, partition)
         for each in filter(meant, self._records_at_work()):
             each.leaving = True
-        gone = self._lanes.remove(meant, self._whole(topic, partition))
+        gone = self._queues.remove(meant, self._whole(topic, partition))
         out: list[Decision] = [Settle(job.record, LET_GO) for job in gone]
         if gone:
             self._steer(out, again=True)
@@ -298,14 +298,14 @@ class RunnerCore:
         self._finish(out)
         return out
 
-    # -- lanes and slots ---------------------------------------------------------------
+    # -- queues and slots ---------------------------------------------------------------
 
     def _foreign(self, record: Record) -> bool:
         """It was redriven for another group: this one has had it."""
         meant = [value for name, value in record.headers if name == REDRIVE_GROUP]
         return bool(meant) and self._options.group.encode() not in meant
 
-    def _lane(self, record: Record) -> Lane:
+    def _queue_id(self, record: Record) -> QueueId:
         ordering = self._options.ordering
         if ordering == "partition":
             return record.topic, record.partition
@@ -313,14 +313,14 @@ class RunnerCore:
             return record.topic, record.partition, record.key
         return record.topic, record.partition, record.offset
 
-    def _whole(self, topic: str, partition: int) -> Lane | None:
-        """The lane that is a whole partition."""
+    def _whole(self, topic: str, partition: int) -> QueueId | None:
+        """The queue that is a whole partition."""
         return (topic, partition) if self._options.ordering == "partition" else None
 
     def _fill(self, now: float, out: list[Decision]) -> None:
         """Begin what there are slots for."""
-        while self._lanes.ready and self.busy < self._options.concurrency and self._may_begin():
-            job = self._lanes.take() if self._batch is None else self._next_batch(self._batch, now)
+        while self._queues.ready and self.busy < self._options.concurrency and self._may_begin():
+            job = self._queues.take() if self._batch is None else self._next_batch(self._batch, now)
             if job is None:
                 break
             self._running[job] = None
@@ -333,7 +333,7 @@ class RunnerCore:
     def _next_batch(self, size: int, now: float) -> Job | None:
         # More can only come while there is room, and one is tried alone.
         flows = self._phase is _Phase.RUNNING and self._gate.flows and self.room > 0
-        return self._lanes.take_batch(size, self._options.max_wait if flows else -math.inf, now)
+        return self._queues.take_batch(size, self._options.max_wait if flows else -math.inf, now)
 
     def _records_at_work(self) -> Iterable[Job]:
         for job in (*self._running, *self._ending):
@@ -341,7 +341,7 @@ class RunnerCore:
 
     def _busy_places(self) -> set[Partition]:
         """Partitions of which something is at work, or waits and cannot be given back."""
-        jobs = [*self._records_at_work(), *(self._lanes if self._keeps else ())]
+        jobs = [*self._records_at_work(), *(self._queues if self._keeps else ())]
         return {(job.record.topic, job.record.partition) for job in jobs}
 
     def _may_begin(self) -> bool:
@@ -353,7 +353,7 @@ class RunnerCore:
         """Whether a record that comes may wait here."""
         if self._keeps:
             return self._phase is not _Phase.LEFT
-        return self._gate.flows or (self._gate.tries and not self._lanes.waiting)
+        return self._gate.flows or (self._gate.tries and not self._queues.waiting)
 
     # -- outcomes ------------------------------------------------------------------------
 
@@ -368,15 +368,15 @@ class RunnerCore:
         stay = [each for each in job.batch if not (each.lost or each.leaving)]
         gone = [each for each in job.batch if each.lost or each.leaving]
         out += [Settle(each.record, LET_GO) for each in gone if not each.lost]
-        kept = {each.lane for each in stay}
-        for lane in dict.fromkeys([each.lane for each in gone]):
-            if lane not in kept:
-                self._lanes.free(lane)
+        kept = {each.queue_id for each in stay}
+        for queue_id in dict.fromkeys([each.queue_id for each in gone]):
+            if queue_id not in kept:
+                self._queues.free(queue_id)
         most = (len(stay) + 1) // 2
-        back = [Job(each.record, each.lane, most, each.since) for each in stay]
+        back = [Job(each.record, each.queue_id, most, each.since) for each in stay]
         for again, each in zip(back, stay, strict=True):
             again.skip = each.skip
-        self._lanes.put_back(back)
+        self._queues.put_back(back)
 
     def _tell(
         self,
@@ -386,7 +386,7 @@ class RunnerCore:
         out: list[Decision],
         apart: Mapping[Job, BaseException] = _NONE,
     ) -> None:
-        """The one outcome of each record of a call; their lanes go on."""
+        """The one outcome of each record of a call; their queues go on."""
         job.told = True
         trial = self._gate.ended(job)
         if job.company or apart:
@@ -405,13 +405,13 @@ class RunnerCore:
             out.append(Settle(job.record, verdict))
             said = verdict.outcome
             if said is not Outcome.ACK:
-                self._break(job.lane, out)
-        self._lanes.free(job.lane)
+                self._break(job.queue_id, out)
+        self._queues.free(job.queue_id)
         return said
 
-    def _break(self, lane: Lane, out: list[Decision]) -> None:
-        """A lane's record was not handled: the broker begins again there, and what is behind it is void."""
-        out += [Settle(other.record, LET_GO) for other in self._lanes.drop_behind(lane)]
+    def _break(self, queue_id: QueueId, out: list[Decision]) -> None:
+        """A queue's record was not handled: the broker begins again there, and what is behind it is void."""
+        out += [Settle(other.record, LET_GO) for other in self._queues.drop_behind(queue_id)]
 
     def _tell_batch(
         self, job: Job, verdict: Verdict, out: list[Decision], apart: Mapping[Job, BaseException]
@@ -422,20 +422,20 @@ class RunnerCore:
             out.append(gone(job.place, verdict, *(each.record for each in batch)))
             verdict = DONE
         said: list[Outcome] = []
-        broken: Lane | None = None
+        broken: QueueId | None = None
         for each in batch:
             if each.lost:
                 continue
             error = apart.get(each)
             own = verdict if error is None else classify(error)
-            own = LET_GO if each.lane == broken else self._verdicts.possible(each.record, own, out)
+            own = LET_GO if each.queue_id == broken else self._verdicts.possible(each.record, own, out)
             out.append(Settle(each.record, own))
             said.append(own.outcome)
-            if own.outcome is not Outcome.ACK and each.lane != broken:
-                broken = each.lane
+            if own.outcome is not Outcome.ACK and each.queue_id != broken:
+                broken = each.queue_id
                 self._break(broken, out)
-        for lane in dict.fromkeys([each.lane for each in batch]):
-            self._lanes.free(lane)
+        for queue_id in dict.fromkeys([each.queue_id for each in batch]):
+            self._queues.free(queue_id)
         return next(
             (each for each in (Outcome.RETRY, Outcome.ACK) if each in said), said[0] if said else None
         )
@@ -475,7 +475,7 @@ class RunnerCore:
         return f"{text}, and its place stays taken ({self._abandoned} of {slots}){full}"
 
     def _finish(self, out: list[Decision]) -> None:
-        if self._phase is _Phase.STOPPING and not (self._lanes.waiting or self._running or self._ending):
+        if self._phase is _Phase.STOPPING and not (self._queues.waiting or self._running or self._ending):
             self._phase = _Phase.LEFT
             out.append(Leave())
 
@@ -494,7 +494,7 @@ class RunnerCore:
 
     def _drop_waiting(self, out: list[Decision]) -> None:
         """Hand back what is not begun."""
-        for job in self._lanes.drop():
+        for job in self._queues.drop():
             out.append(Settle(job.record, self._verdicts.possible(job.record, LET_GO, out)))
 
 

@@ -11,7 +11,7 @@ from holdfast.client.handlers.classify import Verdict
 from holdfast.client.types import Record
 
 #: What is handled in order, one at a time: (topic, partition), with the key or the offset behind it.
-Lane: TypeAlias = tuple[str | int | bytes, ...]
+QueueId: TypeAlias = tuple[str | int | bytes, ...]
 
 #: (topic, partition)
 Partition: TypeAlias = tuple[str, int]
@@ -35,10 +35,10 @@ class Job:
     __slots__ = (
         "company",
         "due",
-        "lane",
         "leaving",
         "lost",
         "most",
+        "queue_id",
         "record",
         "since",
         "skip",
@@ -47,9 +47,9 @@ class Job:
         "within",
     )
 
-    def __init__(self, record: Record, lane: Lane, most: int = 1, since: float = 0.0) -> None:
+    def __init__(self, record: Record, queue_id: QueueId, most: int = 1, since: float = 0.0) -> None:
         self.record = record
-        self.lane = lane
+        self.queue_id = queue_id
         self.most = most
         self.since = since
         #: The others of its batch, in their order.

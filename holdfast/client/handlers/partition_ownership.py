@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 
 from holdfast.client.handlers.job import Assign, Decision, Partition, Revoke
-from holdfast.client.handlers.queues import Lanes
+from holdfast.client.handlers.queues import JobQueues
 
 
 class PartitionOwnership:
@@ -16,12 +16,12 @@ class PartitionOwnership:
     when nothing of it is at work. One that was let go, and stayed after all, comes anew with its next record.
 
     Args:
-        lanes: closed and opened here.
+        queues: closed and opened here.
         keeps: what comes is nobody else's any more, and is handled before its partition goes.
     """
 
-    def __init__(self, lanes: Lanes, *, keeps: bool) -> None:
-        self._lanes = lanes
+    def __init__(self, queues: JobQueues, *, keeps: bool) -> None:
+        self._queues = queues
         self._keeps = keeps
         #: Since when partitions are this member's, as it was told last.
         self._fences: Mapping[Partition, int] = {}
@@ -76,7 +76,7 @@ class PartitionOwnership:
             self._awaited[place] -= 1
             if not self._awaited[place]:
                 del self._awaited[place]
-                self._lanes.open(*place)
+                self._queues.open(*place)
 
     def revoked(self, place: Partition, until: float) -> None:
         """It is to go, and goes at that time whatever is at work."""
@@ -103,7 +103,7 @@ class PartitionOwnership:
             self._mine[place] = self._fences.get(place, 0)
             self._let_go.pop(place, None)
             self._awaited[place] += 1
-            self._lanes.close(*place)
+            self._queues.close(*place)
         out.append(Assign(tuple(places)))
 
     def _go(self, place: Partition, until: float | None, out: list[Decision]) -> None:

@@ -1,6 +1,6 @@
-"""Records that are here and not begun: in order within a lane, one of each lane at a time.
+"""Records that are here and not begun: in order within a queue, one of each queue at a time.
 
-A batch is of several lanes, one record of each, or of one *deep* lane.
+A batch is of several queues, one record of each, or of one *deep* queue.
 """
 
 from __future__ import annotations
@@ -9,22 +9,22 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby
 
-from holdfast.client.handlers.job import Job, Lane, Partition
+from holdfast.client.handlers.job import Job, Partition, QueueId
 
 
-class Lanes:
-    """What waits. A lane is busy from when its first record is ready until ``free`` is called for it.
+class JobQueues:
+    """What waits. A queue is busy from when its first record is ready until ``free`` is called for it.
 
     Attributes:
-        deep: a lane is a whole partition: what is called together is of one lane.
+        deep: a queue is a whole partition: what is called together is of one queue.
         waiting: records that are not begun.
     """
 
     def __init__(self, *, deep: bool = False) -> None:
         self.deep = deep
-        #: Busy lanes, and what waits behind their first.
-        self._busy: dict[Lane, deque[Job] | None] = {}
-        #: First of their lanes, for want of a slot.
+        #: Busy queues, and what waits behind their first.
+        self._busy: dict[QueueId, deque[Job] | None] = {}
+        #: First of their queues, for want of a slot.
         self._ready: deque[Job] = deque()
         #: What came of partitions that are not to be begun yet.
         self._closed: dict[Partition, list[Job]] = {}
@@ -49,13 +49,13 @@ class Lanes:
             if come is not None:
                 come.append(job)
                 return
-        if job.lane not in self._busy:
-            self._busy[job.lane] = None
+        if job.queue_id not in self._busy:
+            self._busy[job.queue_id] = None
             self._ready.append(job)
             return
-        behind = self._busy[job.lane]
+        behind = self._busy[job.queue_id]
         if behind is None:
-            behind = self._busy[job.lane] = deque()
+            behind = self._busy[job.queue_id] = deque()
         behind.append(job)
 
     def __iter__(self) -> Iterator[Job]:
@@ -70,7 +70,7 @@ class Lanes:
         return bool(self._ready)
 
     def take(self) -> Job:
-        """The next record to begin; its lane stays busy."""
+        """The next record to begin; its queue stays busy."""
         self.waiting -= 1
         return self._ready.popleft()
 
@@ -85,7 +85,7 @@ class Lanes:
             now: monotonic seconds.
         """
         for job in self._ready if self.deep else list(self._ready)[:1]:
-            queue = self._busy[job.lane] or deque[Job]() if self.deep else self._ready
+            queue = self._busy[job.queue_id] or deque[Job]() if self.deep else self._ready
             here = len(queue) + 1 if self.deep else len(queue)
             if job.since + wait <= now or job.most < size or here >= size:
                 break
@@ -105,52 +105,52 @@ class Lanes:
         return min(job.since for job in self._ready) if self.deep else self._ready[0].since
 
     def put_back(self, jobs: Sequence[Job]) -> None:
-        """Begin with these next. They were taken; the lane of each is still busy with nothing else."""
+        """Begin with these next. They were taken; the queue of each is still busy with nothing else."""
         self.waiting += len(jobs)
         firsts = []
-        for lane, some in groupby(jobs, key=lambda job: job.lane):
+        for queue_id, some in groupby(jobs, key=lambda job: job.queue_id):
             first, *rest = some
             firsts.append(first)
             if rest:
-                self._busy[lane] = deque((*rest, *(self._busy[lane] or ())))
+                self._busy[queue_id] = deque((*rest, *(self._busy[queue_id] or ())))
         self._ready.extendleft(reversed(firsts))
 
-    def free(self, lane: Lane) -> None:
-        """The lane's first record is done with: the one behind it is ready."""
-        behind = self._busy[lane]
+    def free(self, queue_id: QueueId) -> None:
+        """The queue's first record is done with: the one behind it is ready."""
+        behind = self._busy[queue_id]
         if behind:
             self._ready.append(behind.popleft())
         else:
-            del self._busy[lane]
+            del self._busy[queue_id]
 
-    def drop_behind(self, lane: Lane) -> Iterable[Job]:
-        """Take out what waits behind the first of a busy lane."""
-        behind = self._busy[lane] or ()
-        self._busy[lane] = None
+    def drop_behind(self, queue_id: QueueId) -> Iterable[Job]:
+        """Take out what waits behind the first of a busy queue."""
+        behind = self._busy[queue_id] or ()
+        self._busy[queue_id] = None
         self.waiting -= len(behind)
         return behind
 
     def drop(self) -> list[Job]:
-        """Take out everything; lanes with a record at work stay busy."""
+        """Take out everything; queues with a record at work stay busy."""
         gone = list(self._ready)
         for job in self._ready:
-            gone += self._busy.pop(job.lane) or ()
+            gone += self._busy.pop(job.queue_id) or ()
         self._ready.clear()
-        for lane, behind in self._busy.items():
+        for queue_id, behind in self._busy.items():
             gone += behind or ()
-            self._busy[lane] = None
+            self._busy[queue_id] = None
         for come in self._closed.values():
             gone += come
             come.clear()
         self.waiting = 0
         return gone
 
-    def remove(self, meant: Callable[[Job], bool], lane: Lane | None) -> list[Job]:
-        """Take out such records: of one lane, None: wherever they are."""
+    def remove(self, meant: Callable[[Job], bool], queue_id: QueueId | None) -> list[Job]:
+        """Take out such records: of one queue, None: wherever they are."""
         if not self.waiting:
             return []
         gone: list[Job] = []
-        for each in list(self._busy) if lane is None else [lane]:
+        for each in list(self._busy) if queue_id is None else [queue_id]:
             behind = self._busy.get(each)
             if behind:
                 gone += filter(meant, behind)
@@ -158,7 +158,7 @@ class Lanes:
         firsts = [job for job in self._ready if meant(job)]
         for job in firsts:
             self._ready.remove(job)
-            self.free(job.lane)
+            self.free(job.queue_id)
         gone += firsts
         for come in self._closed.values():
             gone += filter(meant, come)

@@ -174,7 +174,7 @@ class Log:
             if charge.cause == log_pb2.RETRY_CAUSE_REJECT and not buries:
                 continue  # it waits until there is room
             item = flow.retries.add(
-                offset=charge.offset, cause=charge.cause, delay_ms=charge.delay_ms, lane=charge.lane
+                offset=charge.offset, cause=charge.cause, delay_ms=charge.delay_ms, lane=charge.queue_id
             )
             _, last = next_row(rows.get(charge.offset), item, self.definition, _flow(op.partition), stamp_us)
             if last and buries and charge.offset not in settled:
@@ -192,7 +192,7 @@ class Charge:
 
     offset: int
     cause: log_pb2.RetryCause
-    lane: int
+    queue_id: int
     delay_ms: int | None = None
 
 
@@ -341,7 +341,7 @@ class World:
         partition: int = 0,
     ) -> None:
         """Propose charges, have them applied, and tell the flow."""
-        wanted = [Charge(it.offset, cause, it.lane, delay_ms) for it in charges if it is not None]
+        wanted = [Charge(it.offset, cause, it.queue_id, delay_ms) for it in charges if it is not None]
         tell(self.group.flows[partition], self.log.apply(Op(partition, charges=wanted), self.stamp_us))
 
 

@@ -130,7 +130,7 @@ class GroupModel(RuleBasedStateMachine):
         self, number: int, charged: list[Charged], cause: log_pb2.RetryCause, delay_ms: int | None = None
     ) -> None:
         if charged:
-            wanted = [Charge(it.offset, cause, it.lane, delay_ms) for it in charged]
+            wanted = [Charge(it.offset, cause, it.queue_id, delay_ms) for it in charged]
             self.queue.append(Op(number, charges=wanted))
 
     def _tend(self) -> None:
@@ -312,7 +312,7 @@ class GroupModel(RuleBasedStateMachine):
     @precondition(lambda self: self.ghosts)
     @step(data=st.data(), acks=st.booleans())
     def speak_of_ghost(self, data: st.DataObject, acks: bool) -> None:
-        """Of a lease that settles nothing any more the lane is freed, however it ends."""
+        """Of a lease that settles nothing any more the queue is freed, however it ends."""
         place = data.draw(st.sampled_from(sorted(self.ghosts)))
         holder = self.ghosts[place]
         self._end_ghost(place)
@@ -593,7 +593,7 @@ class GroupModel(RuleBasedStateMachine):
 
     @step(number=st.integers(0, PARTITIONS - 1), ahead=st.integers(1, 8), happens=RARELY)
     def trim(self, number: int, ahead: int, happens: bool) -> None:
-        """Retention: whole batches go; a leased record of one is a ghost that holds its lane."""
+        """Retention: whole batches go; a leased record of one is a ghost that holds its queue."""
         if not happens:
             return
         start = self.log.trim(number, self.log.floor(number) + ahead)
@@ -610,7 +610,7 @@ class GroupModel(RuleBasedStateMachine):
 
     @step(number=st.integers(0, PARTITIONS - 1), back=st.integers(0, 6), happens=RARELY)
     def seek(self, number: int, back: int, happens: bool) -> None:
-        """What was proposed before is fenced off; of keys in work the lanes stay taken."""
+        """What was proposed before is fenced off; of keys in work the queues stay taken."""
         if not happens:
             return
         floor = max(self.log.floor(number) - back, self.log.start(number))
@@ -746,7 +746,7 @@ class GroupModel(RuleBasedStateMachine):
                 return int(held or waits or returned) + (fresh and not (held or waits))
         if held and (flow.key[1], offset) in self.ghosts:
             return 1  # sought away from: it waits behind itself
-        queued = sum(offset in queue for queue in flow.lanes.queues.values() if queue)
+        queued = sum(offset in queue for queue in flow.key_queues.queues.values() if queue)
         keyed = bool(self._key((flow.key[1], offset)))
         if waits:
             assert queued == keyed
@@ -756,22 +756,22 @@ class GroupModel(RuleBasedStateMachine):
         return held + queued + (offset in flow.returned)
 
     def _check_lanes(self, flow: KeyedFlow) -> None:
-        lanes = [it.lane for it in flow.leases if it.lane]
-        assert len(lanes) == len(set(lanes)), "key-overlap"
-        ready = list(flow.lanes.ready)
+        queue_ids = [it.queue_id for it in flow.leases if it.queue_id]
+        assert len(queue_ids) == len(set(queue_ids)), "key-overlap"
+        ready = list(flow.key_queues.ready)
         if isinstance(flow, FairFlow):
-            ready += [lane for tenant in flow.tenants.known.values() for lane in tenant.lanes]
-            assert flow.lanes.count == flow.lanes.deferred
+            ready += [queue_id for tenant in flow.tenants.known.values() for queue_id in tenant.queue_ids]
+            assert flow.key_queues.count == flow.key_queues.deferred
         assert len(ready) == len(set(ready))
-        states = [*lanes, *ready, *flow.lanes.waiting]
-        assert sorted(states) == sorted(flow.lanes.queues), (
-            "a lane that is not free is held, ready or waiting"
+        states = [*queue_ids, *ready, *flow.key_queues.waiting]
+        assert sorted(states) == sorted(flow.key_queues.queues), (
+            "a queue that is not free is held, ready or waiting"
         )
-        for lane, queue in flow.lanes.queues.items():
+        for queue_id, queue in flow.key_queues.queues.items():
             assert list(queue or ()) == sorted(set(queue or ()))
-            if lane in flow.lanes.waiting:
+            if queue_id in flow.key_queues.waiting:
                 assert queue
-                assert queue[0] == flow.lanes.waiting[lane]
+                assert queue[0] == flow.key_queues.waiting[queue_id]
 
     @always
     def records_in_flight_are_counted(self) -> None:

@@ -7,7 +7,7 @@ import pytest
 from holdfast.cluster.delivery.fetching.fetched import LARGE_BATCH
 from holdfast.cluster.delivery.fetching.scheduler import take_up
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
-from holdfast.cluster.delivery.log.keys import lane_of
+from holdfast.cluster.delivery.log.keys import queue_id_of
 from holdfast.cluster.delivery.partition.flow import MOST_RELEASES, suspects_of
 from holdfast.cluster.delivery.partition.flow_events import (
     Pause,
@@ -50,7 +50,7 @@ def refusal(nacked: Nacked) -> type[Exception] | None:
     return None if nacked.refused is None else type(nacked.refused.error)
 
 
-# -- lanes ------------------------------------------------------------------------
+# -- queues ------------------------------------------------------------------------
 
 
 def test_a_key_has_one_record_out_whoever_asks() -> None:
@@ -88,7 +88,7 @@ def test_a_failed_key_waits_alone() -> None:
     assert w.offsets(a) == [2]
 
 
-def test_a_lane_does_not_open_while_the_failure_is_on_its_way_to_the_log() -> None:
+def test_a_key_queue_does_not_open_while_the_failure_is_on_its_way_to_the_log() -> None:
     w = keyed()
     a = w.member("a")
     w.append(b"k", b"k")
@@ -142,7 +142,7 @@ def test_parked_keys_wait_until_they_are_let_go() -> None:
     assert (row.state, row.due_us, row.attempts) == (State.PARKED_FOR_GOOD, NEVER_US, 0)
 
 
-def test_a_record_without_attempts_left_dies_and_its_lane_goes_on() -> None:
+def test_a_record_without_attempts_left_dies_and_its_key_queue_goes_on() -> None:
     w = keyed(max_attempts=2, dead_letter_topic="dead")
     a = w.member("a")
     w.append(b"k", b"k")
@@ -168,11 +168,11 @@ def test_fewer_attempts_than_before_make_records_die_and_more_let_them_live() ->
     dying = w.flow.take_dying()
     assert [it.offset for it in dying] == [0]
     assert w.flow.take_dying() == []
-    assert dying[0].lane == lane_of(b"k")
+    assert dying[0].queue_id == queue_id_of(b"k")
 
 
-def test_a_lane_never_follows_the_floor() -> None:
-    """Retention takes a leased record: its lane is free when the lease ends, not before."""
+def test_a_key_queue_never_follows_the_floor() -> None:
+    """Retention takes a leased record: its queue is free when the lease ends, not before."""
     w = keyed()
     a, b = w.member("a"), w.member("b")
     w.append(b"k", b"x")
@@ -223,7 +223,7 @@ def test_what_was_due_before_the_leader_began_is_found_by_whoever_asks(
     assert w.fetched(b) is None
 
 
-def test_rows_of_a_group_that_was_not_by_key_find_their_lanes() -> None:
+def test_rows_of_a_group_that_was_not_by_key_find_their_key_queues() -> None:
     w = pooled()
     a = w.member("a")
     w.append(b"k", b"k", b"l")
@@ -475,7 +475,7 @@ def test_after_a_reload_the_rows_decide(make: type) -> None:
     w.flow.settle(a, 0, [(0, 1)])
     charges = [w.flow.nack(a, 0, offset).charge for offset in (2, 1)]
     assert charges[1] is not None
-    w.log.apply(Op(0, charges=[Charge(1, log_pb2.RETRY_CAUSE_NACK, charges[1].lane, 0)]), w.stamp_us)
+    w.log.apply(Op(0, charges=[Charge(1, log_pb2.RETRY_CAUSE_NACK, charges[1].queue_id, 0)]), w.stamp_us)
     w.log.reload(w.flow, {2})
     assert 0 in w.flow.window, "settled here is settled"
     row = w.flow.retrying.get(1)
@@ -628,7 +628,7 @@ def test_claims_beyond_what_may_be_unacked_are_kept() -> None:
         assert w.offsets(a) == []
 
 
-def test_a_lane_of_several_claims_is_free_once_all_have_ended() -> None:
+def test_a_key_queue_of_several_claims_is_free_once_all_have_ended() -> None:
     """Of one member or of several: the leader before heard acks that never became durable, and went on."""
     for first_fails in (False, True):
         w = keyed()
@@ -740,7 +740,7 @@ def test_a_hot_key_is_looked_through_in_steps() -> None:
     assert fetched is not None
     assert [it.offset for it in unpack(fetched)] == [40_000]
     assert isinstance(w.flow, KeyedFlow)
-    assert w.flow.lanes.deferred == 39_999
+    assert w.flow.key_queues.deferred == 39_999
 
 
 def test_a_vanished_partition_is_told() -> None:
@@ -953,14 +953,14 @@ def test_the_cache_keeps_what_was_used_last_within_its_bound() -> None:
             small.at(reader, TOPIC, 0, 40)
 
 
-def test_lanes_of_a_batch_are_the_hashes_of_its_keys() -> None:
+def test_key_queues_of_a_batch_are_the_hashes_of_its_keys() -> None:
     w = keyed()
     w.append(b"a", b"", b"a", b"N14228")
     w.append(b"", b"")
     with w.log.store.read() as reader:
-        lanes = w.cache.at(reader, TOPIC, 0, 0).lanes
-        assert lanes == [0xD24EC4F1A98C6E5B, 0, 0xD24EC4F1A98C6E5B, lane_of(b"N14228")]
-        assert w.cache.at(reader, TOPIC, 0, 5).lanes == [0, 0]
+        queue_ids = w.cache.at(reader, TOPIC, 0, 0).queue_ids
+        assert queue_ids == [0xD24EC4F1A98C6E5B, 0, 0xD24EC4F1A98C6E5B, queue_id_of(b"N14228")]
+        assert w.cache.at(reader, TOPIC, 0, 5).queue_ids == [0, 0]
 
 
 def test_each_ordering_has_its_flow() -> None:

@@ -171,7 +171,7 @@ class LeasesAgainstDicts(RuleBasedStateMachine):
         assert {o: it.lease for it in by_run for o in range(it.first, it.end)} == wanted
         assert by_run == sorted(by_run, key=lambda it: it.first)
         by_record = self.records.take(self.twins[who], lease, first, end)
-        assert [(it.first, it.lease, it.lane) for it in by_record] == [
+        assert [(it.first, it.lease, it.queue_id) for it in by_record] == [
             (offset, wanted[offset], 5) for offset in sorted(wanted)
         ]
         for offset in wanted:

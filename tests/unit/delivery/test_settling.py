@@ -73,7 +73,7 @@ def offsets(flow: log_pb2.FlowSettle) -> set[int]:
 
 
 def charge(offset: int, key: PartitionKey = K, receipt: Receipt | None = None) -> Charge:
-    return Charge(key, offset, NACK, lane=5, error="no", receipt=receipt)
+    return Charge(key, offset, NACK, queue_id=5, error="no", receipt=receipt)
 
 
 def test_one_operation_takes_all_that_waits() -> None:

@@ -96,7 +96,7 @@ def test_a_tenant_whose_key_is_busy_waits_when_too_many_records_do(monkeypatch):
     member = w.member(credits=9)
     sent = w.offsets(member)
     assert sent == [0, 6]
-    assert w.flow.lanes.count == 2
+    assert w.flow.key_queues.count == 2
     for offset in range(4):
         w.flow.settle(member, 0, [(offset, offset + 1)])
         found = w.offsets(member)
@@ -164,7 +164,7 @@ def test_a_new_leader_looks_once_for_keys_that_were_handed_out_further_on(monkey
     assert len(w.offsets(member)) == 50
     w.apply([w.flow.nack(member, 0, 49).charge], delay_ms=1_000)
     w.group.open(w.log, 0)
-    looks, look = [], fair_flow.FairFlow._lanes_ahead
-    monkeypatch.setattr(fair_flow.FairFlow, "_lanes_ahead", lambda flow: looks.append(1) or look(flow))
+    looks, look = [], fair_flow.FairFlow._queues_ahead
+    monkeypatch.setattr(fair_flow.FairFlow, "_queues_ahead", lambda flow: looks.append(1) or look(flow))
     assert w.offsets(w.member("other", credits=50)) == list(range(49))
     assert len(looks) == 1

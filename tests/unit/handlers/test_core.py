@@ -103,7 +103,7 @@ def test_a_rejected_record_without_a_dead_letter_topic_is_parked_and_said_once_a
     assert warnings == 2
 
 
-# -- lanes and slots -----------------------------------------------------------------------
+# -- queues and slots -----------------------------------------------------------------------
 
 
 def test_no_more_than_concurrency_at_once() -> None:
@@ -140,7 +140,7 @@ def test_what_waits_behind_a_record_that_was_not_handled_is_handed_back(error: E
     assert outcomes(out)[1:] == [(1, "release"), (2, "release")]
     assert begun(out) == []
     assert (runner.busy, runner.waiting) == (1, 0)
-    assert [j.record.offset for j in begun(runner.deliver([record(0)], 0.0))] == [0], "the lane is free"
+    assert [j.record.offset for j in begun(runner.deliver([record(0)], 0.0))] == [0], "the queue is free"
 
 
 def test_room_is_what_may_still_come() -> None:
@@ -210,7 +210,7 @@ def test_a_task_that_ignores_its_cancellation_is_given_up_later() -> None:
     assert told(runner.tick(2.0 + CANCEL_GRACE - 0.01)) == []
     assert outcomes(runner.tick(2.0 + CANCEL_GRACE)) == [(0, "retry")]
     assert runner.busy == 1
-    assert begun(runner.deliver([record(0)], 9.0)), "its lane is free, and there is another slot"
+    assert begun(runner.deliver([record(0)], 9.0)), "its queue is free, and there is another slot"
 
 
 # -- leases and hand-overs ---------------------------------------------------------------------

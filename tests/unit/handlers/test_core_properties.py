@@ -1,4 +1,4 @@
-"""Whatever happens to a runner: slots, lanes, one outcome for each record, and an end."""
+"""Whatever happens to a runner: slots, queues, one outcome for each record, and an end."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Machine(RuleBasedStateMachine):
         self.stopped = False
         self.left = 0
 
-    def lane(self, r: Record) -> object:
+    def queue_id(self, r: Record) -> object:
         if self.ordering == "partition":
             return r.partition
         return (r.partition, r.key) if self.ordering == "key" and r.key is not None else r.offset
@@ -76,12 +76,16 @@ class Machine(RuleBasedStateMachine):
                     assert not self.stopped or self.keeps, "nothing is begun after stop"
                     assert len(job.batch) <= self.batch
                     if self.ordering == "partition":
-                        assert len({self.lane(each.record) for each in job.batch}) == 1
+                        assert len({self.queue_id(each.record) for each in job.batch}) == 1
                     for each in job.batch:
                         assert self.is_open(each.record), "begun after its outcome"
-                        at = [b.record for b in job.batch if self.lane(b.record) == self.lane(each.record)]
-                        ahead = [r for r in self.open if self.lane(r) == self.lane(each.record)]
-                        assert all(a is b for a, b in zip(at, ahead, strict=False)), "a lane goes in order"
+                        at = [
+                            b.record
+                            for b in job.batch
+                            if self.queue_id(b.record) == self.queue_id(each.record)
+                        ]
+                        ahead = [r for r in self.open if self.queue_id(r) == self.queue_id(each.record)]
+                        assert all(a is b for a, b in zip(at, ahead, strict=False)), "a queue goes in order"
                     self.calls.append(job)
                     assert len(self.calls) <= self.concurrency
                 case Settle(told, _):
