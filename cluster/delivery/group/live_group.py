@@ -260,7 +260,8 @@ class LiveGroup:
         self.hear(session, now)
         session.leaving = True
         session.notify()
-        self.notifications.wake()
+        if not self.state.owned:  # else others have nothing to look for until its partitions move
+            self.notifications.wake()
 
     # -- records that members are done with ---------------------------------
 
