@@ -116,7 +116,12 @@ groups:
           summary: 'More than a fifth of the attempts of group {{ $labels.group }} fail'
 
       - alert: HoldfastDeadLetters
-        expr: sum by (group) (increase(holdfast_dead_letters_total[5m])) > 0
+        # The counter of a group that fails before its first scrape begins above 0, and shows no increase.
+        expr: >-
+          sum by (group) (increase(holdfast_dead_letters_total[5m])) > 0
+          or sum by (group) (
+            holdfast_dead_letters_total unless max_over_time(holdfast_dead_letters_total[1h] offset 5m)
+          ) > 0
         labels: {severity: warning}
         annotations:
           summary: 'Records of group {{ $labels.group }} became dead letters'

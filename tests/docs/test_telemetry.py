@@ -62,6 +62,14 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     ),
     "a broker is cut off": ({'holdfast_has_leader{instance="n2"}': "0x480"}, {"HoldfastBrokerCutOff"}),
     "no room": ({'holdfast_storage_writable{instance="n1"}': "0x480"}, {"HoldfastStorageFull"}),
+    "a dead letter before the group's first scrape": (
+        {'holdfast_dead_letters_total{group="g"}': "_x470 1x10"},
+        {"HoldfastDeadLetters"},
+    ),
+    "an old dead letter, and a gap in the scrapes": (
+        {'holdfast_dead_letters_total{group="g"}': "1x420 _x50 1x10"},
+        set(),
+    ),
     "the first dead letter": (
         {'holdfast_dead_letters_total{group="g"}': "0x470 1x10"},
         {"HoldfastDeadLetters"},
