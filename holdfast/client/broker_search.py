@@ -110,8 +110,9 @@ class BrokerSearch:
         self._polls.clear()
 
     def _at_deadline(self, timeout: float) -> Endpoint | HoldfastError:
-        for endpoint, (status, _) in self._fallbacks.items():
-            if self._is_fallback(status):
+        for endpoint, (status, since) in reversed(self._fallbacks.items()):
+            # One that has not confirmed its status in time has stopped answering.
+            if self._is_fallback(status) and self._loop.time() - since < 1.5 * _WAIT_SECONDS:
                 return _described(endpoint, status)
         # That somebody refuses tells more than that others are away.
         why = next((refusal.message for refusal in self._refusals.values()), self._last_failure)
@@ -133,7 +134,8 @@ class BrokerSearch:
                 request = GetStatusRequest()
                 least_pause = min(2 * least_pause, most_pause)  # a start takes longer than an election
             except grpc.aio.UsageError:
-                self._fallbacks.pop(endpoint, None)
+                for known_of in (self._fallbacks, self._refusals, self._polls):
+                    known_of.pop(endpoint, None)
                 return  # it has left the cluster
             else:
                 self._answered(endpoint, status)
@@ -165,7 +167,7 @@ class BrokerSearch:
             self._refusals[endpoint] = TlsError(error.message, metadata=error.metadata)
         else:
             self._refusals.pop(endpoint, None)
-        if len(self._refusals) == len(self._polls):
+        if endpoint in self._refusals and len(self._refusals) == len(self._polls):
             self._end(self._refusals[endpoint])
 
     def _poll_ended(self, poll: asyncio.Task[None]) -> None:

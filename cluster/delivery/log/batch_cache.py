@@ -107,7 +107,7 @@ class Columns:
 
     @property
     def queue_ids(self) -> list[int]:
-        """The queue of each record, see ``keys.lane_of``; worked out once."""
+        """The queue of each record, see ``keys.queue_id_of``; worked out once."""
         if self._queue_ids is None:
             keys = self._keys
             self._queue_ids = [0] * len(self.values) if keys is None else queue_ids_of(keys)

@@ -169,10 +169,8 @@ class HandlerHost:
             return
         running = sum(runner.busy for runner in self._runners)
         if running and not self._stopped:
-            hint = "; a second signal cancels it" if self._signalled else ""
-            logger.warning(
-                "stopping when what runs has ended (calls: %d, at most %g s)%s", running, grace, hint
-            )
+            text = "stopping when what runs has ended (calls: %d, at most %g s); a second signal cancels it"
+            logger.warning(text, running, grace)
         self._stopped = True
         for runner in self._runners:
             runner.stop(grace)

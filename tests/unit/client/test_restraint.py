@@ -103,7 +103,7 @@ def test_a_broker_that_fails_is_left_alone_longer_each_time() -> None:
 async def test_a_leader_that_leaves_the_cluster_while_it_is_looked_for() -> None:
     connection = Connection("127.0.0.1:1", ClientOptions())
     gone = Endpoint("127.0.0.1:2", REAL.channel, REAL.credentials(ClientOptions()))
-    assert await connection._or_follower(gone, 1.0, 0.0) is gone
+    assert await connection._or_follower(gone, 1.0) is gone
 
 
 async def test_to_look_at_the_address_of_a_broker_is_no_try() -> None:

@@ -42,8 +42,8 @@ def test_the_first_time_asked_for_is_the_time(run: Callable[[Coroutine[Any, Any,
         loop, rung = asyncio.get_running_loop(), asyncio.Event()
         groups.live.tick = rung.set  # type: ignore[method-assign]
         for first, second in ((-1.0, 9.0), (9.0, -1.0), (9.0, 0.01), (0.0, 0.0)):
-            groups._alarm(loop.time() + first)
-            groups._alarm(loop.time() + second)
+            groups._tick_by(loop.time() + first)
+            groups._tick_by(loop.time() + second)
             await asyncio.wait_for(rung.wait(), 5)
             rung.clear()
             await asyncio.sleep(0.02)
@@ -64,6 +64,6 @@ async def test_a_fault_in_one_group_does_not_stop_the_clock_of_the_others(
         done.set()
 
     groups.live.tick = fail_once  # type: ignore[method-assign]
-    groups._alarm(0.0)
+    groups._tick_by(0.0)
     await asyncio.wait_for(done.wait(), 5)
     assert caplog.text.count("failed unexpectedly") == 2

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.services import ClientProcess, Front
 from holdfast.client import connection
+from holdfast.client.broker_search import BrokerSearch
 from holdfast.client.endpoint import Endpoint
 from holdfast.client.options import ClientOptions
 from holdfast.cluster.state.machine import StateMachine
+from holdfast.errors import DeadlineExceededError
+from holdfast.v1.cluster_pb2 import ClusterStatus
 
 OUTAGE_S = 10.0
 
@@ -83,3 +87,27 @@ def test_idle_subscriptions_ask_once_and_notice_a_new_leader(monkeypatch: pytest
     assert sim.run_until(task.done, 60.0)
     front.close()
     task.result()
+
+
+@pytest.mark.parametrize("freezes", [False, True])
+def test_a_follower_stands_in_for_an_unreachable_leader_only_while_it_answers(freezes: bool) -> None:
+    sim = SimCluster(1, seed=1, machine=StateMachine)
+    front = Front(sim)
+
+    async def unary(_, request, timeout):
+        await asyncio.sleep(timeout if freezes and request.wait_ms else request.wait_ms / 1000 + 0.001)
+        return ClusterStatus(leader_id="away", term=1)
+
+    follower = Mock(unary=unary)
+
+    async def search():
+        found = BrokerSearch([follower], lambda _: False, lambda _: [], lambda: 0.0, fallback=lambda _: True)
+        return await found.result(2.0)
+
+    task = front.process("c").loop.create_task(search())
+    assert sim.run_until(task.done, 3.0)
+    front.close()
+    if freezes:
+        assert isinstance(task.exception(), DeadlineExceededError)
+    else:
+        assert task.result() is follower
