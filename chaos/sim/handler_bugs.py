@@ -7,13 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
-from typing import Any
 
 from holdfast.chaos.sim.planting import Planted, replaced, together
 from holdfast.client.handlers.classify import Outcome, Verdict
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.hooks import Hooks
-from holdfast.client.handlers.job import Decision, Job, Partition, Why
+from holdfast.client.handlers.job import Job, Partition, Why
 from holdfast.client.handlers.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.verdicts import Verdicts
@@ -21,14 +20,7 @@ from holdfast.client.handlers.verdicts import Verdicts
 
 def _lane_freed_early() -> AbstractContextManager[None]:
     """A call that is told to end is given up then, and the next of its queue begun."""
-    stock = RunnerCore._end
-
-    def end(self: RunnerCore, job: Job, why: Why, now: float, out: list[Decision]) -> None:
-        stock(self, job, why, now, out)
-        if job in self._ending:
-            self._abandon(job, now, out)
-
-    return replaced(RunnerCore, "_end", end)
+    return replaced(RunnerCore, "abandons_on_cancel", lambda _: True)
 
 
 def _stop_charges() -> AbstractContextManager[None]:
@@ -45,14 +37,14 @@ def _stop_charges() -> AbstractContextManager[None]:
 
 def _let_go_early() -> AbstractContextManager[None]:
     """A partition is let go, then its hook is called."""
-    stock = Hooks._go
+    stock = Hooks.revoked
 
-    async def go(self: Hooks, partition: Partition, until: float | None, before: set[Any]) -> None:
+    def revoked(self: Hooks, partition: Partition, until: float | None) -> None:
         if until is not None:
-            self._let_go(partition)
-        await stock(self, partition, until, before)
+            self.let_go(partition)
+        stock(self, partition, until)
 
-    return replaced(Hooks, "_go", go)
+    return replaced(Hooks, "revoked", revoked)
 
 
 def _open_unhooked() -> AbstractContextManager[None]:

@@ -199,7 +199,7 @@ class RunnerCore:
         """Time has passed."""
         out: list[Decision] = []
         while self._running and (job := next(iter(self._running))).due is not None and job.due <= now:
-            self._end(job, Why.TIMEOUT, now, out)
+            self._cancel(job, Why.TIMEOUT, now, out)
         for job in [job for job in self._ending if job.due is not None and job.due <= now]:
             self._abandon(job, now, out)
         if self._gate.tick(now, out):
@@ -207,7 +207,7 @@ class RunnerCore:
         if self._phase is _Phase.STOPPING and now >= self.stop_at:
             self._drop_waiting(out)
             for job in list(self._running):
-                self._end(job, Why.STOPPED, now, out)
+                self._cancel(job, Why.STOPPED, now, out)
         self._fill(now, out)
         if self._ownership is not None:
             self._ownership.part(self._busy_places, now, out)
@@ -442,14 +442,21 @@ class RunnerCore:
 
     # -- ending calls ------------------------------------------------------------------
 
-    def _end(self, job: Job, why: Why, now: float, out: list[Decision]) -> None:
+    def abandons_on_cancel(self) -> bool:
+        """Tell whether a cancelled call is abandoned at once, as one in a thread must be.
+
+        Any other call blocks its queue until it has ended or ``CANCEL_GRACE`` is over, to keep the order.
+        """
+        return self._threaded
+
+    def _cancel(self, job: Job, why: Why, now: float, out: list[Decision]) -> None:
         """Its time is over: cancel it; a thread can only be left alone."""
         del self._running[job]
         self._ending[job] = None
         job.why = why
         job.due = now + CANCEL_GRACE
         out.append(Cancel(job))
-        if self._threaded:
+        if self.abandons_on_cancel():
             self._abandon(job, now, out)
 
     def _abandon(self, job: Job, now: float, out: list[Decision], *, quietly: bool = False) -> None:

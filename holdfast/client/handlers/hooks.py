@@ -100,7 +100,11 @@ class Hooks:
         if self._leaving:
             return
         self._coming.pop(partition, set()).discard(partition)
-        self._begin(self._go(partition, until, self._before([partition])), [partition])
+        self._begin(self._hand_over(partition, until, self._before([partition])), [partition])
+
+    def let_go(self, partition: Partition) -> None:
+        """Release a partition to its next owner, once ``on_revoked`` has ended or its time is over."""
+        self._let_go(partition)
 
     async def leave(self, within: float) -> None:
         """All that are here go, and nothing comes any more."""
@@ -163,19 +167,21 @@ class Hooks:
         if not self._leaving:
             self._opened(partitions)
 
-    async def _go(self, partition: Partition, until: float | None, before: set[asyncio.Task[None]]) -> None:
+    async def _hand_over(
+        self, partition: Partition, until: float | None, before: set[asyncio.Task[None]]
+    ) -> None:
         by = self._timers.time() + _AFTERWARDS if until is None else until
         await self._wait(before, by)
         late = not all(task.done() for task in before)
         if late:
             # It goes while its hook is called. What that still does is put away afterwards.
             if until is not None:
-                self._let_go(partition)
+                self.let_go(partition)
             await asyncio.wait(before)
             by = self._timers.time() + _AFTERWARDS
         await self._revoke([partition], by)
         if until is not None and not late:
-            self._let_go(partition)
+            self.let_go(partition)
 
     async def _all_go(
         self, partitions: list[Partition], until: float, before: set[asyncio.Task[None]]
