@@ -28,7 +28,7 @@ DELIVERY: dict[str, str] = {
     "stale-generation": "Nothing that is told under a fence that was replaced has an effect.",
     "lag-wrong": "Two nodes that have applied the same index say the same lag; at rest it is exact.",
     "group-replicas": "At rest all nodes hold the same of every group.",
-    "calls-beside": "Of a lane nothing is in two calls of one program at once.",
+    "calls-beside": "No two calls of one program handle the same ordered key or partition at once.",
     "call-misreported": "Brokers are told what a call ended with; what a stop ends is given back.",
     "hooks-around": "Nothing of a partition is handled but between its on_assigned and its on_revoked.",
     "hooks-apart": "Who gets a partition begins once whoever had it has put away what it kept.",

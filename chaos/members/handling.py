@@ -11,7 +11,7 @@ from holdfast.chaos.checker.delivery_events import Spot
 from holdfast.chaos.members.notes import MemberNotes
 from holdfast.client.types import Record
 
-Lane = tuple[object, ...]
+QueueId = tuple[object, ...]
 
 
 class Item:
@@ -45,19 +45,19 @@ class Handling:
         self._room = asyncio.Semaphore(concurrency)
         # Handlers under way, by the age of their tasks; what waits for one; and all of it, by record.
         self._running: dict[asyncio.Task[None], None] = {}
-        self._lanes: dict[Lane, deque[Item]] = {}
+        self._queues: dict[QueueId, deque[Item]] = {}
         self._items: dict[Spot, Item] = {}
 
     def received(self, item: Item) -> None:
         """A record came."""
         self._items[item.spot] = item
-        lane: Lane = item.spot[:2] if self._in_order else item.spot
-        waiting = self._lanes.get(lane)
+        queue: QueueId = item.spot[:2] if self._in_order else item.spot
+        waiting = self._queues.get(queue)
         if waiting is not None:
             waiting.append(item)
             return
-        self._lanes[lane] = waiting = deque([item])
-        self.start(self._work_off(lane, waiting))
+        self._queues[queue] = waiting = deque([item])
+        self.start(self._work_off(queue, waiting))
 
     def start(self, work: Coroutine[Any, Any, None]) -> None:
         """Something that has to come to its end before the member leaves."""
@@ -77,18 +77,18 @@ class Handling:
 
     async def end(self, give_back: Callable[[Item], object]) -> None:
         """Give back what waits, and wait for what runs."""
-        for waiting in self._lanes.values():
+        for waiting in self._queues.values():
             for item in waiting:
                 give_back(item)
             waiting.clear()
         while self._running:
             await asyncio.wait(list(self._running))
 
-    async def _work_off(self, lane: Lane, waiting: deque[Item]) -> None:
+    async def _work_off(self, queue: QueueId, waiting: deque[Item]) -> None:
         while waiting:
             async with self._room:
                 # None, when what waited was given back.
                 item = waiting.popleft() if waiting else None
                 if item is not None and not item.lost:
                     await self._handle(item)
-        del self._lanes[lane]
+        del self._queues[queue]

@@ -75,7 +75,7 @@ class MemberNotes:
         self.session = ""
         self.open = False
         #: A stream has begun, and is not answered.
-        self._knocks = False
+        self._joining = False
         #: What was said and is neither confirmed nor refused.
         self._told: dict[Spot, Told] = {}
         #: When the broker was heard last, and until when it is known that it may not have been.
@@ -121,9 +121,9 @@ class MemberNotes:
 
     def silent(self, until: float) -> None:
         """The program stops, and goes on then; what it is sent meanwhile is leased to it for so long."""
-        if self.open or self._knocks:
+        if self.open or self._joining:
             # Either end may have counted from then on.
-            since = self._began if self._knocks else min(self._member._heard, self._member._said)
+            since = self._began if self._joining else min(self._member._heard, self._member._said)
             self._history.add(Silent(self._client, self._member.group, self.session, since, until))
             self._quiet = until + _BEAT
 
@@ -143,7 +143,7 @@ class MemberNotes:
         self._streams += 1
         self.session = f"{self._client}.{self._life}.{self._streams}"
         self._began = self._clock()
-        self._knocks = True
+        self._joining = True
         self._word = self._began
         await self._write(call)
 
@@ -203,7 +203,7 @@ class MemberNotes:
                     held=[(*place, offset) for place, offsets in held.items() for offset in offsets],
                 )
             )
-            self.open, self._knocks = True, False
+            self.open, self._joining = True, False
         elif isinstance(event, events.Assigned):
             self._say_again()
         elif isinstance(event, events.Disconnected):

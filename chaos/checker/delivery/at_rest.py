@@ -167,21 +167,21 @@ def _left(
     come after those.
     """
     ordering = flow.group.ordering
-    held: dict[str | None, int] = {}  # lane -> the first offset that holds it up
+    held: dict[str | None, int] = {}  # queue -> the first offset that holds it up
     bound = rest.floor + flow.group.least_unacked
     full = len(waiting) >= min(d.max_retrying for d in flow.group.definitions)
     for offset in range(max(flow.start, rest.floor), min(flow.log.end, bound)):
         if offset in settled or flow.log.at(offset) is None:
             continue
-        lane = flow.key(view, offset) if ordering == "key" else ""
-        laned = ordering == "partition" or (ordering == "key" and lane is not None)
+        queue = flow.key(view, offset) if ordering == "key" else ""
+        ordered = ordering == "partition" or (ordering == "key" and queue is not None)
         row = waiting.get(offset)
         story = flow.stories.get(offset)
-        if (laned and lane in held) or (story is not None and _in_hands(flow, story)):
-            held.setdefault(lane, offset)
+        if (ordered and queue in held) or (story is not None and _in_hands(flow, story)):
+            held.setdefault(queue, offset)
             continue
         if row is not None:
-            held.setdefault(lane, offset)
+            held.setdefault(queue, offset)
             if row.state != PARKED_FOR_GOOD and row.due_us < rest.stamp_us - patience_us:
                 late = (rest.stamp_us - row.due_us) / 1e6
                 findings.add(
@@ -191,7 +191,7 @@ def _left(
             continue
         if full:
             continue
-        held.setdefault(lane, offset)
+        held.setdefault(queue, offset)
         was = (
             "was handed out and given back" if story is not None and story.handed else "was never handed out"
         )

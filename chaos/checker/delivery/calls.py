@@ -35,7 +35,7 @@ def busy_until(call: Called) -> float:
     return ended if call.given_up is None else min(ended, call.given_up)
 
 
-def _lanes(group: Group, call: Called) -> set[tuple[str | int | None, ...]]:
+def _queues(group: Group, call: Called) -> set[tuple[str | int | None, ...]]:
     if group.ordering == "partition":
         return {(topic, partition) for topic, partition, _ in call.spots}
     keyed = zip(call.spots, call.keys, strict=True)
@@ -46,7 +46,7 @@ def _lanes(group: Group, call: Called) -> set[tuple[str | int | None, ...]]:
 
 
 def _beside(group: Group, calls: list[Called], findings: Findings) -> None:
-    """*calls-beside*: of a lane, nothing is in two calls of one program at once.
+    """*calls-beside*: of a queue, nothing is in two calls of one program at once.
 
     Also when its records were taken away meanwhile: the call goes on, and what
     it does would pass what comes after it. One that does not end though it was
@@ -54,8 +54,8 @@ def _beside(group: Group, calls: list[Called], findings: Findings) -> None:
     """
     last: dict[tuple[str, tuple[str | int | None, ...]], Called] = {}
     for call in calls:
-        for lane in sorted(_lanes(group, call), key=str):
-            before = last.get((call.program, lane))
+        for queue in sorted(_queues(group, call), key=str):
+            before = last.get((call.program, queue))
             if before is not None and busy_until(before) > call.began + _AFTER:
                 findings.add(
                     "calls-beside",
@@ -63,7 +63,7 @@ def _beside(group: Group, calls: list[Called], findings: Findings) -> None:
                     f" its call for {before.spots[0]} since {before.began:.3f} was at work",
                     call.began,
                 )
-            last[call.program, lane] = call
+            last[call.program, queue] = call
 
 
 def _misreported(group: Group, calls: list[Called], findings: Findings) -> None:

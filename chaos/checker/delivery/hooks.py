@@ -25,7 +25,7 @@ _AFTER = 0.0005
 _Place = tuple[str, int]
 
 
-class Tenure(NamedTuple):
+class Ownership(NamedTuple):
     """One program with one partition.
 
     Attributes:
@@ -85,28 +85,28 @@ class _Judge:
     def judge(self) -> None:
         for place, hooks in self._hooks.items():
             programs = dict.fromkeys(hook.program for hook in hooks)
-            tenures = []
+            ownerships = []
             for program in programs:
                 mine = [hook for hook in hooks if hook.program == program]
-                found = self._tenures(place, mine)
+                found = self._ownerships(place, mine)
                 self._around(place, program, found)
-                tenures += found
+                ownerships += found
             # At most once: what was settled for a member comes to it also when it has let go.
             if self._group.ordering == "partition" and self._group.semantics != "at_most_once":
-                tenures.sort(key=lambda tenure: tenure.came.began)
-                self._apart(place, hooks, tenures)
+                ownerships.sort(key=lambda ownership: ownership.came.began)
+                self._apart(place, hooks, ownerships)
                 for flow in self._group.flows:
                     if (flow.topic, flow.partition) == place:
-                        self._state(flow, tenures)
+                        self._state(flow, ownerships)
 
     def _add(self, promise: str, place: _Place, what: str, at: float) -> None:
         self._findings.add(promise, f"group {self._group.name} at {place[0]}/{place[1]}: {what}", at)
 
     # -- within one program --------------------------------------------------------------------
 
-    def _tenures(self, place: _Place, hooks: list[Hooked]) -> list[Tenure]:
+    def _ownerships(self, place: _Place, hooks: list[Hooked]) -> list[Ownership]:
         """*hooks-around*, first part: hooks of one program come in pairs, one after another."""
-        found: list[Tenure] = []
+        found: list[Ownership] = []
         came: Hooked | None = None
         for before, after in pairwise([None, *hooks]):
             assert after is not None
@@ -121,17 +121,17 @@ class _Judge:
                 )
             if after.hook == "revoked":
                 if came is not None:
-                    found.append(Tenure(came, after))
+                    found.append(Ownership(came, after))
                 came = None
             elif not after.failed and after.ended is not None:
                 if came is not None:
-                    found.append(Tenure(came, None))
+                    found.append(Ownership(came, None))
                 came = after
         if came is not None:
-            found.append(Tenure(came, None))
+            found.append(Ownership(came, None))
         return found
 
-    def _around(self, place: _Place, program: str, tenures: list[Tenure]) -> None:
+    def _around(self, place: _Place, program: str, ownerships: list[Ownership]) -> None:
         """*hooks-around*: nothing of a partition is handled but between its two hooks.
 
         One that has to go at last goes with its calls under way; so does one that
@@ -140,9 +140,9 @@ class _Judge:
         for call in self._calls:
             if call.program != program or place not in [spot[:2] for spot in call.spots]:
                 continue
-            tenure = next((t for t in reversed(tenures) if _begun(t) <= call.began + _AFTER), None)
-            went = None if tenure is None else tenure.went
-            if tenure is None or (went is not None and went.began < call.began - _AFTER):
+            ownership = next((t for t in reversed(ownerships) if _begun(t) <= call.began + _AFTER), None)
+            went = None if ownership is None else ownership.went
+            if ownership is None or (went is not None and went.began < call.began - _AFTER):
                 self._add(
                     "hooks-around",
                     place,
@@ -150,7 +150,7 @@ class _Judge:
                     " the partition",
                     call.began,
                 )
-            elif went is not None and busy_until(call) > went.began + _AFTER and not self._hurried(tenure):
+            elif went is not None and busy_until(call) > went.began + _AFTER and not self._hurried(ownership):
                 self._add(
                     "hooks-around",
                     place,
@@ -159,65 +159,65 @@ class _Judge:
                     went.began,
                 )
 
-    def _hurried(self, tenure: Tenure) -> bool:
+    def _hurried(self, ownership: Ownership) -> bool:
         """Could the partition not wait for what was at work?"""
-        went = tenure.went
+        went = ownership.went
         assert went is not None
         if went.asked is not None and went.began >= went.asked + went.within - _SWEEP:
             return True
         if (
             self._group.semantics == "at_most_once"
             and went.asked is not None
-            and tenure.came.began >= went.asked
+            and ownership.came.began >= went.asked
         ):
             return True  # it had let go, and a record came that was settled for it before
-        return self._cut_off(tenure, went.began)
+        return self._cut_off(ownership, went.began)
 
-    def _called(self, place: _Place, tenure: Tenure, by: float) -> set[int]:
-        """The records of a tenure that its handler was called with."""
+    def _called(self, place: _Place, ownership: Ownership, by: float) -> set[int]:
+        """The records of an ownership that its handler was called with."""
         return {
             spot[2]
             for call in self._calls
-            if call.program == tenure.came.program and _begun(tenure) - _AFTER <= call.began <= by
+            if call.program == ownership.came.program and _begun(ownership) - _AFTER <= call.began <= by
             for spot in call.spots
             if spot[:2] == place
         }
 
     # -- from one to the next --------------------------------------------------------------------
 
-    def _cut_off(self, tenure: Tenure, by: float) -> bool:
+    def _cut_off(self, ownership: Ownership, by: float) -> bool:
         """May the brokers have taken the partition away without asking?"""
-        mine, since = self._sessions[tenure.came.program], tenure.came.since
+        mine, since = self._sessions[ownership.came.program], ownership.came.since
         there = [session for session in mine if session.started <= since]
         if not there or there[-1].lost <= by + SLACK or any(since < one.started <= by for one in mine):
             return True
         return any(
             silence.at <= by and since <= silence.until + SLACK
-            for silence in self._silences[tenure.came.program]
+            for silence in self._silences[ownership.came.program]
         )
 
-    def _late(self, tenure: Tenure, at: float) -> bool:
+    def _late(self, ownership: Ownership, at: float) -> bool:
         """Was the time for letting go over then?"""
-        asked = None if tenure.went is None else tenure.went.asked
-        within = 0.0 if tenure.went is None else tenure.went.within
+        asked = None if ownership.went is None else ownership.went.asked
+        within = 0.0 if ownership.went is None else ownership.went.within
         return asked is not None and at >= asked + within - _UNHEARD - SLACK
 
-    def _apart(self, place: _Place, hooks: list[Hooked], tenures: list[Tenure]) -> None:
+    def _apart(self, place: _Place, hooks: list[Hooked], ownerships: list[Ownership]) -> None:
         """*hooks-apart*: who gets a partition begins when whoever had it has put away what it kept.
 
         Unless that one was cut off, or took too long.
         """
-        for tenure in tenures:
-            came = tenure.came
+        for ownership in ownerships:
+            came = ownership.came
             for hook in hooks:
                 if hook.hook != "assigned" or hook.program == came.program:
                     continue
                 # Who had it earlier, and has slept since, does not know yet.
-                if not came.began < hook.began < tenure.over - _AFTER or hook.since < came.since:
+                if not came.began < hook.began < ownership.over - _AFTER or hook.since < came.since:
                     continue
-                if self._cut_off(tenure, hook.began) or self._late(tenure, hook.began):
+                if self._cut_off(ownership, hook.began) or self._late(ownership, hook.began):
                     continue
-                until = f"until {tenure.over:.3f}" if tenure.over < math.inf else "still"
+                until = f"until {ownership.over:.3f}" if ownership.over < math.inf else "still"
                 self._add(
                     "hooks-apart",
                     place,
@@ -226,18 +226,18 @@ class _Judge:
                     hook.began,
                 )
 
-    def _state(self, flow: Flow, tenures: list[Tenure]) -> None:
+    def _state(self, flow: Flow, ownerships: list[Ownership]) -> None:
         """*hook-state*: what was acknowledged between the hooks is what ``on_revoked`` put away, and settled.
 
         Else whoever takes over counts a record twice, or never.
         """
         place = flow.topic, flow.partition
-        for tenure in tenures:
-            came, went = tenure.came, tenure.went
+        for ownership in ownerships:
+            came, went = ownership.came, ownership.went
             if went is None or went.ended is None or went.failed:
                 continue
             # What was said of calls before it, and is said again in a later session, is not of this time.
-            called = self._called(place, tenure, went.began)
+            called = self._called(place, ownership, went.began)
             acked = called & {
                 told.offset
                 for told in flow.told
@@ -254,13 +254,13 @@ class _Judge:
                     " does not know it",
                     went.began,
                 )
-            if went.asked is None or self._late(tenure, went.ended):
+            if went.asked is None or self._late(ownership, went.ended):
                 continue  # it left, and what it said may not have been durable in time
-            after = next((t.came.began for t in tenures if t.came.began > went.ended), math.inf)
+            after = next((t.came.began for t in ownerships if t.came.began > went.ended), math.inf)
             for handed in flow.handed:
                 if handed.came < after or handed.client == came.client or handed.offset not in acked:
                     continue
-                if not (flow.group.doubtful(handed) or self._cut_off(tenure, handed.came)):
+                if not (flow.group.doubtful(handed) or self._cut_off(ownership, handed.came)):
                     self._add(
                         "hook-state",
                         place,
@@ -270,6 +270,6 @@ class _Judge:
                     )
 
 
-def _begun(tenure: Tenure) -> float:
-    assert tenure.came.ended is not None
-    return tenure.came.ended
+def _begun(ownership: Ownership) -> float:
+    assert ownership.came.ended is not None
+    return ownership.came.ended

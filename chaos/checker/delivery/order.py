@@ -1,4 +1,4 @@
-"""Lanes: what is handled one at a time and in order, the partition or the key, is.
+"""Queues: what is handled one at a time and in order, the partition or the key, is.
 
 Judged by when records came to clients, for that is the brokers' doing: a client
 that was frozen may begin with one long after it was taken from it.
@@ -15,7 +15,7 @@ from holdfast.chaos.checker.delivery_events import Handed
 from holdfast.chaos.checker.promises import Findings
 from holdfast.chaos.checker.view import View
 
-Lane = tuple[str, str | int]
+QueueId = tuple[str, str | int]
 
 
 def check(view: View, group: Group, findings: Findings) -> None:
@@ -30,7 +30,7 @@ def check(view: View, group: Group, findings: Findings) -> None:
             check_partition(flow, findings)
 
 
-def _lane(view: View, flow: Flow, handed: Handed) -> Lane:
+def _queue(view: View, flow: Flow, handed: Handed) -> QueueId:
     """What the record may not be handled beside: its partition, its key, or itself."""
     if flow.group.ordering == "partition":
         return "partition", ""
@@ -50,24 +50,24 @@ def _overlap(view: View, flow: Flow, findings: Findings) -> None:
     ``ordering=partition`` a member holds many records of its partition, and
     *partition-order* says that no other member holds one beside it.
     """
-    deep = flow.group.ordering == "partition"
-    # Lane -> client -> until when, and what it has; of a key's lane all are one client.
-    lanes: dict[Lane, dict[str, tuple[float, Handed]]] = defaultdict(dict)
+    by_partition = flow.group.ordering == "partition"
+    # Queue -> client -> until when, and what it has; of a key's queue all are one client.
+    queues: dict[QueueId, dict[str, tuple[float, Handed]]] = defaultdict(dict)
     for handed in flow.handed:
         if flow.group.doubtful(handed):
             continue
-        holders = lanes[_lane(view, flow, handed)]
+        holders = queues[_queue(view, flow, handed)]
         for client, (until, first) in list(holders.items()):
             if until <= handed.came:
                 del holders[client]
-            elif not deep or client != handed.client:
-                if not (deep and _let_go(flow, first, handed.came)):
+            elif not by_partition or client != handed.client:
+                if not (by_partition and _let_go(flow, first, handed.came)):
                     _tell_overlap(flow, first, handed, until, findings)
                 del holders[client]
         done = flow.stories[handed.offset].done(handed)
         trimmed = handed.offset < flow.log.start
-        until = flow.group.sessions.held_until(handed, done, lane_moves=deep, trimmed=trimmed)
-        mine = handed.client if deep else ""
+        until = flow.group.sessions.held_until(handed, done, partition_moves=by_partition, trimmed=trimmed)
+        mine = handed.client if by_partition else ""
         if mine not in holders or holders[mine][0] < until:
             holders[mine] = until, handed
 
@@ -86,12 +86,12 @@ def _let_go(flow: Flow, held: Handed, by: float) -> bool:
 
 
 def _tell_overlap(flow: Flow, first: Handed, second: Handed, until: float, findings: Findings) -> None:
-    deep = flow.group.ordering == "partition"
+    by_partition = flow.group.ordering == "partition"
     same = "again" if first.offset == second.offset else f"beside offset {first.offset}"
     key = f" of key {second.key!r}" if second.key is not None and flow.group.ordering == "key" else ""
     has = f"until {until:.3f}" if until < math.inf else "still"
     findings.add(
-        "partition-order" if deep else "key-overlap",
+        "partition-order" if by_partition else "key-overlap",
         f"{flow.where}: offset {second.offset}{key} came to session {second.session} at {second.came:.3f}"
         f" {same},"
         f" which session {first.session} has had since {first.came:.3f}, {has}",
@@ -99,7 +99,7 @@ def _tell_overlap(flow: Flow, first: Handed, second: Handed, until: float, findi
     )
 
 
-class _KeyLane:
+class _KeyQueue:
     """The records of one key, in order.
 
     Attributes:
@@ -127,12 +127,12 @@ class _KeyOrder:
         self._view = view
         self._flow = flow
         self._findings = findings
-        self._lanes: dict[str, _KeyLane] = defaultdict(_KeyLane)
+        self._queues: dict[str, _KeyQueue] = defaultdict(_KeyQueue)
         self._settled: set[int] = set()
         for offset in range(flow.start, flow.log.end):
             key = flow.key(view, offset)
             if key is not None:
-                self._lanes[key].offsets.append(offset)
+                self._queues[key].offsets.append(offset)
 
     def judge(self) -> None:
         flow = self._flow
@@ -159,12 +159,12 @@ class _KeyOrder:
         key = self._flow.key(self._view, handed.offset)
         if key is None:
             return
-        lane = self._lanes[key]
+        queue = self._queues[key]
         what = f"{self._flow.where}: offset {handed.offset} of key {key!r} came to session {handed.session}"
-        offsets = lane.offsets
-        while lane.head < len(offsets) and offsets[lane.head] in self._settled:
-            lane.head += 1
-        first = offsets[lane.head] if lane.head < len(offsets) else handed.offset
+        offsets = queue.offsets
+        while queue.head < len(offsets) and offsets[queue.head] in self._settled:
+            queue.head += 1
+        first = offsets[queue.head] if queue.head < len(offsets) else handed.offset
         if first < handed.offset:
             story = self._flow.stories.get(first)
             why = _state(story, handed.came)
@@ -173,13 +173,13 @@ class _KeyOrder:
             )
             self._settled.add(first)  # told once
         reign = self._flow.group.session(handed).reign
-        if lane.reign == reign and handed.offset < lane.last:
+        if queue.reign == reign and handed.offset < queue.last:
             self._findings.add(
                 "key-order",
-                f"{what} at {handed.came:.3f}, after offset {lane.last} under one leader",
+                f"{what} at {handed.came:.3f}, after offset {queue.last} under one leader",
                 handed.at,
             )
-        lane.reign, lane.last = reign, handed.offset
+        queue.reign, queue.last = reign, handed.offset
 
 
 def possibly_settled(flow: Flow, story: Story) -> float | None:

@@ -23,7 +23,7 @@ _AFTER = 0.0005
 
 
 class _Place:
-    """Where a record is: with a session, settled by one, or back in the lane."""
+    """Where a record is: with a session, settled by one, or back in the queue."""
 
     __slots__ = ("session", "state")
 
@@ -34,12 +34,12 @@ class _Place:
 
 def check(flow: Flow, findings: Findings) -> None:
     """Turn by turn, in the order of the observer's clock."""
-    _Lane(flow, findings).judge()
+    _PartitionQueue(flow, findings).judge()
     _void(flow, findings)
     _passed(flow, findings)
 
 
-class _Lane:
+class _PartitionQueue:
     def __init__(self, flow: Flow, findings: Findings) -> None:
         self._flow = flow
         self._findings = findings
@@ -158,7 +158,7 @@ class _Lane:
         self._move(offset, _LOOSE if gone else _BACK, told.session)
 
     def _over(self, name: str) -> None:
-        """What it held is back in the lane, but for what its client's next session took over."""
+        """What it held is back in the queue, but for what its client's next session took over."""
         session = self._flow.group.sessions.by_name[name]
         following = session.following
         for offset in sorted(self._open.pop(name, ())):

@@ -206,18 +206,20 @@ class Sessions:
         late = self._ack_timeout + 30.0 + self._rejoin
         return bisect_left(self.losses, end) - bisect_right(self.losses, begin - late)
 
-    def held_until(self, handed: Handed, done: float, *, lane_moves: bool, trimmed: bool = False) -> float:
+    def held_until(
+        self, handed: Handed, done: float, *, partition_moves: bool, trimmed: bool = False
+    ) -> float:
         """Until when a record was certainly leased to the client that it was handed to.
 
         Args:
             done: when the client told what became of it, or used it in a transaction.
-            lane_moves: its partition may be given to another member in spite of it.
+            partition_moves: its partition may be given to another member in spite of it.
             trimmed: it may be gone from the log, and nobody can claim it of a new leader.
         """
         one = self.by_name[handed.session]
         spot = (handed.topic, handed.partition, handed.offset)
         bound = handed.came + self._max_lease - SLACK
-        if lane_moves:
+        if partition_moves:
             bound = min(bound, handed.came + self._handover - SLACK)
         while True:
             for begin, _ in one.silences:

@@ -40,7 +40,7 @@ def check(view: View, group: Group, findings: Findings) -> None:
 def _until(group: Group, flow: Flow, handed: Handed) -> float:
     done = flow.stories[handed.offset].done(handed)
     trimmed = handed.offset < flow.log.start
-    return group.sessions.held_until(handed, done, lane_moves=False, trimmed=trimmed)
+    return group.sessions.held_until(handed, done, partition_moves=False, trimmed=trimmed)
 
 
 def _tenant(view: View, handed: Handed) -> str | None:

@@ -201,7 +201,7 @@ class NaiveGroup:
 
     # What is handed out.
 
-    def lane(self, offset: int) -> str:
+    def queue(self, offset: int) -> str:
         key = self.log[offset][1]
         if self.ordering == "partition":
             return "all"
@@ -209,13 +209,13 @@ class NaiveGroup:
 
     def free(self) -> list[int]:
         """The records that may go out now."""
-        taken = {self.lane(offset) for offset in self.leases}
+        taken = {self.queue(offset) for offset in self.leases}
         found = []
         for offset in range(len(self.log)):
-            lane = self.lane(offset)
-            if offset in self.settled or lane in taken:
+            queue = self.queue(offset)
+            if offset in self.settled or queue in taken:
                 continue
-            taken.add(lane)
+            taken.add(queue)
             retry = self.retries.get(offset)
             if retry is None or (retry.state == WAITING and retry.due <= self.now):
                 found.append(offset)
@@ -272,7 +272,7 @@ class NaiveGroup:
         )  # fmt: skip
         self.history.add(told)
         if outcome in ("ack", "release"):
-            self.leases.pop(offset, None)  # the lane opens at once; the next leader may know nothing of it
+            self.leases.pop(offset, None)  # the queue opens at once; the next leader may know nothing of it
         if outcome == "ack":
             self.settled.add(offset)
         self.pending.append(told)

@@ -301,7 +301,7 @@ def consume_twice(events: list[Event], chance: Chance) -> bool:
 
 
 def out_of_order(events: list[Event], chance: Chance) -> bool:
-    """A record is handed out before the one before it in its lane, at the moment that one came."""
+    """A record is handed out before the one before it in its queue, at the moment that one came."""
     keys = {e.offset: e.key for e in events if isinstance(e, Handed)}
     by_key: dict[str, list[int]] = {}
     for offset in sorted(keys):

@@ -1,4 +1,4 @@
-"""Lanes: one at a time, in order."""
+"""Queues: one at a time, in order."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ BROKEN: dict[str, Broken] = {
             *(joined("a2", 4, held=[0]), joined("b2", 4), handed(0, 5, "b2"), told(0, 6, session="a2")),
         ],
     ),
-    "a trimmed record's lane is freed": (
+    "a trimmed record's queue is freed": (
         "key-overlap",
         "of key 'x'",
         [
