@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.keys import PartitionKey
@@ -21,9 +21,6 @@ from holdfast.cluster.state.limits import StateLimits
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
-if TYPE_CHECKING:
-    from holdfast.cluster.delivery.group.state import GroupState
-
 
 class Kind(Enum):
     """Operations a group proposes."""
@@ -37,11 +34,20 @@ class Kind(Enum):
     FENCE = auto()
 
 
+class Proposer(Protocol):
+    """Identifies the copy of a group that made a proposal.
+
+    Compared by identity: a group that was rebuilt from its rows ignores the answers to its predecessor.
+    """
+
+    name: str
+
+
 @dataclass(frozen=True, eq=False, slots=True)
 class Token:
     """Handed in with a proposal, and given back with its end."""
 
-    group: GroupState
+    group: Proposer
     kind: Kind
     #: Of a definition: ``Hello.caller`` of the member that asks for it.
     caller: object = None
