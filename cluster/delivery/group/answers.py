@@ -89,6 +89,12 @@ class Answers:
             self._doubts.add(kind)
         else:
             self._failed(kind, now)  # these may be done twice
+        if self.disproved is not None:
+            return
+        self.state.rebalance_due |= self.state.rebalance.held_up
+        if kind is Kind.RESHAPE:
+            self._admission.seat(opened=False, now=now)
+        self._proposing.propose_due(now)
 
     def _applied(self, kind: Kind, result: log_pb2.OpResult, index: int, now: float) -> None:
         unstored, reshape = self.state.unstored, self.state.rebalance.in_flight

@@ -12,6 +12,7 @@ The group has parts, each of which knows only those before it:
 ``progress``        leases, attempts and due times of records
 ``dead_lettering``  which records die
 ``sending``         what a member is sent next; ``turns`` says which members look for records
+``acks``            applies the acks, nacks and lease extensions of members
 ``look_ahead``      tenants far behind the backlog of another
 ``admission``       streams that come and go
 ``transactions``    records that transactions consume
@@ -20,7 +21,7 @@ The group has parts, each of which knows only those before it:
 ``answers``         what the log made of it
 =================== ===========================================================
 
-Whatever happens ends in ``_go_on``, which proposes what may be proposed. Two operations may be in
+Events end in ``Proposing.propose_due``. Two operations may be in
 flight, one that settles and one that reshapes; neither concerns a partition of which the other
 changes the fence. When the outcome of one is not known, nothing more is proposed until a fence in
 the log is answered and the rows have been read anew: everything proposed before is decided then.
@@ -30,7 +31,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from holdfast.cluster.delivery.events import RecordsHeard
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.admission import Admission
 from holdfast.cluster.delivery.group.answers import Answers
@@ -45,7 +45,7 @@ from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.proposing import Proposing
 from holdfast.cluster.delivery.group.sending import Sending
-from holdfast.cluster.delivery.group.settle_handler import SettleHandler, Tally
+from holdfast.cluster.delivery.group.settle_handler import Acks
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.group.transactions import Transactions
 from holdfast.cluster.delivery.group.workload import Workload
@@ -53,9 +53,7 @@ from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import Semantics
-from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, InvalidArgumentError, LimitExceededError
-from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
 
@@ -80,6 +78,7 @@ class LiveGroup:
         self.progress = progress = Progress(state, settling, notifications)
         self.dead_lettering = letters = DeadLettering(state, settling, progress, notifications)
         self.sending = sending = Sending(state, settling, progress, notifications)
+        self.acks = Acks(state, settling, progress, sending)
         self.look_ahead = LookAhead(state, progress, notifications)
         self.admission = admission = Admission(state, progress, notifications, sending, since)
         self._doubts, self._backoff = doubts, backoff = Doubts(), Backoff()
@@ -133,33 +132,12 @@ class LiveGroup:
         for key in list(self.state.partitions.by_key):
             self.state.remove(key)
 
-    def _go_on(self, now: float) -> None:
-        """Propose what may be proposed now."""
-        if self.state.partitions.limits.freed:
-            self._wake_freed()
-        try:
-            self.proposing.propose_due(now)
-        except DamagedRowError as damage:
-            # A row of the group's, of a member's or a topic's: without it nothing here can be decided.
-            self.state.rebalance_due = True
-            self.state.context.damaged(damage)
-            self.admission.close(damage)
-
-    def _wake_freed(self) -> None:
-        """Have members look for records of tenants that may have some again."""
-        limits = self.state.partitions.limits
-        freed, limits.freed = limits.freed, {}
-        for key in freed:
-            partition = self.state.partitions.get(key)
-            if partition is not None:
-                self.notifications.wake(partition)
-
     # -- what the log says --------------------------------------------------
 
     def changed(self, index: int, now: float) -> None:
         """Note that somebody else changed the group, or a topic, by the entry of this index."""
         self.loading.want(index)
-        self._go_on(now)
+        self.proposing.propose_due(now)
 
     def doubt(self, index: int, now: float) -> None:
         """Note that others have proposed something of the group: rows count once that is decided."""
@@ -172,16 +150,6 @@ class LiveGroup:
         if not known or self.loading.concerned():
             self.changed(index, now)
 
-    def answered(self, kind: Kind, done: Completed, now: float) -> None:
-        """Take the answer to a proposal."""
-        self.answers.take(kind, done, now)
-        if self.answers.disproved is not None:
-            return
-        self.state.rebalance_due |= self.state.rebalance.held_up
-        if kind is Kind.RESHAPE:
-            self.admission.seat(opened=False, now=now)
-        self._go_on(now)
-
     # -- streams ------------------------------------------------------------
 
     def join(self, session: Session, now: float) -> None:
@@ -189,7 +157,7 @@ class LiveGroup:
         self.admission.queue.add(session)
         if not self.state.defined or self.state.broken is not None:
             self.loading.want(0)
-        self._go_on(now)
+        self.proposing.propose_due(now)
 
     def leave(self, session: Session, now: float, *, orderly: bool) -> None:
         """Note that a stream has ended.
@@ -198,7 +166,7 @@ class LiveGroup:
             orderly: it said goodbye. Otherwise its member may come back in time.
         """
         self.admission.leave(session, now, orderly=orderly)
-        self._go_on(now)
+        self.proposing.propose_due(now)
 
     def hear(self, session: Session, now: float) -> None:
         """Renew the leases of a member that said something, whatever it was."""
@@ -253,7 +221,7 @@ class LiveGroup:
             if partition is not None and partition.owner == session.member:
                 partition.kept = False
                 self.progress.lease_ended(partition)
-        self._go_on(now)
+        self.proposing.propose_due(now)
 
     def say_goodbye(self, session: Session, now: float) -> None:
         """Send no more records; the stream may end once ``session.unsettled`` is 0."""
@@ -272,22 +240,10 @@ class LiveGroup:
             InvalidArgumentError: the message is malformed.
         """
         self.hear(session, now)
-        handler = self._handler(session, now)
         try:
-            handler.take(message)
+            self.acks.take(session, message, now)
         finally:
-            if not message.may_wait or self.state.holds_up_producers:
-                self.settling.end_spacing()
-            tally = handler.tally
-            if tally.acked:
-                self.state.throughput.note(tally.acked, now)
-            if tally.acked or tally.released:
-                self.state.context.tell(RecordsHeard(self.name, tally.acked, tally.released))
-            if message.nacks or not self._takes_next(session, tally.acked, message.credits):
-                # What it has set free is busy already, see ``Progress.lease_ended``.
-                self.sending.call()
-            session.notify()
-            self._go_on(now)
+            self.proposing.propose_due(now)
 
     def settle_late(
         self, handled: Iterable[Handled], receipt: Receipt, now: float
@@ -296,28 +252,8 @@ class LiveGroup:
         refused = settle_late(self.state, self.settling, self.progress, handled, receipt, now)
         receipt.end()
         self.notifications.wake()
-        self._go_on(now)
+        self.proposing.propose_due(now)
         return refused
-
-    def _takes_next(self, session: Session, acked: int, credits: int) -> bool:
-        """Tell whether a member may take as many records as it set free: nobody else has to be woken then."""
-        holder = session.holder
-        able = session.willing and holder.takes and not holder.alone and self.sending.aside is not holder
-        return able and holder.credits >= acked - credits
-
-    def _handler(self, session: Session, now: float) -> SettleHandler:
-        state = self.state
-        return SettleHandler(
-            session,
-            state.partitions,
-            state.definition,
-            self.settling,
-            Tally(),
-            state.generation,
-            now,
-            self.progress.lease_ended,
-            state.fence_of,
-        )
 
     def claim(self, session: Session, consumed: bus_pb2.Consumed, now: float) -> Claim:
         """Take records of a member for a transaction, until ``decided``.
@@ -326,7 +262,7 @@ class LiveGroup:
             HoldfastError: see ``claims.take_claim``.
         """
         self.hear(session, now)
-        return self.transactions.begin(self._handler(session, now), consumed)
+        return self.transactions.begin(self.acks.handler(session, now), consumed)
 
     def decided(self, claim: Claim, error: HoldfastError | None, index: int, now: float) -> None:
         """Note what became of a transaction: committed (None), refused, or nobody knows.
@@ -336,13 +272,9 @@ class LiveGroup:
         """
         if self.transactions.end(claim, error, now):
             self.loading.want(index)
-        self._go_on(now)
+        self.proposing.propose_due(now)
 
     # -- what members are sent ----------------------------------------------
-
-    def next_message(self, session: Session, *, news: bool) -> bus_pb2.SubscribeResponse | None:
-        """See ``Notifications``."""
-        return self.notifications.next_message(session, news=news)
 
     def fetch(self, reader: Reader, session: Session, room: int, now: float) -> Fetched | None:
         """Choose what a member is sent next.
@@ -352,9 +284,8 @@ class LiveGroup:
         """
         fetched = self.sending.next(reader, session, room, now)
         if self.state.definition.semantics == Semantics.AT_MOST_ONCE:
-            self._go_on(
-                now
-            )  # records are settled before they are sent; and a partition may have waited for that
+            # Records are settled before they are sent, and a handover may have waited for the delivery.
+            self.proposing.propose_due(now)
         return fetched
 
     # -- times --------------------------------------------------------------
@@ -367,7 +298,7 @@ class LiveGroup:
         if self.state.definition.fair_by:
             self.state.partitions.limits.tick(now)
             self.look_ahead.tick(now)
-        self._go_on(now)
+        self.proposing.propose_due(now)
 
     def next_time(self, now: float) -> float | None:
         """Give the time at which ``tick`` has something to do, whatever happens until then."""

@@ -215,7 +215,7 @@ class LiveGroups:
             news: also what became durable; False leaves that to ``carry_news``.
         """
         group = self._of.get(session)
-        return session.take() if group is None else group.next_message(session, news=news)
+        return session.take() if group is None else group.notifications.next_message(session, news=news)
 
     def carry_news(self, session: Session, delivery: bus_pb2.Delivery) -> None:
         """Have a delivery tell what became durable."""
@@ -292,7 +292,7 @@ class LiveGroups:
         group, now = self.groups.get(token.group.name), self._clock()
         if group is None or group.state is not token.group:
             return  # the group has begun anew
-        group.answered(token.kind, done, now)
+        group.answers.take(token.kind, done, now)
         if group.answers.disproved is not None:
             group = self._begin_anew(group, group.answers.disproved, now)
         self._after(group, now)

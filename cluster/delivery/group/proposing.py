@@ -23,6 +23,7 @@ from holdfast.errors import (
     LimitExceededError,
     UnknownTopicError,
 )
+from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 
@@ -63,30 +64,45 @@ class Proposing:
     def propose_due(self, now: float) -> None:
         """Read rows and propose operations, as far as it is time for them.
 
-        Raises:
-            DamagedRowError: a row that nothing can be decided without.
+        A damaged row of the group, a member or a topic ends all streams: nothing can be decided without it.
         """
         state, backoff = self._state, self._backoff
-        backoff.tick(now)
-        if self._loading.possible:
-            self._loading.load(now)
-        # Who comes back to a seat waits for nothing: what it works on is kept for a short time only.
-        self._answer_newcomers(now)
-        if self._doubts.wants_fence and backoff.until is None:
-            self._doubts.fence_proposed()
-            self._propose(Kind.FENCE, encode_op(log_pb2.Op(settle=log_pb2.SettleOp(group=state.name))))
-        if self.blocked:
-            return
-        if (
-            state.rebalance_due
-            and state.defined
-            and backoff.until is None
-            and state.rebalance.in_flight is None
-        ):
-            self._rebalance(now)
-        due = self._settling.due_at
-        if due is not None and due <= now:
-            self._settle(now)
+        if state.partitions.limits.freed:
+            self._wake_freed()
+        try:
+            backoff.tick(now)
+            if self._loading.possible:
+                self._loading.load(now)
+            # Who comes back to a seat waits for nothing: what it works on is kept for a short time only.
+            self._answer_newcomers(now)
+            if self._doubts.wants_fence and backoff.until is None:
+                self._doubts.fence_proposed()
+                self._propose(Kind.FENCE, encode_op(log_pb2.Op(settle=log_pb2.SettleOp(group=state.name))))
+            if self.blocked:
+                return
+            if (
+                state.rebalance_due
+                and state.defined
+                and backoff.until is None
+                and state.rebalance.in_flight is None
+            ):
+                self._rebalance(now)
+            due = self._settling.due_at
+            if due is not None and due <= now:
+                self._settle(now)
+        except DamagedRowError as damage:
+            state.rebalance_due = True
+            state.context.damaged(damage)
+            self._admission.close(damage)
+
+    def _wake_freed(self) -> None:
+        """Have members look for records of tenants that may have some again."""
+        limits = self._state.partitions.limits
+        freed, limits.freed = limits.freed, {}
+        for key in freed:
+            partition = self._state.partitions.get(key)
+            if partition is not None:
+                self._notifications.wake(partition)
 
     def _propose(self, kind: Kind, framed: bytes, caller: object = None) -> None:
         self._state.context.propose(framed, Token(self._state, kind, caller))

@@ -6,7 +6,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from holdfast.cluster.delivery.events import RecordsHeard
 from holdfast.cluster.delivery.group.partitions import GroupPartition, GroupPartitions
+from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.sending import Sending
+from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_of
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.leases import Refused
@@ -44,6 +48,59 @@ _FEW = MAX_NAMED // _MOST_HELD
 
 #: The longest a lease may be extended by at once.
 MAX_EXTENSION_MS = 7 * DAY_MS
+
+
+class Acks:
+    """Takes the Settle messages of a group's members, and wakes members for the records that these free."""
+
+    def __init__(self, state: GroupState, settling: Settling, progress: Progress, sending: Sending) -> None:
+        self._state = state
+        self._settling = settling
+        self._progress = progress
+        self._sending = sending
+
+    def take(self, session: Session, message: bus_pb2.Settle, now: float) -> None:
+        """Apply a member's Settle, and count its records for the metrics.
+
+        Raises:
+            InvalidArgumentError: the message is malformed.
+        """
+        handler = self.handler(session, now)
+        try:
+            handler.take(message)
+        finally:
+            if not message.may_wait or self._state.holds_up_producers:
+                self._settling.end_spacing()
+            tally = handler.tally
+            if tally.acked:
+                self._state.throughput.note(tally.acked, now)
+            if tally.acked or tally.released:
+                self._state.context.tell(RecordsHeard(self._state.name, tally.acked, tally.released))
+            if message.nacks or not self._takes_next(session, tally.acked, message.credits):
+                # What it has set free is busy already, see ``Progress.lease_ended``.
+                self._sending.call()
+            session.notify()
+
+    def _takes_next(self, session: Session, acked: int, credits: int) -> bool:
+        """Tell whether a member may take as many records as it set free: nobody else has to be woken then."""
+        holder = session.holder
+        able = session.willing and holder.takes and not holder.alone and self._sending.aside is not holder
+        return able and holder.credits >= acked - credits
+
+    def handler(self, session: Session, now: float) -> SettleHandler:
+        """Make the handler for one message of a member."""
+        state = self._state
+        return SettleHandler(
+            session,
+            state.partitions,
+            state.definition,
+            self._settling,
+            Tally(),
+            state.generation,
+            now,
+            self._progress.lease_ended,
+            state.fence_of,
+        )
 
 
 @dataclass(slots=True)
@@ -138,9 +195,8 @@ class SettleHandler(NamedTuple):
             partition.settled_by(self.session, max(end for _, end in outcome.settled))
         else:
             self.settling.follow(flow.key, receipt)  # what is acked once more may not be durable yet
-        self.moved(
-            partition
-        )  # a lease that settles nothing, for somebody sought the group, ends all the same
+        # A lease ends even if its ack settles nothing, as after a seek.
+        self.moved(partition)
         return [_refusal(ack.slot, ack.lease, refused) for refused in outcome.refused]
 
     def _nack(self, nack: bus_pb2.Nack, receipt: Receipt) -> Iterable[bus_pb2.Refusal]:
