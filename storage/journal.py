@@ -38,13 +38,13 @@ class EntryKind(IntEnum):
 
 # Row value: CRC-32C, term, kind, then the command. The CRC covers the command,
 # then index, term and kind, so that a row in the wrong place is found out too.
-_ROW = struct.Struct(">IQB")
+ROW_LAYOUT = struct.Struct(">IQB")
 _SEAL = struct.Struct(">QQB")
 _U64 = struct.Struct(">Q")
 _BASE = struct.Struct(">QQ")
 
 #: Bytes before the command in a row's value.
-ROW_HEADER = _ROW.size
+ROW_HEADER = ROW_LAYOUT.size
 
 _VOTE = b"raft.vote"  # term, then the node voted for
 _COMMIT = b"raft.commit"
@@ -96,7 +96,7 @@ def append(w: Writer, index: int, term: int, kind: int, command: bytes) -> None:
     if index != last + 1:
         raise StorageError(f"log entry {index} does not follow the last one, {last}")
     crc = google_crc32c.extend(google_crc32c.value(command), _SEAL.pack(index, term, kind))
-    w.append(Table.JOURNAL, _U64.pack(index), b"".join((_ROW.pack(crc, term, kind), command)))
+    w.append(Table.JOURNAL, _U64.pack(index), b"".join((ROW_LAYOUT.pack(crc, term, kind), command)))
 
 
 def read(r: Reader, index: int) -> JournalRow | None:
@@ -204,7 +204,7 @@ def rewrite(w: Writer, row: JournalRow) -> None:
     """
     crc = google_crc32c.extend(google_crc32c.value(row.command), _SEAL.pack(row.index, row.term, row.kind))
     key = _U64.pack(row.index)
-    w.put(Table.JOURNAL, key, b"".join((_ROW.pack(crc, row.term, row.kind), row.command)))
+    w.put(Table.JOURNAL, key, b"".join((ROW_LAYOUT.pack(crc, row.term, row.kind), row.command)))
     if read(w, row.index) != row:
         raise missing(row.index)
 
@@ -217,7 +217,7 @@ def parse_value(index: int, value: bytes) -> JournalRow:
     """
     if len(value) < ROW_HEADER:
         raise _damaged(index, f"only {len(value)} bytes")
-    crc, term, kind = _ROW.unpack_from(value)
+    crc, term, kind = ROW_LAYOUT.unpack_from(value)
     command = value[ROW_HEADER:]
     if crc != google_crc32c.extend(google_crc32c.value(command), _SEAL.pack(index, term, kind)):
         raise _damaged(index, "CRC-32C does not match")
@@ -397,7 +397,7 @@ def drop_unreferenced(w: Writer, index: int) -> None:
 def _term_of(head: bytes, index: int) -> int:
     if len(head) < ROW_HEADER:
         raise _damaged(index, f"only {len(head)} bytes")
-    term: int = _ROW.unpack_from(head)[1]
+    term: int = ROW_LAYOUT.unpack_from(head)[1]
     return term
 
 

@@ -185,7 +185,7 @@ class MemoryStore:
         self.disk_free = _UNBOUNDED
         self._quota = quota_bytes
         self._map_size = map_size
-        self._lose_unsynced = lose_unsynced
+        self.lose_unsynced = lose_unsynced
         self._tables = _empty()
         self._undo: _Undo = []
         self._shown: _Undo = []  # to readers, and not durable
@@ -219,7 +219,7 @@ class MemoryStore:
         if self._broken is not None:
             raise StorageError(f"the transaction failed and must be aborted: {self._broken}")
         with self._lock:
-            if self._lose_unsynced:
+            if self.lose_unsynced:
                 self._unsynced.extend(self._shown)
                 self._unsynced.extend(self._undo)
             self._shown.clear()

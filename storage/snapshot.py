@@ -41,7 +41,7 @@ _KIND_ROWS = _ROWS[0]
 _KIND_TAIL = ord("T")
 
 # Numbers are part of the stream's format: never reused.
-_NUMBER: dict[Table, int] = {
+TABLE_NUMBERS: dict[Table, int] = {
     Table.JOURNAL: 1,
     Table.INDEX: 2,
     Table.REFS: 3,
@@ -63,7 +63,7 @@ _NUMBER: dict[Table, int] = {
     Table.QUOTAS: 19,
     Table.TOKEN_AGES: 20,
 }
-_TABLE = {number: table for table, number in _NUMBER.items()}
+_TABLE = {number: table for table, number in TABLE_NUMBERS.items()}
 
 #: Payload of a frame, about; one larger row makes a larger frame.
 CHUNK_BYTES = 1 << 20
@@ -111,7 +111,7 @@ def export(r: Reader, *, chunk_bytes: int = CHUNK_BYTES, payload: bool = True) -
     parts: list[bytes] = [_ROWS]
     size = 0
     for table, key, value in _rows(r, covers.last_index, payload):
-        parts += (_ROW.pack(_NUMBER[table], len(key), len(value)), key, value)
+        parts += (_ROW.pack(TABLE_NUMBERS[table], len(key), len(value)), key, value)
         size += _ROW.size + len(key) + len(value)
         rows += 1
         if size >= chunk_bytes:
@@ -406,7 +406,7 @@ def _unpack_rows(payload: bytes) -> Iterator[tuple[Table, bytes, bytes]]:
 
 
 def _rows(r: Reader, last_index: int, payload: bool) -> Iterator[tuple[Table, bytes, bytes]]:
-    for table in _NUMBER:
+    for table in TABLE_NUMBERS:
         if table is Table.JOURNAL:
             if not payload:
                 continue

@@ -14,8 +14,8 @@ from holdfast.storage.port import Table
 
 def _snapshot_without_access() -> AbstractContextManager[None]:
     access = (Table.GRANTS, Table.TOKENS, Table.TOKEN_AGES)
-    left = {table: number for table, number in snapshot._NUMBER.items() if table not in access}
-    return replaced(snapshot, "_NUMBER", left)
+    left = {table: number for table, number in snapshot.TABLE_NUMBERS.items() if table not in access}
+    return replaced(snapshot, "TABLE_NUMBERS", left)
 
 
 PLANTED = (

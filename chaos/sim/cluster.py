@@ -79,7 +79,7 @@ class _Checked:
     """A state machine whose every step is compared with what other replicas did."""
 
     def __init__(self, inner: MachineLike, node: SimNode) -> None:
-        self._inner = inner
+        self.inner = inner
         self._node = node
 
     def apply(self, w: Writer, index: int, entry: bytes) -> AppliedLike:
@@ -88,10 +88,10 @@ class _Checked:
             cluster.watch.applying(self._node, index, entry)
         else:
             cluster.check_applied(self._node.node_id, index, entry)
-        return self._inner.apply(w, index, entry)
+        return self.inner.apply(w, index, entry)
 
     def reset(self) -> None:
-        self._inner.reset()
+        self.inner.reset()
 
 
 #: What a damaged row says of a data directory.

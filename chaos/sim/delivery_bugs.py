@@ -36,7 +36,7 @@ from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.log.group_rows import GroupRows
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.offset_ranges import Range
-from holdfast.cluster.delivery.membership import rebalance as reshaping_module
+from holdfast.cluster.delivery.membership import rebalance
 from holdfast.cluster.delivery.membership.rebalance import Rebalance
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.membership.sticky_assignor import share_out
@@ -155,8 +155,8 @@ def _dead_apart() -> AbstractContextManager[None]:
 
 
 def _snapshot_without_retries() -> AbstractContextManager[None]:
-    left = {table: number for table, number in snapshot._NUMBER.items() if table is not Table.RETRIES}
-    return replaced(snapshot, "_NUMBER", left)
+    left = {table: number for table, number in snapshot.TABLE_NUMBERS.items() if table is not Table.RETRIES}
+    return replaced(snapshot, "TABLE_NUMBERS", left)
 
 
 def _jitter_by_chance() -> AbstractContextManager[None]:
@@ -226,7 +226,7 @@ def _behind_a_silence() -> AbstractContextManager[None]:
 
 def _limit_by_worker() -> AbstractContextManager[None]:
     """Each worker counts its own records of a tenant."""
-    pick_stock, add_stock, end_stock = FairFlow.pick_in_turn, TenantLeases.add_of, TenantLeases._end
+    pick_stock, add_stock, end_stock = FairFlow.pick_in_turn, TenantLeases.add_of, TenantLeases.count_ended
     has: WeakKeyDictionary[TenantLimits, Counter[tuple[Holder | None, int]]] = WeakKeyDictionary()
     asks: Holder | None = None
 
@@ -234,7 +234,7 @@ def _limit_by_worker() -> AbstractContextManager[None]:
         nonlocal asks
         asks = holder
         for tenant in self.limits.waiting:
-            self.limits._free(tenant)
+            self.limits.wake(tenant)
         try:
             return pick_stock(self, find, holder, *rest)
         finally:
@@ -244,20 +244,20 @@ def _limit_by_worker() -> AbstractContextManager[None]:
         self: TenantLeases, tenant: int, holder: Holder, offset: int, lease: int, queue_id: int
     ) -> None:
         add_stock(self, tenant, holder, offset, lease, queue_id)
-        has.setdefault(self._limits, Counter())[holder, tenant] += 1
+        has.setdefault(self.limits, Counter())[holder, tenant] += 1
 
     def end(self: TenantLeases, lease: Lease) -> Lease:
         ended = end_stock(self, lease)
-        has[self._limits][lease.holder, ended.tenant] -= 1
+        has[self.limits][lease.holder, ended.tenant] -= 1
         return ended
 
     def has_place(self: TenantLimits, tenant: int) -> bool:
-        return not self._most or has.setdefault(self, Counter())[asks, tenant] < self._most
+        return not self.concurrency or has.setdefault(self, Counter())[asks, tenant] < self.concurrency
 
     return together(
         replaced(FairFlow, "pick_in_turn", pick_in_turn),
         replaced(TenantLeases, "add_of", add_of),
-        replaced(TenantLeases, "_end", end),
+        replaced(TenantLeases, "count_ended", end),
         replaced(TenantLimits, "has_place", has_place),
     )
 
@@ -293,7 +293,7 @@ def _rebalance_from_scratch() -> AbstractContextManager[None]:
     ) -> dict[PartitionKey, str]:
         return share_out(members, partitions, {})
 
-    return replaced(reshaping_module, "share_out", deal_out)
+    return replaced(rebalance, "share_out", deal_out)
 
 
 def _expiry_expels() -> AbstractContextManager[None]:

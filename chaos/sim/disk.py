@@ -104,6 +104,16 @@ class SimStore(MemoryStore):
             return False
         return self.spoil(table, key, torn)
 
+    def tear_transaction(self) -> None:
+        """Let a part of the open transaction survive the next power cut, as no sound store does."""
+        # What reaches the disk follows the order of tables, not of time.
+        changes = self._shown + self._undo
+        self._shown.clear()
+        kept = [change for change in changes if change[0] is not Table.META]
+        self._undo[:] = [change for change in changes if change[0] is Table.META]
+        if len(kept) > 1:
+            self._undo += kept[len(kept) // 2 :]
+
     def _loose(self, table: Table, key: bytes) -> bool:
         """Whether the row has changed and is not on the disk yet."""
         return any(name == key and changed is table for changed, name, _ in self._shown)

@@ -2,33 +2,34 @@
 
 from __future__ import annotations
 
+import sys
 from contextlib import AbstractContextManager
 
 from holdfast.chaos.sim.planting import Planted, replaced
 from holdfast.cluster.raft.followers import Follower
-from holdfast.cluster.raft.proposals import Proposal, ProposalQueue
+from holdfast.cluster.raft.proposals import ProposalQueue
 from holdfast.cluster.raft.shipping import Shipper
 
 
 def _unbounded_queue() -> AbstractContextManager[None]:
-    def offer(self: ProposalQueue, proposal: Proposal) -> None:
-        self._count += 1
-        self._bytes += len(proposal.op)
-        self.waiting.append(proposal)
+    stock = ProposalQueue.__init__
 
-    return replaced(ProposalQueue, "offer", offer)
+    def begin(self: ProposalQueue, max_count: int, max_bytes: int) -> None:
+        stock(self, sys.maxsize, sys.maxsize)
+
+    return replaced(ProposalQueue, "__init__", begin)
 
 
 def _heartbeat_behind_entries() -> AbstractContextManager[None]:
     """A heartbeat waits in line: until the follower has confirmed the entries before it."""
-    stock = Shipper._empty
+    stock = Shipper.send_heartbeat
 
-    def empty(self: Shipper, follower: Follower, next_index: int, commit: int) -> None:
+    def send_heartbeat(self: Shipper, follower: Follower, *rest: int) -> None:
         if follower.inflight:
             return
-        stock(self, follower, next_index, commit)
+        stock(self, follower, *rest)
 
-    return replaced(Shipper, "_empty", empty)
+    return replaced(Shipper, "send_heartbeat", send_heartbeat)
 
 
 PLANTED = (

@@ -7,12 +7,12 @@ from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
 from holdfast.chaos.sim.planting import Planted, replaced, together
-from holdfast.cluster.configuration import Configuration
+from holdfast.cluster.configuration import Configuration, applied_level
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.changes import Changes
 from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.roster import Roster
-from holdfast.cluster.raft.state import FOLLOWER, LEADER
+from holdfast.cluster.state import machine
 from holdfast.cluster.state.machine import Applied, StateMachine
 from holdfast.storage.port import Writer
 
@@ -20,40 +20,61 @@ from holdfast.storage.port import Writer
 def _rule_without_level() -> AbstractContextManager[None]:
     """Brokers of today's release apply its rules as soon as they run, whatever the log says."""
     todays: WeakSet[StateMachine] = WeakSet()
+    todays_applies = False
     begin_stock, apply_stock = RaftCore.__init__, StateMachine.apply
 
     def begin(self: RaftCore, **parts: Any) -> None:
         if parts["settings"].max_level > FIRST:
-            todays.add(parts["machine"]._inner)
+            todays.add(parts["machine"].inner)
         begin_stock(self, **parts)
 
     def apply(self: StateMachine, w: Writer, index: int, entry: bytes) -> Applied:
-        if self in todays:
-            self._level = LATEST
+        nonlocal todays_applies
+        todays_applies = self in todays
         return apply_stock(self, w, index, entry)
 
-    return together(replaced(RaftCore, "__init__", begin), replaced(StateMachine, "apply", apply))
+    return together(
+        replaced(RaftCore, "__init__", begin),
+        replaced(StateMachine, "apply", apply),
+        replaced(machine, "applied_level", lambda w: LATEST if todays_applies else applied_level(w)),
+    )
+
+
+def _noting_cores(part: Any, cores: dict[object, RaftCore]) -> AbstractContextManager[None]:
+    """Note in ``cores`` which core each instance of the class ``part`` is made for."""
+    stock = part.__init__
+
+    def begin(self: object, core: RaftCore, *rest: object) -> None:
+        cores[self] = core
+        stock(self, core, *rest)
+
+    return replaced(part, "__init__", begin)
 
 
 def _two_changes() -> AbstractContextManager[None]:
     """A leader begins a change though the one before is not committed, nor anything of its own term."""
-    return replaced(Changes, "ready", property(lambda self: self._core.leading))
+    cores: dict[object, RaftCore] = {}
+    return together(
+        _noting_cores(Changes, cores),
+        replaced(Changes, "ready", property(lambda self: cores[self].leading)),
+    )
 
 
 def _votes_of_old() -> AbstractContextManager[None]:
     """A candidate needs a majority of those who voted before the last change."""
+    cores: dict[object, RaftCore] = {}
     before: WeakKeyDictionary[Roster, Configuration] = WeakKeyDictionary()
-    take_stock, find_stock = Roster._take, Roster._find_voters
-    lead_stock = RaftCore._SyncObj__onBecomeLeader
+    adopt_stock, find_stock = Roster.adopt, Roster.find_voters
+    lead_stock = RaftCore.become_leader
 
-    def take(self: Roster, configuration: Configuration) -> None:
+    def adopt(self: Roster, configuration: Configuration) -> None:
         before[self] = self.configuration
-        take_stock(self, configuration)
+        adopt_stock(self, configuration)
 
     def find_voters(self: Roster) -> None:
         find_stock(self)
-        core = self._core
-        if getattr(core, "_SyncObj__raftState", FOLLOWER) != LEADER:
+        core = cores[self]
+        if not getattr(core, "leading", False):  # a core that is being made has no role yet
             old = before[self].voters
             self.voters = tuple(each for each in core.followers.values() if each.node_id in old)
 
@@ -63,15 +84,16 @@ def _votes_of_old() -> AbstractContextManager[None]:
         lead_stock(self)
 
     return together(
-        replaced(Roster, "_take", take),
-        replaced(Roster, "_find_voters", find_voters),
-        replaced(RaftCore, "_SyncObj__onBecomeLeader", lead),
+        _noting_cores(Roster, cores),
+        replaced(Roster, "adopt", adopt),
+        replaced(Roster, "find_voters", find_voters),
+        replaced(RaftCore, "become_leader", lead),
     )
 
 
 def _any_directory() -> AbstractContextManager[None]:
     """A voter that comes back with an empty disk is believed as the one that it was."""
-    return replaced(Roster, "_is", lambda *_: True)
+    return replaced(Roster, "accepts_directory", lambda *_: True)
 
 
 PLANTED = (

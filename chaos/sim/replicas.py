@@ -55,7 +55,7 @@ def read_replicas(cluster: SimCluster) -> Iterator[Replica]:
 def differing_rows(cluster: SimCluster) -> Iterator[str]:
     """Where members hold other rows of the replicated state than the first of them: one row a table."""
     first, *others = cluster.members
-    for table in snapshot._NUMBER:
+    for table in snapshot.TABLE_NUMBERS:
         if table is Table.JOURNAL:
             continue  # how much of it is kept is up to each
         with first.store.read() as reader:

@@ -92,7 +92,7 @@ def _commit_before_delivery() -> AbstractContextManager[None]:
 
 
 def _offsets_go_back() -> AbstractContextManager[None]:
-    stock = state_machine._WITH_BLOB["settle"]
+    stock = state_machine.BLOB_HANDLERS["settle"]
 
     def settle(context: EntryContext, op: log_pb2.SettleOp, *blob: int) -> log_pb2.OpResult:
         result = stock(context, op, *blob)
@@ -103,7 +103,7 @@ def _offsets_go_back() -> AbstractContextManager[None]:
                 groups.commit_offset(context.w, op.group, flow.topic_id, flow.partition, low)
         return result
 
-    return replaced(state_machine, "_WITH_BLOB", {**state_machine._WITH_BLOB, "settle": settle})
+    return replaced(state_machine, "BLOB_HANDLERS", {**state_machine.BLOB_HANDLERS, "settle": settle})
 
 
 def _start_beyond() -> AbstractContextManager[None]:
@@ -121,7 +121,7 @@ def _forget_what_came_meanwhile() -> AbstractContextManager[None]:
 
     def settled(self: Settling) -> Settlement:
         done = stock(self)
-        self._since = None
+        self.waiting_since = None
         return done
 
     return replaced(Settling, "settled", settled)
@@ -139,13 +139,7 @@ def _torn_commits() -> AbstractContextManager[None]:
     stock = SimStore.power_cut
 
     def power_cut(self: SimStore) -> None:
-        # A part of the open transaction is on the disk: the order of tables, not of time.
-        changes = self._shown + self._undo
-        self._shown.clear()
-        kept = [change for change in changes if change[0] is not Table.META]
-        self._undo[:] = [change for change in changes if change[0] is Table.META]
-        if len(kept) > 1:
-            self._undo += kept[len(kept) // 2 :]
+        self.tear_transaction()
         stock(self)
 
     return replaced(SimStore, "power_cut", power_cut)
@@ -156,7 +150,7 @@ def _lying_disk() -> AbstractContextManager[None]:
 
     def commit(self: SimStore) -> None:
         # fdatasync that returns at once: what it covers is durable one commit later.
-        self._lose_unsynced = True
+        self.lose_unsynced = True
         self.sync()
         stock(self)
 
@@ -174,8 +168,8 @@ def _applied_apart() -> AbstractContextManager[None]:
 
 
 def _snapshot_without_producers() -> AbstractContextManager[None]:
-    left = {table: number for table, number in snapshot._NUMBER.items() if table is not Table.PRODUCERS}
-    return replaced(snapshot, "_NUMBER", left)
+    left = {table: number for table, number in snapshot.TABLE_NUMBERS.items() if table is not Table.PRODUCERS}
+    return replaced(snapshot, "TABLE_NUMBERS", left)
 
 
 def _late_fsync() -> AbstractContextManager[None]:
@@ -190,7 +184,7 @@ def _late_fsync() -> AbstractContextManager[None]:
     def commit_store(self: RaftCore) -> None:
         store, log = self.store, self.journal
         assert isinstance(store, SimStore)
-        store._lose_unsynced = self.leading
+        store.lose_unsynced = self.leading
         if not self.leading:
             store.sync()
             under_way.pop(self, None)
@@ -247,14 +241,14 @@ def _marks_by_wall_clock() -> AbstractContextManager[None]:
 
 def _repair_forgets_keys() -> AbstractContextManager[None]:
     """What is left of a publish when its repeats are taken out loses its idempotency keys."""
-    stock = keyed_publish._cut
+    stock = keyed_publish.keep_records
 
     def cut(part: keyed_publish.Part, keep: list[int]) -> keyed_publish.Part:
         left = stock(part, keep)
         left.facts.ClearField("marks")
         return left
 
-    return replaced(keyed_publish, "_cut", cut)
+    return replaced(keyed_publish, "keep_records", cut)
 
 
 def _checksums_off() -> AbstractContextManager[None]:
@@ -262,7 +256,7 @@ def _checksums_off() -> AbstractContextManager[None]:
 
 
 def _believe(index: int, value: bytes) -> journal.JournalRow:
-    _, term, kind = journal._ROW.unpack_from(value)
+    _, term, kind = journal.ROW_LAYOUT.unpack_from(value)
     return journal.JournalRow(index, term, kind, value[journal.ROW_HEADER :])
 
 

@@ -49,7 +49,7 @@ class Roster:
         self.holds_at = 0
         #: Up to here it has to be seen whether this node, which was removed, has been added again.
         self._removed_until = 0
-        self._take(core.journal.configuration or founding)
+        self.adopt(core.journal.configuration or founding)
 
     @property
     def alone(self) -> bool:
@@ -65,10 +65,11 @@ class Roster:
         """Take what the log says by now."""
         newest = self._core.journal.configuration or self._founding
         if newest is not self.configuration:
-            self._take(newest)
+            self.adopt(newest)
             self._count()
 
-    def _take(self, configuration: Configuration) -> None:
+    def adopt(self, configuration: Configuration) -> None:
+        """Make a configuration the current one, and update the followers and voters from it."""
         core = self._core
         self.configuration = configuration
         for member in configuration.members:
@@ -84,16 +85,21 @@ class Roster:
                 follower.leaving_at = core.journal.configuration_index
                 self.forget_stranger(follower)
         own = configuration.member(core.node_id)
-        self.votes = own is not None and own.votes and self._is(own.directory, core.greeting.own.directory)
+        self.votes = (
+            own is not None
+            and own.votes
+            and self.accepts_directory(own.directory, core.greeting.own.directory)
+        )
         for follower in core.followers.values():
             self._identify(follower)
-        self._find_voters()
+        self.find_voters()
         former = list(core.journal.configurations())[-2:-1]
         self.pair = ()
         if former and len(former[0].voters) == 2 and len(configuration.voters) == 3:
             self.pair = tuple(f for f in core.followers.values() if f.node_id in former[0].voters)
 
-    def _is(self, expected: bytes, directory: bytes) -> bool:
+    def accepts_directory(self, expected: bytes, directory: bytes) -> bool:
+        """Tell whether a node's data directory passes for the one that the configuration expects."""
         # The settings know no directories, and the rules for nodes that lost theirs are others (rejoin.py).
         return self.configuration.level == FIRST or expected == directory
 
@@ -105,7 +111,7 @@ class Roster:
     def look_again(self) -> None:
         """A voter has come, or a configuration is committed: see who counts."""
         before = self.voters
-        self._find_voters()
+        self.find_voters()
         if self.voters != before:
             self._core.count_voters()
 
@@ -144,7 +150,8 @@ class Roster:
             if self._core.node_id not in self.configuration:
                 raise removed(self._core.node_id)
 
-    def _find_voters(self) -> None:
+    def find_voters(self) -> None:
+        """Work out ``voters``: the other nodes whose votes count."""
         voters = tuple(follower for follower in self._core.followers.values() if follower.votes)
         if len(voters) == 1 and self.votes and voters[0].forgot and self._is_committed:
             # Of two voters one has lost its data. Every commit needed both, so this one has everything, also
@@ -190,7 +197,9 @@ class Roster:
     def _identify(self, follower: Follower) -> None:
         member = follower.member
         follower.trusted = (
-            member is None or not member.votes or self._is(member.directory, follower.hello.directory)
+            member is None
+            or not member.votes
+            or self.accepts_directory(member.directory, follower.hello.directory)
         )
 
     def forget_stranger(self, follower: Follower) -> None:

@@ -87,7 +87,7 @@ class Shipper:
             hungry = [follower for follower in hungry if self._entries(follower, last, now, made)]
         for follower in idle:
             if beat or follower.sent_round < self.round or (tell_commit and follower.told_commit < commit):
-                self._empty(follower, core.next_index(follower), commit)
+                self.send_heartbeat(follower, core.next_index(follower), commit)
         if any(follower.told_commit < commit for follower in (*idle, *told)):
             if self._commit_since is None:
                 self._commit_since = now
@@ -100,7 +100,7 @@ class Shipper:
         for follower in core.roster.voters:
             next_index = core.next_index(follower)
             if follower.connected and follower.fed and next_index > core.journal.base_index:
-                self._empty(follower, next_index, core.commit_index, round(seconds * 1000))
+                self.send_heartbeat(follower, next_index, core.commit_index, round(seconds * 1000))
 
     def _entries(self, follower: Follower, last: int, now: float, made: dict[int, _Made]) -> bool:
         """Send one frame of entries; True when another may follow it at once."""
@@ -149,7 +149,8 @@ class Shipper:
         commands = [entry[0].data for entry in entries] if apart else ()
         return _Made(frame, commands, entries[-1][1], size + 32 * len(entries))
 
-    def _empty(self, follower: Follower, next_index: int, commit: int, pause_ms: int = 0) -> None:
+    def send_heartbeat(self, follower: Follower, next_index: int, commit: int, pause_ms: int = 0) -> None:
+        """Send a follower an append without entries, which carries the commit index."""
         core = self._core
         frame = core.envelope.append(
             core.term,

@@ -202,6 +202,10 @@ class Voting(RaftState):
             self.emit(events.RoleChanged(self._SyncObj__raftCurrentTerm, ROLES[state]))
 
     def _SyncObj__onBecomeLeader(self) -> None:
+        self.become_leader()
+
+    def become_leader(self) -> None:
+        """Take over as the leader after winning an election."""
         for follower in self.followers.values():
             follower.reset()
         self._stock_become_leader()

@@ -64,7 +64,7 @@ _HANDLERS: Mapping[str, Callable[[EntryContext, Any], log_pb2.OpResult]] = {
 }
 
 #: Those with one, which they are handed as its place in the entry.
-_WITH_BLOB: Mapping[str, Callable[[EntryContext, Any, int, int], log_pb2.OpResult]] = {
+BLOB_HANDLERS: Mapping[str, Callable[[EntryContext, Any, int, int], log_pb2.OpResult]] = {
     "append": apply_append,
     "settle": settle,
     "transact": transact,
@@ -195,7 +195,7 @@ class StateMachine:
             StorageError, StorageFullError: the store failed.
         """
         kind = op.WhichOneof("op")
-        apply = _WITH_BLOB.get(kind or "")
+        apply = BLOB_HANDLERS.get(kind or "")
         if apply is not None:
             return apply(context, getattr(op, kind), blob_start, blob_length)
         if kind not in _HANDLERS:

@@ -77,6 +77,8 @@ class Handed:
             otherwise it comes again, unless it is acknowledged before.
     """
 
+    in_order: bool
+
     def __init__(self, *, in_order: bool, claims_work: bool = True) -> None:
         self.in_order = in_order
         self._claims_work = claims_work

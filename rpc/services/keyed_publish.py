@@ -181,11 +181,12 @@ def _without(parts: Sequence[Part], numbers: Collection[int]) -> list[Part]:
         if len(keep) == len(part.callers):
             left.append(part)
         elif keep:
-            left.append(_cut(part, keep))
+            left.append(keep_records(part, keep))
     return left
 
 
-def _cut(part: Part, keep: list[int]) -> Part:
+def keep_records(part: Part, keep: list[int]) -> Part:
+    """Return a copy of a part that holds only the records at the positions ``keep``."""
     batch = decode_batch(part.data)
     times = _pick(batch.timestamps_us, keep)
     data = encode_batch(

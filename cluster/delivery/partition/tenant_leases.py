@@ -19,11 +19,11 @@ class TenantLeases(RecordLeases):
         met: tenants of records that are about to be held, and have no queue that says it.
     """
 
-    __slots__ = ("_limits", "_tenants", "met")
+    __slots__ = ("_tenants", "limits", "met")
 
     def __init__(self, limits: TenantLimits) -> None:
         super().__init__()
-        self._limits = limits
+        self.limits = limits
         self._tenants: dict[int, int] = {}
         self.met: dict[int, int] = {}
 
@@ -37,15 +37,15 @@ class TenantLeases(RecordLeases):
         """Hand out a record of a tenant that nobody holds."""
         super().add(holder, offset, lease, queue_id)
         self._tenants[offset] = tenant
-        self._limits.begin(tenant)
+        self.limits.begin(tenant)
 
     def take(self, holder: Holder, lease: int, first: int, end: int) -> list[Lease]:
         """See ``Leases``."""
-        return [self._end(it) for it in super().take(holder, lease, first, end)]
+        return [self.count_ended(it) for it in super().take(holder, lease, first, end)]
 
     def drop(self, holder: Holder) -> list[Lease]:
         """See ``Leases``."""
-        return [self._end(it) for it in super().drop(holder)]
+        return [self.count_ended(it) for it in super().drop(holder)]
 
     def restore(self, lease: Lease) -> None:
         """See ``Leases``."""
@@ -58,7 +58,8 @@ class TenantLeases(RecordLeases):
         for lease in super().__iter__():
             yield lease._replace(tenant=self._tenants[lease.first])
 
-    def _end(self, lease: Lease) -> Lease:
+    def count_ended(self, lease: Lease) -> Lease:
+        """Take an ended lease off its tenant's count, and return it with the tenant filled in."""
         tenant = self._tenants.pop(lease.first)
-        self._limits.end(tenant)
+        self.limits.end(tenant)
         return lease._replace(tenant=tenant)

@@ -51,13 +51,14 @@ class TenantLimits:
 
     def redefine(self, definition: Definition) -> None:
         """Take over the limits of a definition; who waits is looked at anew."""
-        self._most = definition.tenant_concurrency
+        #: How many records a tenant may have leased at once; 0: no limit.
+        self.concurrency = definition.tenant_concurrency
         rate, seconds = definition.tenant_rate, definition.tenant_rate_seconds
         self._interval = seconds / rate if rate else 0.0
         #: Who had none for a while may have so many at once: a tenth of a second's, but one at least.
         self._burst = max(1, rate // (10 * seconds))
         for tenant in list(self._waits):
-            self._free(tenant)
+            self.wake(tenant)
         if not rate:
             self._due.clear()
 
@@ -66,7 +67,7 @@ class TenantLimits:
         if now < self.now - _CLOCK_SET_BACK:
             self._due.clear()
             for tenant in list(self._waits):
-                self._free(tenant)
+                self.wake(tenant)
         self.now = now
 
     # -- who may have a record ------------------------------------------------
@@ -77,7 +78,7 @@ class TenantLimits:
 
     def has_place(self, tenant: int) -> bool:
         """Tell whether a tenant has fewer records at once than it may."""
-        return not self._most or self.out.get(tenant, 0) < self._most
+        return not self.concurrency or self.out.get(tenant, 0) < self.concurrency
 
     def spend(self, tenant: int) -> None:
         """Note that a record of a tenant is handed out now, at its rate."""
@@ -104,7 +105,7 @@ class TenantLimits:
         else:
             del self.out[tenant]
         if tenant in self._waits and self.has_place(tenant):
-            self._free(tenant)
+            self.wake(tenant)
 
     # -- who waits --------------------------------------------------------------
 
@@ -126,7 +127,7 @@ class TenantLimits:
         while self._times and self._times[0][0] <= now:
             tenant = heappop(self._times)[1]
             if tenant in self._waits and self.has_place(tenant):
-                self._free(tenant)
+                self.wake(tenant)
 
     def next_time(self) -> float | None:
         """Give the time at which ``tick`` has something to do."""
@@ -143,7 +144,8 @@ class TenantLimits:
         due = self._due.get(tenant)
         return self.now if due is None else due - (self._burst - 1) * self._interval
 
-    def _free(self, tenant: int) -> None:
+    def wake(self, tenant: int) -> None:
+        """Resume every queue that waits for a tenant."""
         for queue in self._waits.pop(tenant):
             queue.resume(tenant)
             self.freed[queue.key] = None

@@ -95,7 +95,7 @@ class Settling:
         self._portions: dict[PartitionKey, Portion] = {}
         self._charges: list[Charge] = []
         self._chunks = 0  # about how many wait
-        self._since: float | None = None  # when the first of what waits came
+        self.waiting_since: float | None = None  # when the first of what waits came
         self._may_wait = False  # nobody waits for any of it
         self._spaced_until = 0.0
         self._pause = FIRST_PAUSE
@@ -119,7 +119,7 @@ class Settling:
         Args:
             may_wait: nobody waits until they are durable; see ``SPACING``.
         """
-        self._may_wait = may_wait and (self._may_wait or self._since is None)
+        self._may_wait = may_wait and (self._may_wait or self.waiting_since is None)
         portion = self._portion(key, now)
         for chunk, value in bits.chunks_of(ranges).items():
             portion.chunks[chunk] = portion.chunks.get(chunk, 0) | value
@@ -166,12 +166,12 @@ class Settling:
         self._charges = [charge for charge in self._charges if wanted(charge.key)]
         for charge in doomed:
             charge.lose(error)
-        self._restart(self._since)
+        self._restart(self.waiting_since)
 
     def take_charges(self) -> list[Charge]:
         """Take back all charges that wait."""
         taken, self._charges = self._charges, []
-        self._restart(self._since)
+        self._restart(self.waiting_since)
         return taken
 
     @property
@@ -199,11 +199,11 @@ class Settling:
     @property
     def due_at(self) -> float | None:
         """When to collect; None: nothing waits, or an answer is awaited."""
-        if self._since is None or self.in_flight is not None:
+        if self.waiting_since is None or self.in_flight is not None:
             return None
         full = self._chunks >= ENOUGH_CHUNKS or len(self._charges) >= ENOUGH_CHARGES
         delay = 0.0 if full else self._short if self._hurried else self._delay
-        at = max(self._since + delay, self._not_before)
+        at = max(self.waiting_since + delay, self._not_before)
         if self._may_wait and not full:
             at = max(at, self._spaced_until)
         if not self._portions and len(self._charges) <= self._held:
@@ -226,11 +226,11 @@ class Settling:
         return portion
 
     def _note(self, now: float) -> None:
-        if self._since is None:
-            self._since = now
+        if self.waiting_since is None:
+            self.waiting_since = now
 
     def _restart(self, since: float | None) -> None:
-        self._since = since if self._portions or self._charges else None
+        self.waiting_since = since if self._portions or self._charges else None
         self._may_wait = False
         self._chunks = sum(len(portion.chunks) for portion in self._portions.values())
 
@@ -254,7 +254,7 @@ class Settling:
         """
         if self.in_flight is not None:
             return None
-        began = now if self._since is None else self._since
+        began = now if self.waiting_since is None else self.waiting_since
         charges = self._take_charges(skip, make_letter, now)
         portions = self._take_portions(skip, len({charge.key for charge, _ in charges}))
         self._restart(now)
