@@ -1,1 +1,1 @@
-"""One group on its leader, and all groups of it."""
+"""Runs consumer groups on the leader."""

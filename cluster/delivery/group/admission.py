@@ -1,4 +1,4 @@
-"""How streams become members of a group, and what becomes of what they were handed when they end."""
+"""Admits streams as members of a group, and takes back their records when they end."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ _TOO_LONG = "the member had this for more than {} ms"
 
 
 class Admission:
-    """Streams on their way in and out.
+    """Handles the joins, departures and lease timeouts of a group's members.
 
     Args:
         since: when this leader began.
 
     Attributes:
         queue: streams that are not members yet.
-        watch: when streams have been silent for too long.
+        timeouts: when streams have been silent for too long.
     """
 
     def __init__(
@@ -49,7 +49,7 @@ class Admission:
     # -- coming -------------------------------------------------------------
 
     def admit(self, session: Session, now: float) -> None:
-        """Take in a stream that accepts the group as it is."""
+        """Admit a stream that accepts the group's definition; it replaces its member's earlier stream."""
         state, present = self.state, self.state.members
         most = state.context.settings.max_members_per_group
         known = session.member in present.seats or session.member in present.sessions
@@ -72,7 +72,7 @@ class Admission:
             self._welcome(session, now)
 
     def seat(self, *, opened: bool, now: float) -> None:
-        """Welcome the streams whose rows are there by now.
+        """Welcome the streams whose member rows are stored by now, and wake those with a new assignment.
 
         Args:
             opened: the group reads further partitions.
@@ -87,10 +87,10 @@ class Admission:
                 session.notify()
 
     def _welcome(self, session: Session, now: float) -> None:
-        """Leave a member what it still works on; what it dropped goes to whoever asks."""
+        """Welcome a member: it keeps the records that it still works on, and its others are redelivered."""
         state = self.state
         try:
-            # As long as others wait for those who come back, nothing of theirs is given away.
+            # While a new leader waits for returning members, none of their records may go to others.
             kept = returning.resume(state.context, state.partitions, session, insists=state.gathering)
         except DamagedRowError as damage:
             state.context.damaged(damage)
@@ -107,14 +107,14 @@ class Admission:
         self.end_gathering()
 
     def end_gathering(self) -> None:
-        """Begin to deliver if nobody is missing that may work on what an earlier leader handed out."""
+        """Start delivery once no member is missing that may hold records from an earlier leader."""
         state = self.state
         if state.gathering and state.members.all_back(self._since):
             state.gathering = False
             self._notifications.wake()
 
     def refuse(self, member: str, error: HoldfastError) -> None:
-        """End the stream of a member for which there is no row."""
+        """End the stream of a member whose row the log refused to store."""
         session = self.state.members.sessions.get(member)
         if session is not None and not session.welcomed:
             session.end(error)
@@ -128,10 +128,10 @@ class Admission:
     # -- going --------------------------------------------------------------
 
     def leave(self, session: Session, now: float, *, orderly: bool) -> None:
-        """Note that a stream has ended.
+        """Remove a stream that has ended, and take back its records unless its member may return.
 
         Args:
-            orderly: it said goodbye. Otherwise its member may come back in time.
+            orderly: the member sent a Leave. Otherwise it may come back in time.
         """
         state = self.state
         self._sending.remove(session)
@@ -142,7 +142,7 @@ class Admission:
         current = state.members.sessions.get(session.member) is session
         kept = state.members.depart(session, now, orderly=orderly)
         if current:
-            # What it would have said is lost with its connection: no partition waits for that.
+            # Without a connection the member cannot release its partitions, so no handover waits for it.
             state.keep(session, keeps=False)
         if current and not kept:
             self.take_back(session, now)
@@ -152,7 +152,7 @@ class Admission:
         state.rebalance_due = True
 
     def lose(self, session: Session, now: float) -> None:
-        """Take back what a stream was handed: it has ended, and its member did not come back in time."""
+        """Take back a lost stream's records, and charge those it may have begun unless it is blameless."""
         if session.blameless:
             self.take_back(session, now)
         else:
@@ -168,10 +168,10 @@ class Admission:
         keep: float | None = None,
         through: int | None = None,
     ) -> None:
-        """Take back what a stream was handed; with a cause, what it may have begun is charged.
+        """Take back a stream's records; with a cause, charge an attempt to those it may have begun.
 
         Args:
-            keep: leave it what it has extended beyond this time; None: nothing.
+            keep: leases that were extended beyond this time stay; None: all end.
             through: only leases up to this one; None: all.
         """
         charged = returning.give_up(
@@ -185,7 +185,7 @@ class Admission:
     # -- times --------------------------------------------------------------
 
     def tick(self, now: float) -> None:
-        """Take back what members have had for too long, and seats whose time is over."""
+        """Expire the leases and seats whose time is over."""
         state = self.state
         lost, some = state.members.tick(now)
         for session in lost:
@@ -195,13 +195,13 @@ class Admission:
         self.end_leases(now)
 
     def end_leases(self, now: float) -> None:
-        """End the leases of members that say nothing, and those that have lasted too long."""
+        """End the leases of silent members, and those older than ``max_lease_ms``."""
         state, definition = self.state, self.state.definition
         expired = log_pb2.RETRY_CAUSE_EXPIRED
         timeout, longest = definition.ack_timeout_ms, definition.max_lease_ms
         for session in self.timeouts.over(now, definition):
             session.silent = True
-            state.keep(session, keeps=False)  # no partition waits for what it does not say
+            state.keep(session, keeps=False)  # no handover waits for a silent member
             self.take_back(session, now, expired, _EXPIRED.format(timeout), keep=now)
         if longest:
             for session in list(state.members.sessions.values()):
@@ -210,7 +210,7 @@ class Admission:
                     self.take_back(session, now, expired, _TOO_LONG.format(longest), through=through)
 
     def next_time(self) -> float | None:
-        """Give the time at which ``tick`` has something to do."""
+        """Return the time at which ``tick`` next has work; None: it has none."""
         times = [self.state.members.next_time(), self.timeouts.next_time()]
         longest = self.state.definition.max_lease_ms / 1_000
         if longest:
@@ -220,7 +220,10 @@ class Admission:
 
 
 def _replaced(by: Session) -> FencedError:
-    """Most often two processes have one member id; a stream that broke has no reader left for this."""
+    """Make the error for a stream that a newer one of the same member replaces.
+
+    It assumes two processes with one member id: on a stream that broke, nobody reads the error.
+    """
     group = by.hello.group
     return FencedError(
         f"member {by.member!r} of group {group!r} has joined from elsewhere, which ends this membership: "

@@ -1,4 +1,4 @@
-"""What the log answers to the proposals of a group."""
+"""Applies the log's answers to the proposals of a group."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, NoLeaderError, OverloadedError, StorageFullError, from_reason
 from holdfast.v1 import errors_pb2, log_pb2
 
-#: After these nothing was done, for certain.
+#: Errors after which the operation was certainly not applied.
 _CERTAIN = (NoLeaderError, OverloadedError, StorageFullError)
 
-#: With these a replica says that its rows are not those the operation was worked out from.
+#: Reasons of refusal which mean that the operation was computed from outdated rows.
 _STALE = ("STALE_GROUP", "FENCED", "UNKNOWN_GROUP", "UNKNOWN_TOPIC")
 
-#: When operations that settle are refused so often in a row, and rows read in between, memory is wrong.
+#: After so many refused SettleOps in a row, with reloads in between, the leader's copy counts as wrong.
 MOST_REFUSALS = 5
 
 #: What events call the causes of charges.
@@ -41,12 +41,11 @@ _CAUSES: dict[log_pb2.RetryCause, str] = {
 
 
 class Answers:
-    """Takes the log's answers: applied, refused, not done, or not known.
+    """Handles the outcome of each proposal: applied, refused, not done, or unknown.
 
     Attributes:
-        refusals: of operations that settle, in a row.
-        disproved: the log refuses again and again what is worked out here: see ``LiveGroups``, which begins
-            anew.
+        refusals: how many SettleOps in a row were refused.
+        disproved: the refusal that showed the leader's copy to be wrong; ``LiveGroups`` then rebuilds it.
     """
 
     def __init__(
@@ -76,7 +75,7 @@ class Answers:
         self._backoff = backoff
 
     def take(self, kind: Kind, done: Completed, now: float) -> None:
-        """Take the answer to a proposal."""
+        """Apply the answer to a proposal, then propose the operations that waited for it."""
         error = done.error
         if error is None and done.result is not None and done.result.HasField("error"):
             self._refused(kind, _error(done.result.error), done.index, now)
@@ -108,7 +107,7 @@ class Answers:
             self._ended(kind, index)
 
     def _ended(self, kind: Kind, index: int) -> None:
-        """Have the rows read that show what a definition or a fence did."""
+        """Finish a definition or a fence, and schedule a reload of the rows that show its effect."""
         if kind is Kind.DEFINE:
             self._proposing.defining = False
         elif kind is Kind.FENCE:
@@ -118,7 +117,7 @@ class Answers:
     # -- what was not done --------------------------------------------------
 
     def _refused(self, kind: Kind, error: HoldfastError, index: int, now: float) -> None:
-        """A replica refused it: nothing was written."""
+        """Handle an operation that the state machine refused: nothing was written."""
         if kind is Kind.DEFINE:
             self._proposing.defining = False
             self._admission.queue.refused(error)
@@ -143,7 +142,7 @@ class Answers:
 
     def _settle_refused(self, error: HoldfastError, index: int, now: float) -> None:
         self.settling.failed(now)
-        # One that names the floor is no want of room: nobody is handed what lies so far ahead of it.
+        # An error that names the floor shows a wrong copy, not a full table: no record so far ahead is sent.
         if error.reason == "LIMIT_EXCEEDED" and "floor" not in error.metadata:
             for charge in self.settling.take_charges():
                 self._progress.uncharge(charge, error)
@@ -176,7 +175,7 @@ class Answers:
     # -- what is settled ----------------------------------------------------
 
     def settled(self, result: log_pb2.SettleResult, now: float) -> None:
-        """Take the floors and retries that an operation led to."""
+        """Apply the floors and retries that a SettleOp stored, and confirm its acks to the members."""
         it = self.settling.in_flight
         if it is None:
             return
@@ -222,7 +221,7 @@ class Answers:
         state = self.state
         op = state.rebalance.ended()
         state.rebalance.changed(op)
-        # Rows may have shown it before its answer came, and what was handed out since.
+        # A reload may have shown this change before its answer came, and records may have been sent since.
         state.generation = max(state.generation, generation)
         state.topics_seen |= set(op.topics_seen)
         for lost in state.members.changed(op.join, op.leave, now):
@@ -254,7 +253,7 @@ class Answers:
         self._admission.seat(opened=bool(op.open), now=now)
 
     def _hand_over(self, partition: GroupPartition, member: str, generation: int) -> None:
-        """Give a partition to a member; what the owner so far still had of it goes out again, uncharged."""
+        """Give a partition to a member; the previous owner's records are redelivered, uncharged."""
         for holder in partition.holders():
             partition.flow.drop_member(holder)
         partition.flow.fence = generation

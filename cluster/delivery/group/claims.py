@@ -1,4 +1,4 @@
-"""Records that a transaction under way consumes: out of their member's hands until it is decided."""
+"""Reserves the records that a transaction consumes until its outcome is known."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ SettledInLog = Callable[[PartitionKey, int], bool]
 
 
 class Claim:
-    """What one transaction consumes of one session.
+    """Holds the records that one transaction consumes from one session.
 
     Its records are leased to ``holder``, which stands for the transaction: they do not expire, are handed to
     nobody, and cannot be settled otherwise.
 
     Attributes:
         settle: the records, with the fences of their partitions.
-        places: where they are, and the number by which the member knows each.
-        renounced: its member wants no more of them, whatever becomes of it.
+        partitions: where the records are, and the slot by which the member knows each.
+        renounced: the member does not want the records back, whatever the outcome.
     """
 
     def __init__(self, session: Session, group: str) -> None:
@@ -38,18 +38,20 @@ class Claim:
         self.settle = log_pb2.SettleOp(group=group)
 
     def settled(self) -> None:
-        """The transaction is committed."""
+        """Settle the claimed records, because the transaction is committed."""
         for partition in self.partitions:
             partition.flow.settle_lent(self.holder)
 
     def give_back(self) -> None:
-        """It will never be: its member has the records again, if it is still there."""
+        """Give the records of a failed transaction back to their member, if it is still there."""
         for partition in self.partitions:
             self._take_back(partition)
 
     def decide(self, settled: SettledInLog) -> None:
-        """Nobody knows what became of it, but the log shows which of its records are settled: all, if it is
-        committed; and if not, one may be what it was refused for.
+        """Resolve an unknown outcome: settle the records that the log has settled, and give back the rest.
+
+        A committed transaction has settled all of them. If only some are settled, that may be why it was
+        refused.
         """
         for partition in self.partitions:
             held = partition.flow.leases.of(self.holder)
@@ -60,14 +62,14 @@ class Claim:
             self._take_back(partition)
 
     def _take_back(self, partition: GroupPartition) -> None:
-        """A partition that has another owner by now is not the member's, nor is what it had there."""
+        """End the claim in a partition; the records return to the member if it still has and wants them."""
         holder = self.session.holder
         stays = not (holder.gone or self.renounced) and partition.slot == self.partitions[partition]
         partition.flow.take_back(self.holder, holder if stays else None)
 
 
 def take_claim(handler: SettleHandler, group: str, consumed: bus_pb2.Consumed) -> Claim:
-    """Take records out of a session, all of them or none.
+    """Claim records of a session for a transaction, all of them or none.
 
     Raises:
         NotDeliveredError, LeaseExpiredError, FencedError, AlreadySettledError: one of them is not the
@@ -101,7 +103,7 @@ def _lend(handler: SettleHandler, claim: Claim, item: bus_pb2.OffsetRuns) -> Non
 
 
 def _name(claim: Claim, handler: SettleHandler) -> None:
-    """Write down what is claimed."""
+    """Write the claimed offsets and their fences into the claim's SettleOp."""
     for partition in claim.partitions:
         flow = partition.flow
         held = flow.leases.of(claim.holder)

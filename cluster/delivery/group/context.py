@@ -1,4 +1,4 @@
-"""What the groups of a leader are handed, and what they ask of it."""
+"""Defines what groups need from their broker: storage, the log, time stamps and events."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from holdfast.storage.port import Reader
 
 
 class Kind(Enum):
-    """Operations a group proposes."""
+    """Names the kinds of operation that are proposed for a group."""
 
     DEFINE = auto()
     RESHAPE = auto()
@@ -45,7 +45,7 @@ class Proposer(Protocol):
 
 @dataclass(frozen=True, eq=False, slots=True)
 class Token:
-    """Handed in with a proposal, and given back with its end."""
+    """Identifies a proposal, and comes back with its answer."""
 
     group: Proposer
     kind: Kind
@@ -66,7 +66,7 @@ class DeadLetters(Protocol):
         attempts: int,
         stamp_us: int,
     ) -> DeadLetter | None:
-        """The record a charge is made for, as it enters the dead-letter topic.
+        """Make the dead letter of a charged record, as an append to the dead-letter topic.
 
         Args:
             attempts: with this last one.
@@ -84,10 +84,11 @@ class DeadLetters(Protocol):
 
 @dataclass(slots=True)
 class GroupContext:
-    """
+    """Holds the dependencies that all groups of a leader share.
+
     Attributes:
         read: a snapshot of what is visible.
-        propose: takes a framed operation and a token, which comes back with its end.
+        propose: takes a framed operation and a token, which comes back with the answer.
         stamp_us: the time the next entry would be stamped with, at least.
         cache: decoded batches of this node.
         visible: the log index readers see.
@@ -112,7 +113,7 @@ class GroupContext:
     looks_at: float = 0.0
 
     def next_look(self, now: float, pause: float) -> float:
-        """Give a group its time to read ahead: ``pause`` seconds after the one before."""
+        """Reserve a group's next time to read ahead: ``pause`` seconds after the last reserved one."""
         self.looks_at = max(now, self.looks_at + pause)
         return self.looks_at
 

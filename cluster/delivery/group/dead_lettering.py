@@ -1,4 +1,4 @@
-"""Which records of a group become dead letters, and what happens while the disks have no room for them."""
+"""Decides which records become dead letters, and reports when the disks have no room for them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _CHARGING = (
 
 
 class DeadLettering:
-    """Decides whether a charge is a record's last, as the state machine does."""
+    """Decides whether a failed attempt is a record's last, by the state machine's rule."""
 
     def __init__(
         self, state: GroupState, settling: Settling, progress: Progress, notifications: Notifications
@@ -36,7 +36,7 @@ class DeadLettering:
         self._waiting: dict[GroupPartition, None] = {}  # partitions with ``no_room``
 
     def make(self, reader: Reader, charge: Charge, now: float) -> DeadLetter | None:
-        """Make the dead letter of a record; None: it lives on.
+        """Make the dead letter of a charged record; None: it is to be retried or parked, or is gone.
 
         The state machine refuses an operation that decides this otherwise than it does.
         """
@@ -55,7 +55,7 @@ class DeadLettering:
         return letter
 
     def wait_for_room(self, charges: Iterable[Charge]) -> None:
-        """Tell members that the dead letters among these find no room on the disks."""
+        """Tell members that the dead letters among these charges wait for disk space."""
         for charge in charges:
             partition = self._state.partitions.get(charge.key)
             if charge.dead and partition is not None and partition.no_room is None:
@@ -64,7 +64,7 @@ class DeadLettering:
                 self._notifications.tell_room(partition)
 
     def look_for_room(self, *, found: bool = False) -> None:
-        """End the wait of dead letters: there is room, if ``found``, or nothing is left that waits."""
+        """End the pauses for disk space: all if ``found``, else those whose dead letter waits no more."""
         if self._waiting:
             waiting = {} if found else self._settling.charged()
             for partition in list(self._waiting):

@@ -32,7 +32,7 @@ _SHOWN = 64
 
 
 class _Cause(NamedTuple):
-    """Something that records wait for.
+    """Describes one reason why records wait.
 
     Attributes:
         records: that wait for it.
@@ -48,7 +48,7 @@ class _Cause(NamedTuple):
 
 
 def diagnose(reader: Reader, name: str, group: LiveGroup | None, now: float) -> groups_pb2.Diagnosis:
-    """Say what holds a group up.
+    """Find the bottleneck of a group.
 
     Args:
         group: None: nobody is a member.
@@ -90,7 +90,7 @@ def diagnose(reader: Reader, name: str, group: LiveGroup | None, now: float) -> 
 def _judge_owned(
     found: groups_pb2.Diagnosis, reader: Reader, group: LiveGroup, behind: list[GroupPartition]
 ) -> None:
-    """Ordered by partition, each is worked off by one handler of its owner."""
+    """Find the bottleneck of a group ordered by partition, where one handler works on each partition."""
     last = behind[0]
     owner = group.state.members.sessions.get(last.owner)
     waits_for = None if last.leased else _first_that_waits(last)
@@ -110,7 +110,7 @@ def _judge_owned(
 def _judge_shared(
     found: groups_pb2.Diagnosis, reader: Reader, group: LiveGroup, behind: list[GroupPartition]
 ) -> None:
-    """By key or in no order, all members work on all partitions."""
+    """Find the bottleneck of a keyed or unordered group, whose members share all partitions."""
     key = _largest_key(behind)
     if 4 * found.busy < 3 * found.handlers:
         limited = _largest_tenant(behind, set(group.state.partitions.limits.waiting))
@@ -136,7 +136,7 @@ def _judge_shared(
 
 
 def _largest_tenant(behind: list[GroupPartition], among: set[int] | None) -> _Cause | None:
-    """The tenant that most records are of, among some or (None) all."""
+    """Find the tenant with the most waiting records, among the given tenants or (None) all."""
     records: Counter[int] = Counter()
     places: dict[int, tuple[GroupPartition, FairFlow, int]] = {}
     for partition in behind:
@@ -154,7 +154,7 @@ def _largest_tenant(behind: list[GroupPartition], among: set[int] | None) -> _Ca
 
 
 def _largest_key(behind: list[GroupPartition]) -> _Cause | None:
-    """The key that most records wait for, as one of it is at work or has failed."""
+    """Find the key with the most records queued behind one that is in flight or has failed."""
     found: _Cause | None = None
     for partition in behind:
         if not isinstance(partition.flow, KeyedFlow):
@@ -170,7 +170,7 @@ def _largest_key(behind: list[GroupPartition]) -> _Cause | None:
 
 
 def _first_that_waits(partition: GroupPartition) -> _Cause | None:
-    """A record that failed or is parked, or that holds up its partition otherwise."""
+    """Find the record that pauses a partition, or else one that is parked or waits for a retry."""
     flow, record = partition.flow, groups_pb2.BOTTLENECK_RECORD
     pause = flow.standing()
     if pause is not None:
@@ -181,7 +181,7 @@ def _first_that_waits(partition: GroupPartition) -> _Cause | None:
 
 
 def _common_key(reader: Reader, partition: GroupPartition) -> _Cause | None:
-    """The key that half of a partition's records have that nobody has looked at yet, by a few samples."""
+    """Find a key that at least half of a partition's unread records have, by sampling a few batches."""
     state = partitions.read_state(reader, *partition.key)
     if state is None:
         return None
@@ -216,7 +216,7 @@ def _tell(
     cause: _Cause | None,
     behind: list[GroupPartition],
 ) -> None:
-    """Put a cause into the answer; None: nothing is in the way of the records."""
+    """Write a cause into the diagnosis; None: nothing blocks the records."""
     if cause is None:
         asking = any(
             session.willing and session.holder.takes
@@ -233,7 +233,7 @@ def _tell(
     try:
         columns = group.state.context.cache.at(reader, *flow.key, cause.offset)
     except DamagedRowError:
-        return  # that it is one has to do, until the batch is repaired
+        return  # the cause goes without its name until the batch is repaired
     names = columns.batch.keys if cause.named_by == BY_KEY else columns.batch.header(cause.named_by)
     found.name = names[cause.offset - columns.base][:_SHOWN]
 

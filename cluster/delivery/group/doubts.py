@@ -1,4 +1,4 @@
-"""Operations of unknown outcome, and the pause after one that failed."""
+"""Tracks operations of unknown outcome, and the backoff after a failed one."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ class Doubts:
 
     def __init__(self) -> None:
         self._count = 0
-        #: The first so many are decided.
+        #: Operations up to this number are decided.
         self._decided = 0
         #: How many the fence in flight will decide; 0: there is none.
         self._fencing = 0
         self._kinds: dict[Kind, int] = {}
 
     def add(self, kind: Kind | None = None) -> int:
-        """Note an operation of unknown outcome, and give its number.
+        """Record an operation of unknown outcome, and return its number.
 
         Args:
             kind: of one that holds up the group until it is decided; None: it does not.
@@ -40,7 +40,7 @@ class Doubts:
         return kind in self._kinds
 
     def clear(self) -> None:
-        """Forget them: rows that were read since show what became of each."""
+        """Forget the operations that hold up the group: reloaded rows have shown their outcomes."""
         self._kinds.clear()
 
     @property
@@ -54,7 +54,7 @@ class Doubts:
 
     @property
     def fencing(self) -> bool:
-        """A fence is in flight."""
+        """Tell whether a fence is in flight."""
         return bool(self._fencing)
 
     @property
@@ -72,7 +72,7 @@ class Doubts:
 
 
 class Backoff:
-    """The pause after a failed operation, twice as long after each further one.
+    """Times the pause after a failed operation, which doubles with each further failure.
 
     Attributes:
         until: when it is over; None: there is none.
@@ -92,5 +92,5 @@ class Backoff:
             self.until = None
 
     def reset(self) -> None:
-        """Note a success: the next pause is short again."""
+        """End the pause after a success, and make the next one short again."""
         self.until, self._next = None, FIRST_PAUSE

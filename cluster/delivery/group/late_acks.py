@@ -1,4 +1,4 @@
-"""Records that were handled under a lease which the leader does not know, or which has ended.
+"""Settles records that were handled under a lease which has ended, or which the leader does not know.
 
 The leader may have changed, or the record may be with somebody else by now. It was handled all the same:
 it is settled, unless the group was sent back, or its partition has moved. Then it is to be handled anew.
@@ -20,7 +20,7 @@ from holdfast.storage.port import Reader
 
 
 class Handled(NamedTuple):
-    """A record that was handled.
+    """Identifies a record that was handled.
 
     Attributes:
         fence: of the partition, when the record was handed out.
@@ -41,7 +41,7 @@ def settle_late(
     receipt: Receipt,
     now: float,
 ) -> list[tuple[Handled, HoldfastError]]:
-    """Settle records; gives those that cannot be, and why.
+    """Settle records without a lease, and return the refused ones with their errors.
 
     Args:
         receipt: ends when all others are durable.

@@ -1,24 +1,24 @@
-"""One group on its leader.
+"""Builds one group on its leader from its parts, and passes events to them.
 
-Sans-I/O. Whoever drives it hands in the time, brings the answers to what it proposed, and sends what
-members are to be told. What it may not forget is in the log; the rest is rebuilt from rows.
+Sans-I/O. The caller passes in the time and the answers to proposals, and sends the messages for members.
+Durable state is in the log; a new leader rebuilds the group from its stored rows.
 
 The group has parts, each of which knows only those before it:
 
 =================== ===========================================================
-``state``           definition, partitions, owners, members
-``settling``        what the log is to be told of records
-``notifications``   what members are told
-``progress``        leases, attempts and due times of records
-``dead_lettering``  which records die
-``sending``         what a member is sent next; ``turns`` says which members look for records
+``state``           holds the definition, partitions, owners and members
+``settling``        gathers acks and failed attempts into log entries
+``notifications``   builds the control messages for members
+``progress``        tracks leases, attempts and due times of records
+``dead_lettering``  decides which records become dead letters
+``sending``         chooses a member's next delivery; ``turns`` chooses whom to wake
 ``acks``            applies the acks, nacks and lease extensions of members
-``look_ahead``      tenants far behind the backlog of another
-``admission``       streams that come and go
-``transactions``    records that transactions consume
-``loading``         from rows to all of the above
-``proposing``       from all of the above to the log
-``answers``         what the log made of it
+``look_ahead``      finds tenants far behind the backlog of another
+``admission``       handles joins, departures and lease timeouts
+``transactions``    reserves the records that transactions consume
+``loading``         loads the stored rows into the parts above
+``proposing``       proposes their changes to the log
+``answers``         applies the log's answers
 =================== ===========================================================
 
 Events end in ``Proposing.propose_due``. Two operations may be in
@@ -59,11 +59,11 @@ from holdfast.v1 import bus_pb2
 
 
 class LiveGroup:
-    """Passes what happens to the parts of a group.
+    """Owns the parts of a group, and passes events to them.
 
     Args:
         name: of the group.
-        around: what the broker provides.
+        context: what the broker provides.
         since: when this leader began.
     """
 
@@ -104,7 +104,7 @@ class LiveGroup:
 
     @property
     def idle(self) -> bool:
-        """Nobody belongs to it and nothing is under way: it may be forgotten."""
+        """Tell whether the group has no members and no work under way, so that it may be dropped."""
         state = self.state
         settled = self.settling.idle and state.rebalance.in_flight is None
         under_way = self.proposing.defining or self._doubts.fencing or self.waits_for_rows
@@ -118,34 +118,34 @@ class LiveGroup:
 
     @property
     def waits_for_rows(self) -> bool:
-        """It looks at its rows once they are visible."""
+        """Tell whether a reload of the group's rows is pending."""
         return self.loading.wanted_at is not None
 
     @property
     def workload(self) -> Workload:
-        """What members whose streams are there work on; from any thread."""
+        """Return the workload of connected members, transactions included; safe from any thread."""
         found = self.sending.workload
         return found._replace(in_flight=found.in_flight + self.transactions.in_flight)
 
     def forget(self) -> None:
-        """Let go of its partitions: it is idle, and forgotten."""
+        """Remove all partitions before the group is dropped from memory."""
         for key in list(self.state.partitions.by_key):
             self.state.remove(key)
 
     # -- what the log says --------------------------------------------------
 
     def changed(self, index: int, now: float) -> None:
-        """Note that somebody else changed the group, or a topic, by the entry of this index."""
+        """Schedule a reload, because the entry at this index changed the group or a topic from outside."""
         self.loading.want(index)
         self.proposing.propose_due(now)
 
     def doubt(self, index: int, now: float) -> None:
-        """Note that others have proposed something of the group: rows count once that is decided."""
+        """Block proposals until those of an earlier copy of the group are decided and the rows reloaded."""
         self._doubts.add(Kind.TRANSACT)
         self.changed(index, now)
 
     def topics_changed(self, index: int, now: float) -> None:
-        """Note that the entry of this index, which is visible, changed a topic: maybe one of the group's."""
+        """Schedule a reload if the topic change at this index, which is visible, may concern the group."""
         known = self.state.defined and self.state.broken is None and not self.proposing.blocked
         if not known or self.loading.concerned():
             self.changed(index, now)
@@ -153,23 +153,23 @@ class LiveGroup:
     # -- streams ------------------------------------------------------------
 
     def join(self, session: Session, now: float) -> None:
-        """Begin a stream. What it cannot have is told by its end."""
+        """Queue a new stream for admission; a refusal ends the stream with an error."""
         self.admission.queue.add(session)
         if not self.state.defined or self.state.broken is not None:
             self.loading.want(0)
         self.proposing.propose_due(now)
 
     def leave(self, session: Session, now: float, *, orderly: bool) -> None:
-        """Note that a stream has ended.
+        """Remove a stream that has ended.
 
         Args:
-            orderly: it said goodbye. Otherwise its member may come back in time.
+            orderly: the member sent a Leave. Otherwise it may come back in time.
         """
         self.admission.leave(session, now, orderly=orderly)
         self.proposing.propose_due(now)
 
     def hear(self, session: Session, now: float) -> None:
-        """Renew the leases of a member that said something, whatever it was."""
+        """Renew a member's leases; every message counts as a heartbeat."""
         session.renewed = now
         if session.silent:
             session.silent = False
@@ -177,7 +177,7 @@ class LiveGroup:
             session.notify()
 
     def credit(self, session: Session, records: int, now: float, *, taken: bool = False) -> None:
-        """Let a member be sent further records.
+        """Add to a member's credits, the number of records that it may be sent.
 
         Args:
             taken: its application has begun with all that it was sent.
@@ -195,12 +195,12 @@ class LiveGroup:
         session.notify()
 
     def grant(self, session: Session, records: int, now: float) -> None:
-        """Let a member be sent so many records, whatever it was granted before."""
+        """Set a member's credits, replacing those it had."""
         self.hear(session, now)
         session.holder.credits = records
 
     def pause(self, session: Session, now: float, *, paused: bool) -> None:
-        """Send a member no records until it says so; a pause takes back all credits."""
+        """Pause or resume delivery to a member; a pause takes back all credits."""
         self.hear(session, now)
         session.paused = paused
         if paused:
@@ -208,7 +208,7 @@ class LiveGroup:
         self.notifications.wake()
 
     def let_go(self, session: Session, slots: Sequence[int], now: float) -> None:
-        """Let partitions move: the member has put in order what it keeps of them.
+        """Release partitions for handover: their owner has finished cleaning up.
 
         Raises:
             InvalidArgumentError: it names more than it can have.
@@ -224,7 +224,7 @@ class LiveGroup:
         self.proposing.propose_due(now)
 
     def say_goodbye(self, session: Session, now: float) -> None:
-        """Send no more records; the stream may end once ``session.unsettled`` is 0."""
+        """Stop delivery to a leaving member; its stream may end once ``session.unsettled`` is 0."""
         self.hear(session, now)
         session.leaving = True
         session.notify()
@@ -234,7 +234,7 @@ class LiveGroup:
     # -- records that members are done with ---------------------------------
 
     def settle(self, session: Session, message: bus_pb2.Settle, now: float) -> None:
-        """Take what a member says of its records.
+        """Pass a member's acks, nacks and lease extensions to ``Acks``.
 
         Raises:
             InvalidArgumentError: the message is malformed.
@@ -248,7 +248,7 @@ class LiveGroup:
     def settle_late(
         self, handled: Iterable[Handled], receipt: Receipt, now: float
     ) -> list[tuple[Handled, HoldfastError]]:
-        """See ``late_acks``."""
+        """Settle records without a lease, and return the refused ones with their errors."""
         refused = settle_late(self.state, self.settling, self.progress, handled, receipt, now)
         receipt.end()
         self.notifications.wake()
@@ -256,16 +256,16 @@ class LiveGroup:
         return refused
 
     def claim(self, session: Session, consumed: bus_pb2.Consumed, now: float) -> Claim:
-        """Take records of a member for a transaction, until ``decided``.
+        """Reserve records of a member for a transaction, until ``decided`` is called.
 
         Raises:
-            HoldfastError: see ``claims.take_claim``.
+            HoldfastError: the member does not hold one of the records, or the message is malformed.
         """
         self.hear(session, now)
         return self.transactions.begin(self.acks.handler(session, now), consumed)
 
     def decided(self, claim: Claim, error: HoldfastError | None, index: int, now: float) -> None:
-        """Note what became of a transaction: committed (None), refused, or nobody knows.
+        """Apply the outcome of a transaction: committed (no error), refused, or unknown.
 
         Args:
             index: what is applied by now: rows of that index show why it was refused.
@@ -277,7 +277,7 @@ class LiveGroup:
     # -- what members are sent ----------------------------------------------
 
     def fetch(self, reader: Reader, session: Session, room: int, now: float) -> Fetched | None:
-        """Choose what a member is sent next.
+        """Return a member's next delivery, as ``Sending`` chooses it; None: there is none now.
 
         Raises:
             DamagedRowError: a batch is damaged on this node.
@@ -291,7 +291,7 @@ class LiveGroup:
     # -- times --------------------------------------------------------------
 
     def tick(self, now: float) -> None:
-        """Do what is due."""
+        """Run the group's due timers: leases, seats, handovers, retries, tenant limits and proposals."""
         self.admission.tick(now)
         self.state.rebalance_due |= any(at <= now for at in self.state.rebalance.draining.values())
         self.progress.take_due(now)
@@ -301,7 +301,7 @@ class LiveGroup:
         self.proposing.propose_due(now)
 
     def next_time(self, now: float) -> float | None:
-        """Give the time at which ``tick`` has something to do, whatever happens until then."""
+        """Return the time at which ``tick`` next has work; None: it has none."""
         times = [
             self.admission.next_time(),
             self.state.rebalance.next_time(now),

@@ -1,4 +1,4 @@
-"""All groups of one leader in one term: who is asked what, whose time has come, whose answer it is."""
+"""Routes calls, log answers and timers to the groups of one leader in one term."""
 
 from __future__ import annotations
 
@@ -34,23 +34,23 @@ _STEP = 1_000
 #: Groups that look at their topics in one step, after one was made, changed or deleted: some 15 us for each
 #: that it does not concern, and a look at all its rows for each that it does.
 _TOPIC_STEP = 100
-#: Stands for these looks among the times of groups; no group has such a name.
+#: The name of the timer for these steps; no group has such a name.
 _TOPICS = "/"
 
-#: A time that has come and for which nothing could be done comes again, in seconds.
+#: A due timer whose work could not be done fires again after so many seconds.
 _SOON = 0.001
 #: After an exception nobody expected, what was due is tried again so much later, in seconds.
 _AFTER_A_FAULT = 1.0
 
 
 class LiveGroups:
-    """The groups of one leader; thrown away with its term.
+    """Holds the groups of one leader, and is discarded when its term ends.
 
     Nothing of a group is in memory unless it has members, or has had some and is not done with them.
 
     Args:
         term: of the leader; streams are told apart by it.
-        around: what groups are handed.
+        context: what the broker provides.
         clock: monotonic seconds.
         alarm: called with a time at which ``tick`` is to be called, when that is
             sooner than what ``tick`` said last.
@@ -85,16 +85,16 @@ class LiveGroups:
 
     @property
     def now(self) -> float:
-        """Monotonic seconds, by the clock of these groups."""
+        """Return the time in monotonic seconds, by the clock of these groups."""
         return self._clock()
 
     # -- streams ------------------------------------------------------------
 
     def join(self, hello: Hello, notify: Callable[[], None], *, in_turn: bool = False) -> Session:
-        """A stream begins; what becomes of it its session tells.
+        """Open a session for a new stream; the welcome or the refusal arrives through the session.
 
         Args:
-            notify: see ``Session``.
+            notify: called when there may be something to send; it must only set a flag or an event.
             in_turn: the caller says when it waits for ``notify`` (``wait``, ``stop_waiting``), and when it is
                 woken and does something else than to fetch records (``pass_on``).
 
@@ -111,11 +111,11 @@ class LiveGroups:
         return session
 
     def leave(self, session: Session, *, orderly: bool = False, garbage: bool = False) -> None:
-        """A stream ended.
+        """Remove a stream that has ended from its group.
 
         Args:
-            orderly: it said goodbye, or is one of protocol 0: nobody waits for its return.
-            garbage: it ended for what it sent: no record is to blame for that.
+            orderly: the member sent a Leave, or speaks protocol 0: nobody waits for its return.
+            garbage: an invalid message ended the stream, so none of its records is charged.
         """
         self._by_id.pop(session.id, None)
         group = self._of.pop(session, None)
@@ -126,11 +126,11 @@ class LiveGroups:
             self._after(group, now)
 
     def hear(self, session: Session) -> None:
-        """It said something: a heartbeat, if nothing else."""
+        """Renew a member's leases after a heartbeat."""
         self._of[session].hear(session, self._clock())
 
     def settle(self, session: Session, message: bus_pb2.Settle) -> None:
-        """See ``LiveGroup``; so are the following.
+        """Apply a member's acks, nacks and lease extensions.
 
         Raises:
             InvalidArgumentError: the message is malformed.
@@ -142,7 +142,7 @@ class LiveGroups:
             self._after(group, now)
 
     def credit(self, session: Session, records: int, *, taken: bool = False) -> None:
-        """See ``LiveGroup.credit``.
+        """Add to a member's credits, the number of records that it may be sent.
 
         Raises:
             LimitExceededError: it holds too many credits already.
@@ -155,7 +155,7 @@ class LiveGroups:
     def settle_late(
         self, name: str, handled: Iterable[Handled], done: Callable[[Receipt], None]
     ) -> list[tuple[Handled, HoldfastError]]:
-        """Settle records of a group that somebody is a member of; see ``late_acks``.
+        """Settle records of an active group without a lease; return the refused ones with their errors.
 
         Args:
             done: called when all that are not refused are durable, or will never be.
@@ -177,11 +177,11 @@ class LiveGroups:
         self._of[session].say_goodbye(session, self._clock())
 
     def claim(self, consumed: bus_pb2.Consumed) -> Claim:
-        """A transaction consumes records of a session; ``decided`` tells what became of it.
+        """Reserve records of a session for a transaction, until ``decided`` is called.
 
         Raises:
             NotDeliveredError: there is no such session of the group.
-            HoldfastError: see ``claims.take_claim``.
+            HoldfastError: the member does not hold one of the records, or the message is malformed.
         """
         session = self._by_id.get(consumed.session)
         group = None if session is None else self._of[session]
@@ -197,28 +197,28 @@ class LiveGroups:
         return claim
 
     def decided(self, claim: Claim, error: HoldfastError | None, index: int) -> None:
-        """See ``LiveGroup``."""
+        """Apply the outcome of a transaction: committed (no error), refused, or unknown."""
         group, now = self._claimed.pop(claim), self._clock()
         current = self.groups.get(group.name)
         if current is group:
             group.decided(claim, error, index, now)
         elif current is not None:
-            current.doubt(index, now)  # it has begun anew, and knows nothing of the transaction
+            current.doubt(index, now)  # the group was rebuilt, and knows nothing of the transaction
         else:
             return
         self._after(current, now)
 
     def next_message(self, session: Session, *, news: bool = True) -> bus_pb2.SubscribeResponse | None:
-        """What it is to be told next, before any delivery.
+        """Return the next control message for a member; these go before any delivery.
 
         Args:
-            news: also what became durable; False leaves that to ``carry_news``.
+            news: include confirmed acks and committed offsets; False leaves them to ``carry_news``.
         """
         group = self._of.get(session)
         return session.take() if group is None else group.notifications.next_message(session, news=news)
 
     def carry_news(self, session: Session, delivery: bus_pb2.Delivery) -> None:
-        """Have a delivery tell what became durable."""
+        """Attach a member's confirmed acks and committed offsets to a delivery."""
         group = self._of.get(session)
         if group is not None:
             group.notifications.carry_news(session, delivery)
@@ -226,10 +226,10 @@ class LiveGroups:
     def fetch(
         self, reader: Reader, session: Session, room: int, *, settles_next: bool = False
     ) -> Fetched | None:
-        """Choose what a member is sent next.
+        """Return a member's next delivery; None: there is none now.
 
         Args:
-            settles_next: ``settle`` or ``leave`` follows at once, and works out what is due in the group.
+            settles_next: ``settle`` or ``leave`` follows at once, and sets the group's timer.
 
         Raises:
             DamagedRowError: a batch is damaged on this node.
@@ -242,63 +242,63 @@ class LiveGroups:
                 self._after(group, now)
 
     def wait(self, session: Session) -> None:
-        """Note that a stream waits for ``notify``; it has looked for records."""
+        """Mark a stream as waiting for ``notify``, after it has looked for records."""
         group = self._of.get(session)
         if group is not None:
             group.sending.turns.wait(session)
 
     def stop_waiting(self, session: Session) -> None:
-        """Note that a stream waits no more."""
+        """Mark a stream as no longer waiting."""
         group = self._of.get(session)
         if group is not None:
             group.sending.turns.stop_waiting(session)
 
     def pass_on(self, session: Session) -> None:
-        """Have another member look for records if it was this one's turn: something else comes first."""
+        """Pass a member's turn to fetch, if it has it, to the next waiting member."""
         group = self._of.get(session)
         if group is not None:
             group.sending.turns.pass_on(session)
 
     def may_have(self, session: Session) -> bool:
-        """Whether to ask what it is sent next: most of those that an append wakes come too late."""
+        """Tell whether a fetch may find records for a member; often another has taken them already."""
         group = self._of.get(session)
         return group is not None and group.sending.may_have(session)
 
     def sends_first(self, session: Session, message: bus_pb2.Settle) -> bool:
-        """See ``Sending.sends_first``."""
+        """Tell whether a member's next delivery may be sent before its acks are applied."""
         group = self._of.get(session)
         return group is not None and group.sending.sends_first(session, message)
 
     def owes(self, session: Session) -> bool:
-        """Something was settled for it, and is still to be sent, whatever credits it has left."""
+        """Tell whether an at-most-once delivery is settled and still to be sent, which needs no credits."""
         group = self._of.get(session)
         return group is not None and group.sending.owes(session)
 
     def slot_of(self, session: Session, key: PartitionKey) -> int:
-        """The number its member knows a partition by; 0: the group does not read it any more."""
+        """Return the slot by which a member knows a partition; 0: the group no longer reads it."""
         group = self._of.get(session)
         partition = None if group is None else group.state.partitions.get(key)
         return 0 if partition is None else partition.slot
 
     def partition_at(self, session: Session, slot: int) -> GroupPartition | None:
-        """The partition that its member knows by a number; None: that is another one's now."""
+        """Return the partition that has this slot; None: it has moved or is gone."""
         group = self._of.get(session)
         return None if group is None else group.state.partitions.at(slot)
 
     # -- what happens elsewhere ---------------------------------------------
 
     def answered(self, token: Token, done: Completed) -> None:
-        """A proposal has ended."""
+        """Pass the answer to a proposal to its group, and rebuild the group if its copy proves wrong."""
         group, now = self.groups.get(token.group.name), self._clock()
         if group is None or group.state is not token.group:
-            return  # the group has begun anew
+            return  # the group was dropped or rebuilt since
         group.answers.take(token.kind, done, now)
         if group.answers.disproved is not None:
             group = self._begin_anew(group, group.answers.disproved, now)
         self._after(group, now)
 
     def _begin_anew(self, group: LiveGroup, error: HoldfastError, now: float) -> LiveGroup:
-        """What is known of a group is wrong: throw it away, and do as a new leader does.
+        """Report that the copy of a group has diverged from the log, and rebuild it as a new leader would.
 
         Nothing calls the old object any more. What it proposed may still be applied.
         """
@@ -314,7 +314,7 @@ class LiveGroups:
         return self._replace(group, cut, now)
 
     def _replace(self, group: LiveGroup, cut: HoldfastError, now: float) -> LiveGroup:
-        """End all streams of a group and read its rows anew; members come back with what they work on."""
+        """End all streams of a group and rebuild it from its rows; members rejoin with their records."""
         for session in [each for each, its in self._of.items() if its is group]:
             del self._of[session], self._by_id[session.id]
             session.end(cut)
@@ -325,11 +325,11 @@ class LiveGroups:
 
     @property
     def waits_for_rows(self) -> bool:
-        """A group is to read its rows, and they are not visible yet."""
+        """Tell whether any group waits to reload its rows."""
         return bool(self._unread)
 
     def visible(self, index: int) -> None:
-        """Readers see what was applied up to this log index."""
+        """Advance the log index that readers see, and run the reloads that waited for it."""
         if index > self._context.visible:
             self._context.visible = index
             now = self._clock()
@@ -340,7 +340,7 @@ class LiveGroups:
                 self._look_at_topics(now)
 
     def changed(self, names: Iterable[str], index: int) -> None:
-        """The entry of this index changed groups otherwise than by what was proposed here."""
+        """Schedule a reload of the groups that the entry at this index changed from outside."""
         now = self._clock()
         for name in names:
             group = self.groups.get(name)
@@ -349,13 +349,13 @@ class LiveGroups:
                 self._after(group, now)
 
     def topics_changed(self, index: int) -> None:
-        """The entry of this index changed a topic."""
+        """Make all groups check their topics, because the entry at this index changed one."""
         self._topics_at = index
         self._of_topics = dict.fromkeys(self.groups)
         self._look_at_topics(self._clock())
 
     def _look_at_topics(self, now: float) -> None:
-        """Some groups, once the topics can be read; the others when it is time again."""
+        """Check the topics of some groups once the change is visible, and set a timer for the rest."""
         if self._context.visible < self._topics_at:
             return
         try:
@@ -370,30 +370,30 @@ class LiveGroups:
                 self._set(_TOPICS, now)
 
     def reads(self, keys: Iterable[PartitionKey]) -> bool:
-        """Whether a group has one of these partitions; from any thread."""
+        """Tell whether any group reads one of these partitions; safe from any thread."""
         readers = self._context.readers
         return any(key in readers for key in keys)
 
     def workloads(self) -> dict[str, Workload]:
-        """What the members of each group work on; from any thread."""
+        """Return the workload of each group; safe from any thread."""
         return {group.name: group.workload for group in list(self.groups.values())}
 
     def touch(self, keys: Iterable[PartitionKey]) -> None:
-        """Records were appended to these partitions."""
+        """Notify the groups that read these partitions of appended records."""
         readers = self._context.readers
         for key in keys:
             for name in readers.get(key, ()):
                 self.groups[name].sending.touch(key)
 
     def end_all(self, error: HoldfastError) -> None:
-        """Leadership is lost, or the broker stops: every stream ends with this error."""
+        """End every stream with this error, when leadership is lost or the broker stops."""
         for group in self.groups.values():
             group.admission.close(error)
 
     # -- times --------------------------------------------------------------
 
     def tick(self) -> float | None:
-        """Do what is due; when to come again. None: not before something happens."""
+        """Run the due timers, and return the time of the next one; None: none is set."""
         now = self._clock()
         while self._wheel and self._wheel[0][0] <= now:
             at, name = heappop(self._wheel)
@@ -403,7 +403,7 @@ class LiveGroups:
             try:
                 self._do_due(name, now)
             except Exception:
-                self._set(name, now + _AFTER_A_FAULT)  # or nothing would come of it until something happens
+                self._set(name, now + _AFTER_A_FAULT)  # else only the next event would retry it
                 raise
             if name == _TOPICS:
                 break  # others first
@@ -418,19 +418,19 @@ class LiveGroups:
             return
         group = self.groups.get(name)
         if group is None:
-            # None of the members an earlier leader left has come: they are let go.
+            # No member from an earlier leader has returned: load the group to remove their seats.
             group = self.groups[name] = LiveGroup(name, self._context, self._since)
             group.changed(0, now)
         group.tick(now)
         self._after(group, now)
 
     def _scan(self, now: float) -> None:
-        """Look for members an earlier leader left: by when is somebody who is not here to be back?"""
+        """Scan the next member rows left by an earlier leader, and set timers for the end of their grace."""
         try:
             with self._context.read() as reader:
                 rows = list(islice(members.scan_all(reader, self._scanned), _STEP))
         except DamagedRowError as damage:
-            # Who comes is met by his group; of the others nobody knows.
+            # A group is still loaded when a member joins it; the other groups stay unknown.
             self._scanning = False
             self._context.damaged(damage)
             return
@@ -456,7 +456,7 @@ class LiveGroups:
         return group
 
     def _after(self, group: LiveGroup, now: float) -> None:
-        """Something happened to a group: forget it, or note when its time comes."""
+        """Set a group's timer after an event; rebuild the group if outdated, and drop it if idle."""
         if self.groups.get(group.name) is not group:
             return
         if group.state.outdated:
@@ -487,7 +487,7 @@ class LiveGroups:
         first = self._wheel[0][0] if self._wheel else None
         self._next[name] = at
         if len(self._wheel) > 2 * len(self._next) + 64:
-            # Most no longer hold: a group that settles has another time with every operation.
+            # Most entries are stale: a group moves its timer with every SettleOp.
             self._wheel[:] = [(when, each) for each, when in self._next.items()]
             heapify(self._wheel)
         else:

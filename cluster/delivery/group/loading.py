@@ -1,4 +1,4 @@
-"""How a group's rows are read: when it is opened, and when others than the group itself have changed them."""
+"""Loads a group's rows when the group is opened, and when they were changed from outside."""
 
 from __future__ import annotations
 
@@ -66,17 +66,17 @@ class Loading:
         self._since = since
 
     def want(self, index: int) -> None:
-        """Have the rows read once the entry of this index is visible."""
+        """Schedule a reload of the rows for when the entry at this index is visible."""
         self.wanted_at = max(index, self.wanted_at or 0)
 
     @property
     def possible(self) -> bool:
-        """Whether rows are to be read, and can be: they show what became of each operation."""
+        """Tell whether a reload is pending and can run: the rows show the outcome of each operation."""
         visible = self.wanted_at is not None and self.state.context.visible >= self.wanted_at
         return visible and self._doubts.all_decided
 
     def concerned(self) -> bool:
-        """Tell whether the group reads other topics than it knows of."""
+        """Tell whether the group's stored topics differ from those in memory."""
         state = self.state
         with state.context.read() as reader:
             if missing_topics(reader, state.definition) != state.missing:
@@ -87,7 +87,7 @@ class Loading:
                 return True
 
     def load(self, now: float) -> None:
-        """Read the rows. Everything proposed whose outcome was not known is decided in them."""
+        """Reload the group from its rows, and resolve the operations of unknown outcome."""
         state = self.state
         with state.context.read() as reader:
             rows = self._read_group(reader)
@@ -106,7 +106,7 @@ class Loading:
         state.defined = rows is not None and rows.definition is not None
         if rows is None or rows.definition is None:
             rows = GroupRows(0, None, False, frozenset(), [], {})
-            # It was deleted before they had their seats; those that join anew may define it.
+            # The group was deleted before these streams had seats; joining again may define it anew.
             for session in state.members.sessions.values():
                 session.end(UnavailableError(f"group {state.name!r} was deleted meanwhile; join it again"))
         self.take_group(rows, now)
@@ -124,13 +124,13 @@ class Loading:
         state.rebalance_due = True
 
     def _outdates(self, rows: GroupRows | None) -> bool:
-        """Tell whether records have to be sorted otherwise from now on than those that are with members."""
+        """Tell whether ``fair_by`` has changed, so that the group's flows have to be rebuilt."""
         known = self.state.defined and len(self.state.partitions.by_key) > 0
         wanted = None if rows is None else rows.definition
         return known and wanted is not None and wanted.fair_by != self.state.definition.fair_by
 
     def _read_group(self, reader: Reader) -> GroupRows | None:
-        """Read the group's rows, with what of them cannot be stored yet."""
+        """Read the group's rows, overlaid with those that cannot be stored yet."""
         state = self.state
         rows = read_group(reader, state.name)
         if state.unstored is None:
@@ -143,10 +143,10 @@ class Loading:
         return rows
 
     def take_group(self, rows: GroupRows, now: float) -> None:
-        """Take over the definition and the members."""
+        """Load the definition and the members from the rows."""
         state = self.state
         if rows.generation >= state.generation:  # or else what was opened last may not be in them yet
-            # A position goes with its topic, or with its group: this may be another one, which begins anew.
+            # Positions are deleted with their topic or group; a new one of the same name starts afresh.
             for key in [key for key in state.partitions.by_key if key not in rows.flows]:
                 state.remove(key)
                 state.reassign()
@@ -156,7 +156,7 @@ class Loading:
         state.topics_seen = rows.topics_seen
         if rows.definition is not None and rows.definition != state.definition:
             if rows.definition.ordering != state.definition.ordering:
-                # Nobody had asked for it, and it is empty: flows of the other kind begin from the rows.
+                # The old ordering was a default, and the group is empty: reopen its flows from the rows.
                 for key in list(state.partitions.by_key):
                     state.remove(key)
             state.definition = rows.definition
@@ -172,7 +172,7 @@ class Loading:
             state.gathering = True
 
     def _decide(self, rows: GroupRows, now: float) -> None:
-        """Find out what became of the operations in doubt."""
+        """Resolve the operations of unknown outcome from the rows."""
         state = self.state
 
         def settled(key: PartitionKey, offset: int) -> bool:
@@ -189,7 +189,7 @@ class Loading:
             return None if row is None else (row.attempts, row.state, row.due_us)
 
         def over(key: PartitionKey, offset: int) -> bool:
-            """Tell whether a record is settled, or was handed out before somebody set the position."""
+            """Tell whether a record is settled, or was delivered under an earlier fence."""
             partition = state.partitions.get(key)
             fenced = (
                 partition is not None and key in rows.flows and rows.flows[key].fence != partition.flow.fence
@@ -205,7 +205,7 @@ class Loading:
         state.rebalance.reset()
 
     def _take_flows(self, topics: dict[int, TopicRow], rows: GroupRows, now: float) -> None:
-        """Take over the positions in all partitions."""
+        """Load the position, retries and owner of each partition from the rows."""
         state = self.state
         state.topics = topics
         state.holds_up_producers = any(topic.backlog for topic in topics.values())
@@ -237,7 +237,7 @@ class Loading:
                 partition.flow.durable = row.floor
                 partition.owner = row.owner
                 if moved:
-                    # The answer that would have told it is lost, or comes too late to.
+                    # The answer that would have reported this floor is lost or late.
                     self._notifications.tell_committed(partition)
             self._progress.end_exhausted(partition, now)
         if opened:
@@ -255,12 +255,12 @@ class Loading:
         self._settling.forget(lambda key: key not in fenced, error)
 
     def _take_fenced(self, partition: GroupPartition, row: FlowRows) -> None:
-        """Begin anew with a partition that has another position or owner: nothing known of it holds."""
+        """Reset a partition to its rows after a seek or a change of owner."""
         partition.flow.seek(row.floor)
         partition.flow.fence = row.fence
         partition.flow.reload(row.floor, row.chunks, row.retries, ())
         if self.state.owned:
-            # By key, who works on a record says under the same number that it is done; its key waits.
+            # Only owned partitions get a new slot: by key, a key waits for the ack under the old one.
             self.state.give(partition, row.owner)
         else:
             for session in self.state.sessions_of(partition):

@@ -24,7 +24,7 @@ _AFTER_DAMAGE = 1.0
 
 
 class LookAhead:
-    """Reads on in the partitions of one group."""
+    """Reads ahead in the partitions of one group."""
 
     def __init__(self, state: GroupState, progress: Progress, notifications: Notifications) -> None:
         self._state = state
@@ -34,7 +34,7 @@ class LookAhead:
         self._turn = 0
 
     def next_time(self, now: float) -> float | None:
-        """Give the time of the next step; None: there is nothing to read."""
+        """Return the time of the next step, reserving one if needed; None: there is nothing to read."""
         if not self._state.definition.fair_by:
             return None
         if self._at is None and not self._state.gathering and self._open():
@@ -42,7 +42,7 @@ class LookAhead:
         return self._at
 
     def tick(self, now: float) -> None:
-        """Take a step when it is time."""
+        """Read ahead by one step, if it is due."""
         if self._at is None or now < self._at:
             return
         self._at = None
@@ -62,7 +62,7 @@ class LookAhead:
             self._at = now + _AFTER_DAMAGE
 
     def _open(self) -> list[tuple[GroupPartition, FairFlow]]:
-        """The partitions that may have tenants further on."""
+        """Return the partitions that may have more tenants further on."""
         if not self._state.members.sessions:
             return []
         busy = self._state.partitions.busy.values()
@@ -72,7 +72,7 @@ class LookAhead:
         ]
 
     def _read(self, reader: Reader, partition: GroupPartition, flow: FairFlow, now: float) -> int:
-        """Read a batch of one partition; gives what that has cost, in records."""
+        """Read one batch of a partition, and return the cost in records."""
         self._progress.pass_trimmed(reader, partition, now)
         state = partitions.read_state(reader, *flow.key)
         flow.at_end = state is None or flow.cursor >= state.next_offset

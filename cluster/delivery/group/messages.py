@@ -1,4 +1,4 @@
-"""What members are told: messages of protocol 2 from what a group knows."""
+"""Builds the control messages of protocol 2 from a group's state."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _NOTES = {
 
 
 def welcome(session: Session, definition: Definition, kept: Iterable[bus_pb2.Holding]) -> bus_pb2.Welcome:
-    """The first answer a member gets."""
+    """Build the Welcome, the first message that a member gets."""
     return bus_pb2.Welcome(
         protocol=session.hello.protocol,
         member_id=session.member,
@@ -31,7 +31,7 @@ def welcome(session: Session, definition: Definition, kept: Iterable[bus_pb2.Hol
 
 
 def holding(partition: GroupPartition, ranges: Iterable[Range]) -> bus_pb2.Holding:
-    """Records a member goes on with."""
+    """Build the list of records that a returning member keeps in a partition."""
     base, runs = runs_of(ranges)
     return bus_pb2.Holding(topic=partition.flow.topic, partition=partition.key[1], base=base, runs=runs)
 
@@ -44,7 +44,7 @@ def assignment(
     *,
     fenced: bool = True,
 ) -> bus_pb2.Assignment:
-    """What a member reads, from now on and no more than that.
+    """Build the Assignment that lists all partitions a member reads from now on.
 
     Args:
         missing: topics the group names that are not there.

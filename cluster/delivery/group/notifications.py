@@ -1,4 +1,4 @@
-"""What members of a group are told, and which of them."""
+"""Notifies members of assignments, confirmed acks, committed offsets and pauses."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from holdfast.v1 import bus_pb2
 
 
 class Notifications:
-    """Tells the members of one group what concerns them."""
+    """Builds the control messages for the members of one group, and wakes their streams."""
 
     def __init__(self, state: GroupState) -> None:
         self._state = state
 
     def next_message(self, session: Session, *, news: bool) -> bus_pb2.SubscribeResponse | None:
-        """Give what a member is to be told next; deliveries come behind all of it.
+        """Return the next control message for a member; these go before any delivery.
 
         Args:
-            news: also what became durable, for which no delivery is there to carry it.
+            news: include confirmed acks and committed offsets, because no delivery will carry them.
         """
         told = session.take()
         if told is not None:
             return told
         if session.assignment_due and session.welcomed and not self._loses_some(session):
             return self._assignment(session)
-        # Floors first: whoever waits for an ack is told where they are.
+        # Floors first: a member that waits for a confirmation then knows the committed offsets.
         if news and session.committed:
             return bus_pb2.SubscribeResponse(committed=self._committed(session))
         if news and session.confirmed:
@@ -39,7 +39,7 @@ class Notifications:
         return None
 
     def carry_news(self, session: Session, delivery: bus_pb2.Delivery) -> None:
-        """Have a delivery tell what became durable."""
+        """Attach a member's confirmed acks and committed offsets to a delivery."""
         if session.confirmed:
             delivery.settled.CopyFrom(_confirmed(session))
         if session.committed:
@@ -57,7 +57,7 @@ class Notifications:
     # -- owners -------------------------------------------------------------
 
     def _assignment(self, session: Session) -> bus_pb2.SubscribeResponse:
-        """Say what a member has; which of it has stood still since before it came is told behind."""
+        """Build a member's assignment, and queue a notice for each of its partitions that is paused."""
         state = self._state
         session.assignment_due = False
         state.keep(session, keeps=session.hello.lets_go)
@@ -75,10 +75,10 @@ class Notifications:
         return bus_pb2.SubscribeResponse(assignment=told)
 
     def _loses_some(self, session: Session) -> bool:
-        """Tell whether a partition of the member's is on its way to another.
+        """Tell whether one of a member's partitions is being handed over.
 
-        It must not begin with what it cannot keep: nobody could ask it to put that in order first. It is told
-        what it has once the move is answered.
+        The member must not start on that partition, for it is too late to ask it to clean up. So its
+        assignment waits until the log has answered the handover.
         """
         moving = self._state.rebalance.moving if self._state.owned else ()
         return any(
@@ -87,7 +87,7 @@ class Notifications:
         )
 
     def ask_for(self, asked: Sequence[PartitionKey], kept: Sequence[PartitionKey]) -> None:
-        """Ask owners to let partitions go, and tell others that they keep what they were asked for."""
+        """Ask owners to release the partitions in ``asked``, and withdraw that request for ``kept``."""
         state = self._state
         slots: dict[Session, list[int]] = {}
         for key in asked:
@@ -111,9 +111,9 @@ class Notifications:
     # -- partitions ---------------------------------------------------------
 
     def tell_committed(self, partition: GroupPartition) -> None:
-        """Tell how far a partition is durably settled.
+        """Notify members of a partition's committed offset.
 
-        Its owner is told, or else who settled something there: all members of all partitions are too many.
+        Only its owner is told, or else the members that settled records there: telling all costs too much.
         """
         durable = partition.flow.durable
         for session in self._state.sessions_of(partition) if self._state.owned else list(partition.settlers):
@@ -122,17 +122,17 @@ class Notifications:
         partition.settlers = {session: end for session, end in partition.settlers.items() if end > durable}
 
     def tell_room(self, partition: GroupPartition) -> None:
-        """Tell that a dead letter of the partition waits for room on the disks, or that this is over."""
+        """Notify members that a partition's dead letter waits for disk space, or no longer does."""
         self.note_pause(partition)
         self.tell_pause(self._state.sessions_of(partition), partition, _pause_of(partition))
 
     def note_pause(self, partition: GroupPartition) -> None:
-        """Look whether a partition stands still now, or goes on; nobody may have asked for records since."""
+        """Check whether a partition has paused or resumed, and report it; no fetch may have noticed."""
         if partition.flow.pause_changed():
             self.report_pause(partition)
 
     def report_pause(self, partition: GroupPartition) -> None:
-        """Report that delivery of a partition has come to stand still, or goes on."""
+        """Report that a partition has paused or resumed, in an event and to its members."""
         flow = partition.flow
         if flow.pause is None:
             self._state.context.tell(DeliveryResumed(self._state.name, flow.topic, flow.key[1]))
@@ -143,7 +143,7 @@ class Notifications:
             self.tell_pause(self._state.sessions_of(partition), partition, flow.pause)
 
     def tell_pause(self, sessions: Iterable[Session], partition: GroupPartition, pause: Pause | None) -> None:
-        """Tell members why a partition stands still (None: it does not), unless they were told so last."""
+        """Tell members why a partition is paused (None: it is not), unless they know already."""
         for session in sessions:
             if session.standing.get(partition.key) == pause:
                 continue
@@ -161,21 +161,21 @@ class Notifications:
     # -- records ------------------------------------------------------------
 
     def wake(self, partition: GroupPartition | None = None) -> None:
-        """Have members look for records, in a partition or (None) in all."""
+        """Mark a partition, or (None) all, as busy, and wake the members that read it."""
         self._state.partitions.stir(partition)
         self.ask(
             self._state.members.sessions.values() if partition is None else self._state.sessions_of(partition)
         )
 
     def ask(self, sessions: Iterable[Session]) -> None:
-        """Have those of them that take records look for some in partitions that are busy already."""
+        """Wake those of these sessions that can take records, to fetch from the busy partitions."""
         for session in sessions:
             if session.willing and session.holder.takes:
                 session.notify()
 
 
 def _pause_of(partition: GroupPartition) -> Pause | None:
-    """Why a partition stands still. That there is no room comes first, for somebody has to make some."""
+    """Return why a partition is paused; a full disk comes first, because an operator has to act."""
     return (
         partition.flow.pause if partition.no_room is None else Pause(PauseReason.STORAGE, partition.no_room)
     )

@@ -1,4 +1,4 @@
-"""The partitions of a group on its leader: flow, owner, and the number members know each by."""
+"""Tracks the partitions of a group on its leader: the flow, owner and slot of each."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from holdfast.cluster.group_definition import Definition
 
 @dataclass(eq=False, slots=True)
 class GroupPartition:
-    """One partition.
+    """Holds a group's state of one partition.
 
     Attributes:
         owner: member id; empty: nobody, or the group's partitions have no owners.
         slot: its number; another one under each owner, and never given out twice. Without owners it stays.
-        kept: its owner wants to put things in order first, and has not let go of it.
+        kept: its owner wants to clean up before a handover, and has not released it.
         owed: at most once: deliveries with records of it that are settled for its owner, and not sent yet.
         settlers: streams that settled something here, and up to where: floors are told them until then.
         no_room: the record whose dead letter waits for room on the disks; None: none does.
@@ -41,26 +41,26 @@ class GroupPartition:
 
     @property
     def leased(self) -> bool:
-        """Records of it are with somebody."""
+        """Tell whether any record of the partition is leased."""
         return next(iter(self.flow.leases), None) is not None
 
     @property
     def held(self) -> bool:
-        """It cannot go to another member at once."""
+        """Tell whether a handover has to wait: for the owner's release, an unsent delivery or a lease."""
         return self.kept or self.owed > 0 or self.leased
 
     def settled_by(self, session: Session, end: int) -> None:
-        """A stream settled something here, all of it below ``end``."""
+        """Record that a stream settled offsets below ``end``, so that it is told the floor up to there."""
         self.settlers[session] = max(end, self.settlers.get(session, 0))
 
     def holders(self) -> list[Holder]:
-        """Who has records of it, transactions apart, in an order that can be repeated."""
+        """Return the holders of the partition's leases, except transactions, in a deterministic order."""
         found = {it.holder: None for it in self.flow.leases if it.holder.lender is None}
         return list(found)
 
 
 class GroupPartitions:
-    """All partitions of a group, by key, slot and name.
+    """Indexes the partitions of a group by key, slot and name.
 
     Attributes:
         busy: those of which there may be something to hand out. Whoever is asked for records looks at no
@@ -87,27 +87,27 @@ class GroupPartitions:
         return self._by_name.get((topic, partition))
 
     def at(self, slot: int) -> GroupPartition | None:
-        """The partition that is known by a number now."""
+        """Return the partition that has this slot now, if any."""
         return self._by_slot.get(slot)
 
     def was_given(self, slot: int) -> bool:
-        """Somebody knew a partition by this number once."""
+        """Tell whether a partition has ever had this slot."""
         return 0 < slot <= self._last_slot
 
     def stir(self, partition: GroupPartition | None = None) -> None:
-        """Something happened to a partition, None: to any of them, that may leave something to hand out."""
+        """Mark a partition, or (None) all, as busy: it may have records to deliver."""
         if partition is None:
             self.busy.update(self.by_key)
         elif self.by_key.get(partition.key) is partition:
             self.busy[partition.key] = partition
 
     def rest(self) -> None:
-        """Those that are busy have been asked: who has nothing is not asked again before it is stirred."""
+        """Remove idle partitions from ``busy``; fetches skip them until ``stir`` is called."""
         for key in [key for key, partition in self.busy.items() if partition.flow.idle]:
             del self.busy[key]
 
     def add(self, key: PartitionKey, topic: str, definition: Definition) -> GroupPartition:
-        """A partition the group reads from now on."""
+        """Add a partition, with a new flow and slot."""
         partition = GroupPartition(open_flow(key, topic, definition, self.limits), 0)
         self.by_key[key] = self.busy[key] = partition
         self._by_name[topic, key[1]] = partition
@@ -115,14 +115,14 @@ class GroupPartitions:
         return partition
 
     def give(self, partition: GroupPartition, owner: str) -> None:
-        """A partition has another owner."""
+        """Set a partition's owner, and give the partition a new slot."""
         partition.owner = owner
         partition.kept = False
         self._number(partition)
         self.stir(partition)
 
     def remove(self, key: PartitionKey) -> GroupPartition:
-        """The group does not read it any more; whoever has records of it has none."""
+        """Remove a partition, and drop the leases that members have in it."""
         partition = self.by_key.pop(key)
         self.busy.pop(key, None)
         self._by_slot.pop(partition.slot, None)

@@ -1,4 +1,4 @@
-"""What becomes of a group's records, partition by partition: attempts, due times, trimmed records."""
+"""Tracks the progress of a group's records: attempts, due times of retries, and losses to retention."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from holdfast.v1 import log_pb2
 
 
 class Progress:
-    """Notes what happens to records, and puts what the log has to know into ``settling``."""
+    """Updates the partitions' flows, and queues the changes to store in ``settling``."""
 
     def __init__(self, state: GroupState, settling: Settling, notifications: Notifications) -> None:
         self._state = state
@@ -35,7 +35,7 @@ class Progress:
     # -- leases and attempts ------------------------------------------------
 
     def lease_ended(self, partition: GroupPartition) -> None:
-        """Note that records of a partition are free, or that it may move."""
+        """Mark a partition as busy after a lease ended, and ask for a rebalance if it can move now."""
         self._state.partitions.stir(partition)
         self._state.rebalance_due |= partition.key in self._state.rebalance.draining and not partition.held
 
@@ -47,16 +47,16 @@ class Progress:
         now: float,
         error: str = "",
     ) -> None:
-        """Have the log count an attempt, or set a record aside."""
+        """Queue a failed attempt, or another change of a record's retry state, for the log."""
         self._settling.charge(Charge(partition.key, charged.offset, cause, charged.queue_id, error), now)
 
     def end_exhausted(self, partition: GroupPartition, now: float) -> None:
-        """Make dead letters of records that have had all their attempts, by what the group is now."""
+        """Queue for dead-lettering the records that have no attempt left under the current definition."""
         for charged in partition.flow.take_dying():
             self.charge(partition, charged, log_pb2.RETRY_CAUSE_LET_GO, now)
 
     def counted(self, partition: GroupPartition, charge: Charge, retry: log_pb2.RetryState) -> bool:
-        """Note what the log made of a charge; False: it was not made."""
+        """Apply the log's result of a charge to the flow; return False if the charge took no effect."""
         flow, offset = partition.flow, retry.offset
         if retry.state:
             flow.result(offset, retry.attempts, State(retry.state), retry.due_us, charge.queue_id)
@@ -71,7 +71,7 @@ class Progress:
         return True
 
     def uncharge(self, charge: Charge, error: HoldfastError) -> None:
-        """Deliver a record again whose charge the log refuses."""
+        """Redeliver a record whose charge the log refused."""
         partition = self._state.partitions.get(charge.key)
         if partition is not None:
             partition.flow.uncharge(charge.offset)
@@ -84,10 +84,10 @@ class Progress:
     # -- retention ----------------------------------------------------------
 
     def pass_trimmed(self, reader: Reader, partition: GroupPartition, now: float) -> None:
-        """Settle what retention has taken.
+        """Move a partition's floor past the records that retention has removed.
 
-        A record that is to die and is not there would be proposed again and again, until somebody is handed
-        what follows it: maybe nobody ever is.
+        Otherwise a removed record that is due for dead-lettering would be proposed again and again until a
+        later record is fetched, which may never happen.
         """
         flow, before = partition.flow, partition.flow.window.floor
         state = partitions.read_state(reader, *partition.key)
@@ -95,7 +95,7 @@ class Progress:
             self.trimmed(Trimmed(flow, before, flow.window.floor), now)
 
     def trimmed(self, trimmed: Trimmed, now: float) -> None:
-        """Have the log know a floor that retention has moved."""
+        """Queue a floor that retention has moved for the log, and emit an event."""
         flow, before, floor = trimmed
         self._settling.floor(flow.key, flow.window.floor, now)
         self._state.context.tell(OffsetsTrimmed(self._state.name, flow.topic, flow.key[1], before, floor))
@@ -103,11 +103,11 @@ class Progress:
     # -- due times ----------------------------------------------------------
 
     def load_dues(self, dues: Iterable[tuple[int, PartitionKey]]) -> None:
-        """Note when stored records are due; most are known, for rows are read with every change."""
+        """Add the due times of stored retries, without duplicates: each reload brings them again."""
         self._dues = sorted({*dues, *self._dues})
 
     def take_due(self, now: float) -> None:
-        """Have members look for records that are due, and end parks that are over."""
+        """Wake members for the retries that are due, and end the parks that are over."""
         stamp_us = self._state.context.stamp_us()
         due: dict[PartitionKey, None] = {}
         while self._dues and self._dues[0][0] <= stamp_us:
@@ -120,7 +120,7 @@ class Progress:
                 self._notifications.wake(partition)
 
     def next_due(self, now: float) -> float | None:
-        """Give the time of the first retry by the clock of this node, as worked out once."""
+        """Return when the first retry is due by this node's clock; cached, so that the timer stays put."""
         if not self._dues:
             return None
         due_us, at = self._dues[0][0], self._due_at

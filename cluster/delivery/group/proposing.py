@@ -1,4 +1,4 @@
-"""What a group proposes to the log: its definition, who owns what, what is settled."""
+"""Proposes a group's changes to the log: its definition, members and owners, and settled records."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from holdfast.v1 import log_pb2
 
 
 class Proposing:
-    """Proposes what may be proposed.
+    """Decides which operations of a group are due, and proposes them.
 
     Attributes:
         defining: a definition is in flight.
@@ -58,11 +58,11 @@ class Proposing:
 
     @property
     def blocked(self) -> bool:
-        """Whether rows have to be read before anything else is proposed."""
+        """Tell whether the rows have to be reloaded before anything else is proposed."""
         return self._loading.wanted_at is not None or bool(self._doubts)
 
     def propose_due(self, now: float) -> None:
-        """Read rows and propose operations, as far as it is time for them.
+        """Run a pending reload, admit waiting streams, and propose the operations that are due.
 
         A damaged row of the group, a member or a topic ends all streams: nothing can be decided without it.
         """
@@ -73,7 +73,7 @@ class Proposing:
             backoff.tick(now)
             if self._loading.possible:
                 self._loading.load(now)
-            # Who comes back to a seat waits for nothing: what it works on is kept for a short time only.
+            # Admit even while blocked: the records of a returning member are kept for a short time only.
             self._answer_newcomers(now)
             if self._doubts.wants_fence and backoff.until is None:
                 self._doubts.fence_proposed()
@@ -96,7 +96,7 @@ class Proposing:
             self._admission.close(damage)
 
     def _wake_freed(self) -> None:
-        """Have members look for records of tenants that may have some again."""
+        """Wake members for the partitions in which a tenant is below its limit again."""
         limits = self._state.partitions.limits
         freed, limits.freed = limits.freed, {}
         for key in freed:
@@ -110,7 +110,7 @@ class Proposing:
     # -- the definition -----------------------------------------------------
 
     def _answer_newcomers(self, now: float) -> None:
-        """Take in those who accept the group as it is; define it for the first who does not."""
+        """Admit the streams that accept the group's definition; propose that of the first that does not."""
         state, queue = self._state, self._admission.queue
         rests = self.blocked or self._backoff.until is not None
         if self.defining or not queue.waiting or (rests and not state.defined):
@@ -143,7 +143,7 @@ class Proposing:
         self._propose(Kind.DEFINE, encode_op(log_pb2.Op(put_group=wanted)), caller)
 
     def _stays_unstored(self) -> bool:
-        """Tell whether the log may not have a newcomer's definition yet; see ``unstored_rows.py``."""
+        """Tell whether a newcomer's definition must stay in memory, as brokers of release 0.1 may lead."""
         state, definer = self._state, self._admission.queue.definer
         if definer is None or definer.hello.definition is not None:
             state.unstored = None
@@ -153,7 +153,7 @@ class Proposing:
         )
 
     def _unreadable(self, wanted: log_pb2.PutGroupOp) -> HoldfastError | None:
-        """Say why a group of this definition could not be read: none is made of a slip of the pen."""
+        """Return the error that makes a definition unusable, if any, so that a typo creates no group."""
         definition = check(wanted.definition)
         try:
             check_level(definition, self._state.context.level())
@@ -189,13 +189,13 @@ class Proposing:
             self._propose(Kind.RESHAPE, stored)
 
     def _start(self, reader: Reader, key: PartitionKey) -> log_pb2.FlowStart:
-        """Say where the group begins in a partition that it has no position in."""
+        """Choose the start offset for a partition in which the group has no position."""
         state = self._state
         topic = state.topics[key[0]]
         definition, late = state.definition, bool(state.topics_seen)
         for session in state.members.sessions.values():
             if session.hello.definition is None and topic.name in session.hello.topics:
-                # Who names a topic says where it begins for the group.
+                # The member that names a topic chooses where the group starts in it.
                 definition, late = starting_at(definition, session.hello.start), False
                 break
         offset = start_of(reader, definition, topic, key[1], late=late)
@@ -211,7 +211,7 @@ class Proposing:
             return 0 if partition is None else state.fence_of(partition)
 
         def row(key: PartitionKey, offset: int) -> object:
-            """What tells the row of a record from another; None: it has none."""
+            """Return the fields that tell versions of a record's retry row apart; None: it has no row."""
             partition = state.partitions.get(key)
             found = None if partition is None else partition.flow.retrying.get(offset)
             return None if found is None or not found.stored else (found.attempts, found.state, found.due_us)

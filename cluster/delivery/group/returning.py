@@ -1,9 +1,9 @@
-"""What becomes of the records a stream was handed when it ends, falls silent, or is followed by another.
+"""Decides what happens to a stream's records when it ends, falls silent, or is replaced.
 
 Charged are the records its handlers may have begun, as many as it has handlers: one of them may be what
 it died of. All others go out again as if nothing had been. Of a member that comes back nothing is charged:
 one that is not static draws its id anew with every process, so it lives, and so does one that says
-what it works on. Only a static member that comes back with empty hands may be a new process, whose
+what it works on. Only a static member that comes back without records may be a new process, whose
 predecessor died.
 """
 
@@ -33,11 +33,11 @@ def give_up(
     now: float | None = None,
     through: int | None = None,
 ) -> Iterator[tuple[GroupPartition, Charged]]:
-    """End what ``holder`` holds; gives what is to be charged, and ends no more than is asked for.
+    """End a holder's leases, and yield the records to charge; leases end only as the caller iterates.
 
     Args:
-        charge: whether anything is: what its handlers may have begun.
-        now: what it has extended beyond this time stays; None: nothing does.
+        charge: whether to charge the records that its handlers may have begun.
+        now: leases that were extended beyond this time stay; None: all end.
         through: only leases up to this one; None: all.
     """
     if not holder.in_flight:
@@ -54,10 +54,10 @@ def give_up(
 def resume(
     context: GroupContext, partitions: GroupPartitions, session: Session, *, insists: bool
 ) -> list[bus_pb2.Holding]:
-    """A member is back: what of the records it works on stays its own.
+    """Restore a returning member's leases on the records that it works on; return those that it keeps.
 
     Raises:
-        DamagedRowError: with ``insists`` only: a batch is damaged on this node, so it cannot be said.
+        DamagedRowError: with ``insists`` only: a batch is damaged on this node.
             Otherwise its records are handed out again, once it is repaired.
     """
     if not session.hello.holding:
@@ -77,7 +77,7 @@ def resume(
 
 
 def died(session: Session, earlier: Session) -> bool:
-    """Whether what ``earlier`` held, and ``session`` does not go on with, may be what it died of."""
+    """Tell whether a member may have crashed on a record: it is static, and returns without records."""
     fixed = session.hello.grace_ms is not None
     return fixed and not session.hello.holding and not earlier.blameless
 

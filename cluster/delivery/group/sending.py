@@ -1,4 +1,4 @@
-"""Which records the members of a group are sent, and what has to be settled before they are."""
+"""Chooses the deliveries of a group's members, and settles at-most-once records before they are sent."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from holdfast.v1 import bus_pb2
 
 
 class Sending:
-    """The streams that may be sent records; implements ``scheduler.Delivering``.
+    """Tracks the streams that may be sent records; implements ``selection.Delivering``.
 
     Attributes:
-        aside: the member that takes suspects, see ``dispatch``.
-        turns: which of them are woken for records that any member may have.
+        aside: the member that takes suspects, one at a time; the scheduler sets it.
+        turns: which streams are woken for records that any member may have.
     """
 
     def __init__(
@@ -44,7 +44,7 @@ class Sending:
         self._notifications = notifications
         self.turns = Turns(state)
         self._by_holder: dict[Holder, Session] = {}
-        #: Those that are woken for whatever there is; see ``Session.in_turn``.
+        #: Streams that take no turns, and are woken for all new records.
         self._always: dict[Session, None] = {}
         self._effects: list[Effect] = []
         #: At most once: what is settled for a member, and to be sent.
@@ -53,13 +53,13 @@ class Sending:
     # -- streams ------------------------------------------------------------
 
     def add(self, session: Session) -> None:
-        """Begin to send to a stream."""
+        """Register a stream for deliveries."""
         self._by_holder[session.holder] = session
         if not session.in_turn:
             self._always[session] = None
 
     def remove(self, session: Session) -> None:
-        """Stop sending to a stream; what was settled for it is lost."""
+        """Stop sending to a stream; its unsent at-most-once deliveries are lost."""
         session.holder.gone = True
         self._by_holder.pop(session.holder, None)
         self._always.pop(session, None)
@@ -70,11 +70,11 @@ class Sending:
 
     @property
     def workload(self) -> Workload:
-        """What members whose streams are there work on, transactions apart; from any thread."""
+        """Return the workload of connected members, without transactions; safe from any thread."""
         at_most_once = self._state.definition.semantics == Semantics.AT_MOST_ONCE
         return workload_of(list(self._by_holder), at_most_once=at_most_once)
 
-    # -- what dispatch asks -------------------------------------------------
+    # -- what the scheduler asks --------------------------------------------
 
     @property
     def definition(self) -> Definition:
@@ -85,7 +85,7 @@ class Sending:
         return self._state.context.settings
 
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
-        """See ``scheduler.Delivering``."""
+        """Return the busy flows that a member may be sent records of, except those being handed over."""
         session = self._by_holder.get(holder)
         if session is None:
             return []
@@ -98,16 +98,16 @@ class Sending:
         ]
 
     def tell(self, effect: Effect) -> None:
-        """See ``scheduler.Delivering``."""
+        """Queue an effect of the scheduler until the fetch is over: flows must not change during it."""
         self._effects.append(effect)
 
     # -- deliveries ---------------------------------------------------------
 
     def next(self, reader: Reader, session: Session, room: int, now: float) -> Fetched | None:
-        """Choose what a member is sent next; see ``scheduler.next_delivery``.
+        """Return a member's next delivery, as the scheduler picks it; None: there is none now.
 
         Raises:
-            DamagedRowError: as there.
+            DamagedRowError: a batch is damaged on this node.
         """
         ready = self._settled.get(session)
         if ready:
@@ -115,7 +115,7 @@ class Sending:
             self._owe(owed, -1)
             return owed
         if not session.willing or self._state.gathering or session.assignment_due:
-            # It is asked again when that is over; of what it does not know it has, it can take nothing.
+            # The member is woken when this is over. It must know its assignment before it gets records.
             session.holder.linger_until = None
             self.turns.pass_on(session)
             return None
@@ -137,7 +137,7 @@ class Sending:
         return None
 
     def _end_turn(self, session: Session, fetched: Fetched | None) -> None:
-        """Say whether others are to look, too. A member that is to look again keeps its turn."""
+        """End a member's turn, and wake the next if records may be left; an unfinished search keeps it."""
         holder = session.holder
         if fetched is not None:
             if fetched.records:
@@ -155,7 +155,7 @@ class Sending:
         return any(partition.owner == session.member for partition in busy.values())
 
     def sends_first(self, session: Session, message: bus_pb2.Settle) -> bool:
-        """Tell whether a member's next delivery may leave before its acks are taken.
+        """Tell whether a member's next delivery may be sent before its acks are applied.
 
         Ordered by key, acks are taken one by one, which is a sixth of the time that a member waits. One that
         has used up its credits was short of these, and not of free keys.
@@ -166,15 +166,15 @@ class Sending:
         return message.credits > 0 and not message.nacks and not session.holder.credits
 
     def owes(self, session: Session) -> bool:
-        """At most once: tell whether something was settled for a member, and is still to be sent."""
+        """Tell whether an at-most-once delivery is settled for a member, and still to be sent."""
         return bool(self._settled.get(session))
 
     def touch(self, key: PartitionKey) -> None:
-        """Note that records were appended to a partition."""
+        """Wake members for records that were appended to a partition."""
         partition = self._state.partitions.get(key)
         if partition is not None and partition.flow.at_end:
             partition.flow.touch()
-            # Nobody may ask: the member that has all it can take holds the partition up.
+            # Check for a pause here: if a full member holds the partition up, no fetch will notice.
             self._notifications.note_pause(partition)
             if self._state.owned:
                 self._notifications.wake(partition)
@@ -183,7 +183,7 @@ class Sending:
                 self.call()
 
     def call(self) -> None:
-        """Have members look in partitions that are busy already, as many as there is work for."""
+        """Wake members to fetch from the busy partitions, as many as there is work for."""
         if self._state.owned:
             self._notifications.ask(self._state.members.sessions.values())
         else:
@@ -191,7 +191,7 @@ class Sending:
             self.turns.call()
 
     def settle_first(self, session: Session, fetched: Fetched, now: float) -> None:
-        """At most once: send a delivery once it is settled; if the member is gone by then, it is lost."""
+        """Settle an at-most-once delivery, then send it; it is lost if the member is gone by then."""
 
         def durable(receipt: Receipt) -> None:
             if receipt.lost or session.holder.gone:
@@ -208,7 +208,7 @@ class Sending:
         self._settling.hurry()
 
     def settle_spent(self, fetched: Fetched, now: float, receipt: Receipt | None = None) -> None:
-        """Have the log know that the records of a delivery are settled."""
+        """Queue the records of an at-most-once delivery for the log as settled."""
         self._state.throughput.note(fetched.records, now)
         self._state.context.tell(RecordsHeard(self._state.name, fetched.records))
         for flow, (first, end) in fetched.spent:
@@ -218,14 +218,14 @@ class Sending:
                 self._settling.floor(flow.key, floor, now)
 
     def send_settled(self, session: Session, fetched: Fetched) -> None:
-        """Send a delivery whose records are settled."""
+        """Queue a delivery whose records are durably settled, and wake its member."""
         self._settled.setdefault(session, []).append(fetched)
         session.notify()
 
     def _owe(self, fetched: Fetched, n: int) -> None:
-        """Note that a settled delivery is to be sent, or (-1) not any more.
+        """Add ``n`` to the count of unsent at-most-once deliveries in each partition of a delivery.
 
-        What is settled for a member nobody else is given, so its partitions do not move before.
+        No other member can get these records, so their partitions do not move until they are sent.
         """
         state = self._state
         for flow, _ in fetched.spent:
@@ -247,4 +247,4 @@ class Sending:
                 self._notifications.report_pause(partition)
             elif isinstance(effect, Exhausted):
                 self._progress.end_exhausted(partition, now)
-            # That a partition is gone is told by its topic.
+            # A deleted partition needs nothing here: the change of its topic causes a reload.

@@ -1,4 +1,4 @@
-"""What a member says of its records, as a group takes it."""
+"""Applies the acks, nacks and lease extensions that members send."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ class Acks:
             if tally.acked or tally.released:
                 self._state.context.tell(RecordsHeard(self._state.name, tally.acked, tally.released))
             if message.nacks or not self._takes_next(session, tally.acked, message.credits):
-                # What it has set free is busy already, see ``Progress.lease_ended``.
+                # ``Progress.lease_ended`` has marked the partitions of the freed records as busy.
                 self._sending.call()
             session.notify()
 
@@ -105,19 +105,19 @@ class Acks:
 
 @dataclass(slots=True)
 class Tally:
-    """How many records a member has said something of."""
+    """Counts the records that one Settle acked or released."""
 
     acked: int = 0
     released: int = 0
 
 
 class SettleHandler(NamedTuple):
-    """One Settle being taken.
+    """Applies one Settle message to the flows, and queues the changes for the log.
 
     Attributes:
-        tally: what it came to.
-        generation: of the group, for who is told that it is fenced.
-        moved: called with each place in which a lease ended.
+        tally: the records acked and released so far.
+        generation: of the group, for the metadata of a FencedError.
+        moved: called with each partition in which a lease ended.
         fence: the fence under which the log takes what is settled in a partition.
     """
 
@@ -132,7 +132,7 @@ class SettleHandler(NamedTuple):
     fence: Callable[[GroupPartition], int]
 
     def take(self, message: bus_pb2.Settle) -> None:
-        """Do all of it that may be done; the rest is refused, each by itself.
+        """Apply each item of a Settle or refuse it, and answer the member once all are durable.
 
         Raises:
             InvalidArgumentError: the message is too long, and nothing of it is done; or it is
@@ -144,7 +144,7 @@ class SettleHandler(NamedTuple):
         session, refusals = self.session, list[bus_pb2.Refusal]()
 
         session.unsettled += 1
-        # As the member knows them: by the time of the answer they may have other numbers, or be gone.
+        # Remember the slots: by the time of the answer the partitions may have others, or be gone.
         numbers = {ack.slot for ack in acks} | {nack.slot for nack in nacks}
         slots = {
             partition.key: partition.slot
@@ -247,7 +247,7 @@ class SettleHandler(NamedTuple):
         return [_refusal(of.slot, of.lease, each) for each in refused]
 
     def ranges(self, of: bus_pb2.OffsetRuns) -> list[Range]:
-        """What the message means; of a cumulative one everything below its base.
+        """Decode runs of offsets into ranges; a cumulative ack covers everything below its base.
 
         Raises:
             InvalidArgumentError: it is malformed, or cumulative where records have no one order.
@@ -261,7 +261,7 @@ class SettleHandler(NamedTuple):
         return [(0, of.base)] if of.base else []
 
     def partition(self, slot: int) -> GroupPartition | HoldfastError:
-        """The partition a member means, if it has it."""
+        """Return the member's partition at a slot, or the error to refuse the slot with."""
         partition = self.partitions.at(slot)
         if partition is not None and partition.owner in ("", self.session.member):
             return partition
@@ -274,10 +274,10 @@ class SettleHandler(NamedTuple):
 
 
 def _check_length(named: list[bus_pb2.OffsetRuns], nacks: int) -> None:
-    """What one member says at once must not hold up the others.
+    """Refuse a Settle so large that it would hold up other members.
 
     Raises:
-        InvalidArgumentError: it says too much.
+        InvalidArgumentError: it has too many items, or names too many offsets.
     """
     items = len(named) + nacks + sum(len(of.runs) for of in named) // 2
     if items <= _FEW:

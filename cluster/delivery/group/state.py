@@ -1,4 +1,4 @@
-"""A leader's copy of one group, which the parts of the group share."""
+"""Holds the leader's copy of one group, which the parts of the group share."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ from holdfast.storage.topics import TopicRow
 
 
 class GroupState:
-    """The definition, topics, partitions and members of a group.
+    """Holds the definition, topics, partitions and members of a group.
 
     Args:
         name: of the group.
-        around: what the broker provides.
+        context: what the broker provides.
 
     Attributes:
         generation: of its rows.
         defined: the group has a definition.
         created_us: when the group was made.
         implicit: it was defined for members that define nothing.
-        unstored: what of it cannot be stored yet; None: all of it is.
+        unstored: its rows that cannot be stored yet; None: all are stored.
         topics: the topics it reads, by id.
         holds_up_producers: one of them has a backlog limit: producers wait for stored acks then.
         topics_seen: ids of the topics it has met.
@@ -39,7 +39,7 @@ class GroupState:
             an earlier one handed them.
         rebalance_due: owners or members may have to change.
         throughput: records that members settle in a second.
-        outdated: it was redefined so that its flows have to be of another kind; see ``LiveGroups``.
+        outdated: it was redefined so that its flows have to be of another kind; ``LiveGroups`` rebuilds it.
     """
 
     def __init__(self, name: str, context: GroupContext) -> None:
@@ -66,26 +66,26 @@ class GroupState:
 
     @property
     def owned(self) -> bool:
-        """Whether each partition has one owner, which alone is sent its records."""
+        """Tell whether each partition has one owner, which alone is sent its records."""
         return self.definition.ordering == Ordering.PARTITION
 
     # -- who reads what -----------------------------------------------------
 
     def read_by(self, member: str) -> Collection[int] | None:
-        """Give the ids of the topics that a member with a stream reads; None: all."""
+        """Return the ids of the topics that a member with a stream reads; None: all."""
         session = self.members.sessions.get(member)
         if session is None or all(session.hello.reads(row.name) for row in self.topics.values()):
             return None
         return [topic_id for topic_id, row in self.topics.items() if session.hello.reads(row.name)]
 
     def partitions_of(self, session: Session) -> Iterable[GroupPartition]:
-        """Give the partitions that a member is sent records of."""
+        """Return the partitions that a member is sent records of."""
         if not self.owned:
             return self.partitions
         return [partition for partition in self.partitions if partition.owner == session.member]
 
     def sessions_of(self, partition: GroupPartition) -> Iterable[Session]:
-        """Give the streams that are sent records of a partition."""
+        """Return the streams that are sent records of a partition."""
         if not self.owned:
             return [session for session in self.members.sessions.values() if session.welcomed]
         owner = self.members.sessions.get(partition.owner)
@@ -94,7 +94,7 @@ class GroupState:
     # -- partitions ---------------------------------------------------------
 
     def add(self, key: PartitionKey) -> GroupPartition | None:
-        """Begin to read a partition; None: its topic is not the group's."""
+        """Add a partition unless it is known, and return it; None: the group does not read its topic."""
         topic = self.topics.get(key[0])
         known = self.partitions.get(key)
         if topic is None or known is not None:
@@ -113,7 +113,7 @@ class GroupState:
             readers.pop(key, None)
 
     def give(self, partition: GroupPartition, owner: str) -> None:
-        """Give a partition another owner, or another number under the same: both are to be told."""
+        """Set a partition's owner and renew its slot; the old and the new owner get a new assignment."""
         before = partition.owner
         self.partitions.give(partition, owner)
         for member in (before, owner):
@@ -122,16 +122,19 @@ class GroupState:
                 session.assignment_due = True
 
     def reassign(self) -> None:
-        """Have every member told anew what it reads."""
+        """Schedule a new assignment message for every member."""
         for session in self.members.sessions.values():
             session.assignment_due = True
 
     def fence_of(self, partition: GroupPartition) -> int:
-        """Give the fence under which the log takes what is settled in a partition."""
+        """Return the fence under which the log takes what is settled in a partition."""
         return partition.flow.fence if self.unstored is None else self.unstored.fence(partition.key)
 
     def keep(self, session: Session, *, keeps: bool) -> None:
-        """Have a member's partitions wait for its word before they move, or not; except those asked for."""
+        """Set whether a handover of a member's partitions waits for the member to release them.
+
+        A partition that is being revoked already is never made to wait anew.
+        """
         if self.owned:
             for partition in self.partitions:
                 if partition.owner == session.member and (

@@ -1,8 +1,8 @@
-"""How many records of a group members settle in a second."""
+"""Measures how many records the members of a group settle per second."""
 
 from __future__ import annotations
 
-#: Seconds counted together. What is told is of these and of those before.
+#: Seconds in one counting window. The rate covers the current window and the one before.
 _SPAN = 15.0
 
 
@@ -17,7 +17,7 @@ class Throughput:
         self._before = (0.0, 0)  # seconds and records of the span before
 
     def note(self, records: int, now: float) -> None:
-        """Note that members have settled records."""
+        """Count records that members have settled."""
         if self._since is None:
             self._since = now
         elif now - self._since >= _SPAN:
@@ -28,7 +28,7 @@ class Throughput:
         self._records += records
 
     def per_second(self, now: float) -> float:
-        """Give the records of a second; 0.0: too few were settled lately to say so."""
+        """Return the records settled per second; 0.0: there is too little recent data."""
         if self._since is None or now - self._since >= 2 * _SPAN:
             return 0.0
         seconds, records = self._before

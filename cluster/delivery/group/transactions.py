@@ -1,4 +1,4 @@
-"""The transactions under way that consume records of a group."""
+"""Tracks the open transactions that consume records of a group."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from holdfast.v1 import bus_pb2
 
 #: After these a transaction may have been committed.
 UNKNOWN = (OutcomeUnknownError, DeadlineExceededError, InternalError)
-#: These say that the log knows something of the records that is not known here.
+#: These show that the leader's copy of the group is behind the log.
 _NEWS = (AlreadySettledError, FencedError, UnknownGroupError, UnknownTopicError)
 
 
@@ -53,14 +53,14 @@ class Transactions:
 
     @property
     def in_flight(self) -> int:
-        """Records with transactions; from any thread."""
+        """Return the number of records that transactions hold; safe from any thread."""
         return sum(claim.holder.in_flight for claim in list(self._claims))
 
     def begin(self, handler: SettleHandler, consumed: bus_pb2.Consumed) -> Claim:
-        """Take records out of a member's hands for a transaction.
+        """Claim records of a member for a transaction.
 
         Raises:
-            HoldfastError: see ``claims.take_claim``.
+            HoldfastError: the member does not hold one of the records, or the message is malformed.
         """
         claim = take_claim(handler, self._state.name, consumed)
         handler.session.unsettled += 1
@@ -68,10 +68,10 @@ class Transactions:
         return claim
 
     def end(self, claim: Claim, error: HoldfastError | None, now: float) -> bool:
-        """Note what became of a transaction: committed (None), refused, or nobody knows.
+        """Apply the outcome of a transaction: committed (no error), refused, or unknown.
 
         Returns:
-            Whether the log knows something of its records that is not known here.
+            Whether the group has to be reloaded, because the error shows that it is behind the log.
         """
         if claim not in self._claims or claim in self._unknown:
             return False
@@ -106,7 +106,7 @@ class Transactions:
         for partition in claim.partitions:
             flow = partition.flow
             if self._state.partitions.get(partition.key) is partition and flow.window.floor > flow.durable:
-                # The log has it; its answer says how far the floor is.
+                # The records are stored as settled already; the answer to this reports the new floor.
                 self._settling.floor(flow.key, flow.window.floor, now)
             if not claim.session.holder.gone:
                 partition.settled_by(claim.session, flow.window.top)

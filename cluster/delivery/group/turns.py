@@ -12,7 +12,7 @@ from holdfast.cluster.delivery.membership.sessions import Session
 
 
 class Turns:
-    """Who of a group waits for records, and whose turn it is to look for some.
+    """Tracks the streams that wait for records, and whose turn it is to fetch.
 
     A stream that is woken looks at once, or passes its turn on before it does anything that may take long.
     """
@@ -25,33 +25,33 @@ class Turns:
         self._called: Session | None = None
 
     def wait(self, session: Session) -> None:
-        """Note that a stream waits to be woken."""
+        """Add a stream to those that wait to be woken."""
         self.pass_on(session)
         self._waiting[session] = self._round
 
     def stop_waiting(self, session: Session) -> None:
-        """Note that a stream was woken, for whatever reason."""
+        """Remove a stream from those that wait, whatever woke it."""
         self._waiting.pop(session, None)
 
     def call(self) -> None:
-        """Have a member look: there is something that nobody has looked for."""
+        """Wake the longest-waiting member for new records, unless one has the turn already."""
         self._round += 1
         if self._called is None:
             self._call_next()
 
     def found(self, session: Session) -> None:
-        """Note that a member was given something: there may be more."""
+        """End the turn of a member that found records, and wake the next: there may be more."""
         if self._called is session:
             self._called = None
         self.call()
 
     def found_nothing(self, session: Session) -> None:
-        """Note that there is nothing, for whoever looks."""
+        """End the turn of a member that found no records; others would find none either."""
         if self._called is session:
             self._called = None
 
     def pass_on(self, session: Session) -> None:
-        """Have the next member look if it was this one's turn."""
+        """Pass a member's turn, if it has it, to the next waiting member."""
         if self._called is session:
             self._called = None
             self._call_next()

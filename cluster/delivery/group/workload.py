@@ -1,4 +1,4 @@
-"""How much of what a group's members can do they do at this moment."""
+"""Measures how busy the members of a group are."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from holdfast.cluster.delivery.partition.leases import Holder
 
 
 class Workload(NamedTuple):
-    """What the members whose streams are there work on.
+    """Counts the records and handlers of a group's connected members.
 
     Attributes:
         in_flight: records that they have, those fetched ahead and those of transactions included.
@@ -23,7 +23,7 @@ class Workload(NamedTuple):
 
 
 def workload_of(holders: Iterable[Holder], *, at_most_once: bool) -> Workload:
-    """Sum up what members work on.
+    """Sum up the records in flight and the handlers of these members.
 
     Args:
         at_most_once: records are settled when they are sent, so a member that has enough of them is known by
