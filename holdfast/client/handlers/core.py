@@ -67,14 +67,14 @@ class RunnerCore:
         self._capacity = options.capacity
         #: Settled before they came: what waits cannot be given back, and is handled.
         self._keeps = options.settled_before
-        self._gate = FlowControl(options.breaker)
+        self._flow_control = FlowControl(options.breaker)
         self._verdicts = Verdicts(options)
         self._phase = _Phase.RUNNING
         #: When what runs is cancelled, in monotonic seconds, once it stops.
         self.stop_at = 0.0
         #: Records of one call; None: one, and not as a batch.
         self._batch = options.batch
-        self._queues = JobQueues(deep=options.ordering == "partition")
+        self._queues = JobQueues(by_partition=options.ordering == "partition")
         #: Records at work.
         self._working = 0
         #: At work, in the order they were begun: that of their deadlines.
@@ -120,7 +120,13 @@ class RunnerCore:
         """Something will be due: ``tick`` is to be called now and then."""
         timed = self._options.timeout is not None and bool(self._running)
         going = self._ownership is not None and self._ownership.ends
-        return timed or self._gate.resting or going or bool(self._ending) or self._phase is _Phase.STOPPING
+        return (
+            timed
+            or self._flow_control.resting
+            or going
+            or bool(self._ending)
+            or self._phase is _Phase.STOPPING
+        )
 
     @property
     def batch_due(self) -> float | None:
@@ -160,7 +166,7 @@ class RunnerCore:
                 continue
             self._queues.add(job)
         self._fill(now, out)
-        if self._gate.tries and not self._queues.waiting:
+        if self._flow_control.tries and not self._queues.waiting:
             self._steer(out, again=True)  # what came was another group's: one is still to be tried
         return out
 
@@ -202,7 +208,7 @@ class RunnerCore:
             self._cancel(job, Why.TIMEOUT, now, out)
         for job in [job for job in self._ending if job.due is not None and job.due <= now]:
             self._abandon(job, now, out)
-        if self._gate.tick(now, out):
+        if self._flow_control.tick(now, out):
             self._steer(out)
         if self._phase is _Phase.STOPPING and now >= self.stop_at:
             self._drop_waiting(out)
@@ -327,12 +333,12 @@ class RunnerCore:
             self._working += len(job.company) + 1 if job.company else 1
             if self._options.timeout is not None:
                 job.due = now + self._options.timeout
-            self._gate.begun(job)
+            self._flow_control.begun(job)
             out.append(Begin(job))
 
     def _next_batch(self, size: int, now: float) -> Job | None:
         # More can only come while there is room, and one is tried alone.
-        flows = self._phase is _Phase.RUNNING and self._gate.flows and self.room > 0
+        flows = self._phase is _Phase.RUNNING and self._flow_control.flows and self.room > 0
         return self._queues.take_batch(size, self._options.max_wait if flows else -math.inf, now)
 
     def _records_at_work(self) -> Iterable[Job]:
@@ -347,19 +353,19 @@ class RunnerCore:
     def _may_begin(self) -> bool:
         if self._phase is not _Phase.RUNNING:
             return self._keeps and self._phase is _Phase.STOPPING
-        return self._gate.begins
+        return self._flow_control.begins
 
     def _admits(self) -> bool:
         """Whether a record that comes may wait here."""
         if self._keeps:
             return self._phase is not _Phase.LEFT
-        return self._gate.flows or (self._gate.tries and not self._queues.waiting)
+        return self._flow_control.flows or (self._flow_control.tries and not self._queues.waiting)
 
     # -- outcomes ------------------------------------------------------------------------
 
     def halves(self, job: Job, error: BaseException) -> bool:
         """Whether a batch that raised this is tried again in halves: not when nothing more is begun."""
-        return self._gate.flows and self._verdicts.unsure(job, error)
+        return self._flow_control.flows and self._verdicts.unsure(job, error)
 
     def _halve(self, job: Job, out: list[Decision]) -> None:
         """Have what is left of a batch begun again, in parts. No attempt is charged."""
@@ -388,12 +394,12 @@ class RunnerCore:
     ) -> None:
         """The one outcome of each record of a call; their queues go on."""
         job.told = True
-        trial = self._gate.ended(job)
+        trial = self._flow_control.ended(job)
         if job.company or apart:
             said = self._tell_batch(job, verdict, out, apart)
         else:
             said = self._tell_one(job, verdict, out)
-        changed = said is not None and self._gate.judge(said, now, out, trial=trial)
+        changed = said is not None and self._flow_control.judge(said, now, out, trial=trial)
         if changed or trial:
             self._steer(out, again=True)
 
@@ -495,8 +501,8 @@ class RunnerCore:
             again: one more record, when that is what may come.
         """
         shut = self._phase is not _Phase.RUNNING or self._abandoned >= self._options.concurrency
-        self._gate.steer(out, shut=shut, again=again)
-        if self._gate.shut and not self._keeps:
+        self._flow_control.steer(out, shut=shut, again=again)
+        if self._flow_control.shut and not self._keeps:
             self._drop_waiting(out)
 
     def _drop_waiting(self, out: list[Decision]) -> None:

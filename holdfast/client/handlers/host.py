@@ -169,8 +169,8 @@ class HandlerHost:
             return
         running = sum(runner.busy for runner in self._runners)
         if running and not self._stopped:
-            text = "stopping when what runs has ended (calls: %d, at most %g s); a second signal cancels it"
-            logger.warning(text, running, grace)
+            text = "stopping when what runs has ended (calls: %d, at most %g s)%s"
+            logger.warning(text, running, grace, "; a second signal cancels it" if self._signalled else "")
         self._stopped = True
         for runner in self._runners:
             runner.stop(grace)
@@ -211,13 +211,13 @@ class HandlerHost:
         self, handler: Handler[Any, Any], member_id: str | None, static_grace: float | None
     ) -> Runner:
         options = handler.options
-        news = EventLog(options.group, asyncio.get_running_loop().time)
+        event_log = EventLog(options.group, asyncio.get_running_loop().time)
 
         def heard(event: SubscriptionEvent) -> None:
-            news.hear(event)
+            event_log.hear(event)
             pass_on(event, runner)
 
-        link = self._join(
+        connection = self._join(
             options.group,
             options.definition(),
             max_in_flight=options.capacity,
@@ -229,7 +229,7 @@ class HandlerHost:
             lets_go=options.lets_go,
             on_event=heard,
         )
-        runner = Runner(handler, link, transaction=self._transaction, links=self._links)
+        runner = Runner(handler, connection, transaction=self._transaction, links=self._links)
         return runner
 
     def _transaction(self, records: Sequence[Record]) -> AbstractAsyncContextManager[Transaction]:

@@ -34,17 +34,17 @@ Apart: TypeAlias = dict[Job, BaseException]
 
 
 class Invoking:
-    """Calls a handler with jobs. To be made on the loop that the link belongs to.
+    """Calls a handler with jobs. To be made on the loop that the connection belongs to.
 
     Args:
         transaction: None: what it returns settles its records.
     """
 
     def __init__(
-        self, handler: Handler[Any, Any], link: GroupConnection, transaction: OpenTransaction | None
+        self, handler: Handler[Any, Any], connection: GroupConnection, transaction: OpenTransaction | None
     ) -> None:
         self._handler = handler
-        self._link = link
+        self._connection = connection
         self._transaction = transaction
         self._batches = handler.options.batch is not None
         self._in_order = handler.options.ordering == "partition"
@@ -163,4 +163,4 @@ class Invoking:
     def _extend(self, records: Sequence[Record], seconds: float) -> None:
         check_delay(seconds, "seconds")  # here, where the handler hears of it
         for record in records:
-            self._loop.call_soon_threadsafe(self._link.extend, record, seconds)
+            self._loop.call_soon_threadsafe(self._connection.extend, record, seconds)

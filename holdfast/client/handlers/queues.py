@@ -1,6 +1,6 @@
 """Records that are here and not begun: in order within a queue, one of each queue at a time.
 
-A batch is of several queues, one record of each, or of one *deep* queue.
+A batch is of several queues, one record of each, or of one queue that is a whole partition.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ class JobQueues:
     """What waits. A queue is busy from when its first record is ready until ``free`` is called for it.
 
     Attributes:
-        deep: a queue is a whole partition: what is called together is of one queue.
+        by_partition: a queue is a whole partition: what is called together is of one queue.
         waiting: records that are not begun.
     """
 
-    def __init__(self, *, deep: bool = False) -> None:
-        self.deep = deep
+    def __init__(self, *, by_partition: bool = False) -> None:
+        self.by_partition = by_partition
         #: Busy queues, and what waits behind their first.
         self._busy: dict[QueueId, deque[Job] | None] = {}
         #: First of their queues, for want of a slot.
@@ -84,9 +84,9 @@ class JobQueues:
             wait: seconds each of them may wait for company.
             now: monotonic seconds.
         """
-        for job in self._ready if self.deep else list(self._ready)[:1]:
-            queue = self._busy[job.queue_id] or deque[Job]() if self.deep else self._ready
-            here = len(queue) + 1 if self.deep else len(queue)
+        for job in self._ready if self.by_partition else list(self._ready)[:1]:
+            queue = self._busy[job.queue_id] or deque[Job]() if self.by_partition else self._ready
+            here = len(queue) + 1 if self.by_partition else len(queue)
             if job.since + wait <= now or job.most < size or here >= size:
                 break
         else:
@@ -102,7 +102,7 @@ class JobQueues:
     @property
     def oldest(self) -> float:
         """Since when the record has waited that waits longest for company; there must be one."""
-        return min(job.since for job in self._ready) if self.deep else self._ready[0].since
+        return min(job.since for job in self._ready) if self.by_partition else self._ready[0].since
 
     def put_back(self, jobs: Sequence[Job]) -> None:
         """Begin with these next. They were taken; the queue of each is still busy with nothing else."""

@@ -1,4 +1,4 @@
-"""The runner's loop: tasks and threads around the core, on a link to a group."""
+"""The runner's loop: tasks and threads around the core, on a connection to a group."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ _LAST_WAIT = 1.0
 
 
 class Runner:
-    """Calls a handler with the records of a link, until it is stopped.
+    """Calls a handler with the records of a connection, until it is stopped.
 
     Context variables that a coroutine sets may still be set in a later call; threads start afresh.
 
@@ -75,14 +75,14 @@ class Runner:
     def __init__(
         self,
         handler: Handler[Any, Any],
-        link: GroupConnection,
+        connection: GroupConnection,
         *,
         transaction: OpenTransaction | None = None,
         timers: Timers | None = None,
         links: bool = False,
     ) -> None:
         self.handler = handler
-        self._link = link
+        self._connection = connection
         self._once = handler.options.semantics == "exactly_once"
         if self._once and transaction is None:
             raise InvalidArgumentError(f"{handler!r} needs transactions", metadata={"field": "transaction"})
@@ -92,10 +92,10 @@ class Runner:
         self._threads = Threads(handler.options.concurrency, f"holdfast-{handler.options.group}")
         self._spans = Spans(handler.options.group, links=links)
         self._loop = asyncio.get_running_loop()
-        self._from_threads = FromThreads(link, self._loop.call_soon_threadsafe)
-        self._invoking = Invoking(handler, link, transaction if self._once else None)
+        self._from_threads = FromThreads(connection, self._loop.call_soon_threadsafe)
+        self._invoking = Invoking(handler, connection, transaction if self._once else None)
         self._timers: Timers = timers or self._loop
-        self._sayings = FailureLog(logger, handler.name, handler.options, self._core.policy)
+        self._failure_log = FailureLog(logger, handler.name, handler.options, self._core.policy)
         self._calls = Calls(handler.name, self._timers)
         self._hooks = Hooks(
             handler.options.on_assigned,
@@ -115,7 +115,7 @@ class Runner:
             calls=self._calls,
             timers=self._timers,
             spawn=self._spawn,
-            committed=lambda: link.committed,
+            committed=lambda: connection.committed,
         )
         #: Of whoever made the runner: what one call sets is not for the next one, where that can be helped.
         self._context = copy_context()
@@ -145,7 +145,7 @@ class Runner:
         Cancelled, it gives everything back and leaves at once.
 
         Raises:
-            HoldfastError: the link failed.
+            HoldfastError: the connection failed.
             SystemExit, KeyboardInterrupt: a handler did.
         """
         self._main = asyncio.current_task()
@@ -195,7 +195,7 @@ class Runner:
         """Leave the group, once what was said is durable; at once when that is wanted."""
         try:
             async with asyncio.timeout(_LAST_WAIT if self._at_once else None) as self._leaving:
-                await self._link.close()
+                await self._connection.close()
         except TimeoutError:
             text = "%s: it left without an answer of the brokers; what they have not heard of comes again"
             logger.warning(text, self.handler.name)
@@ -205,23 +205,23 @@ class Runner:
             self._leaving = None
 
     def welcomed(self) -> None:
-        """The link says: it is a member of the group."""
-        if self._link.definition is not None:
-            self._core.policy.learn(self._link.definition)
+        """The connection says: it is a member of the group."""
+        if self._connection.definition is not None:
+            self._core.policy.learn(self._connection.definition)
 
     def lost(self, topic: str, partition: int, offset: int) -> None:
-        """The link says: this record is not ours any more."""
+        """The connection says: this record is not ours any more."""
         self._do(self._core.lost(topic, partition, offset))
 
     def assigned(self, fences: Mapping[Partition, int]) -> None:
-        """The link says: these partitions are ours, each since the generation that is its fence."""
+        """The connection says: these partitions are ours, each since the generation that is its fence."""
         self._do(self._core.assigned(fences))
 
     def revoke(self, topic: str, partition: int, within: float = 0.0) -> None:
-        """The link says: this partition goes to another member, ``within`` so many seconds."""
+        """The connection says: this partition goes to another member, ``within`` so many seconds."""
         if self.handler.options.settled_before:
             # Nobody else is given what has come: it is handled first.
-            self._deliver(list(iter(self._link.take_one, None)))
+            self._deliver(list(iter(self._connection.take_one, None)))
         self._do(self._core.revoke(topic, partition, self._timers.time(), within))
 
     def _opened(self, partitions: Sequence[Partition]) -> None:
@@ -229,12 +229,12 @@ class Runner:
 
     def _let_go(self, partition: Partition) -> None:
         if self._core.parted(partition):
-            self._link.let_go(*partition)
+            self._connection.let_go(*partition)
 
     @property
     def ack_timeout(self) -> float:
         """Seconds of silence after which brokers take the records back."""
-        definition = self._link.definition
+        definition = self._connection.definition
         if definition is None:
             return self.handler.options.ack_timeout or _ACK_TIMEOUT
         return definition.ack_timeout_ms / 1000
@@ -252,7 +252,7 @@ class Runner:
                 while self._core.room < 1:
                     self._room.clear()
                     await self._room.wait()
-                records = await self._link.take(self._core.room)
+                records = await self._connection.take(self._core.room)
                 if not records:
                     break
                 self._deliver(records)
@@ -284,11 +284,11 @@ class Runner:
                     if task is not None:
                         task.cancel()
                 case Pause():
-                    self._link.pause()
+                    self._connection.pause()
                 case Resume(limit):
-                    self._link.resume(limit)
+                    self._connection.resume(limit)
                 case Warn(text, records, call):
-                    self._sayings.warn(text, records, call or ended)
+                    self._failure_log.warn(text, records, call or ended)
                 case Assign(partitions):
                     self._hooks.assigned(partitions)
                 case Revoke(partition, until):
@@ -318,19 +318,19 @@ class Runner:
         self._do(self._core.tick(self._timers.time()))
 
     def _tell(self, record: Record, verdict: Verdict) -> None:
-        link = self._link
+        connection = self._connection
         match verdict.outcome:
             case Outcome.ACK:
                 if not self._once:  # there, the commit has done it
-                    link.ack(record)
+                    connection.ack(record)
             case Outcome.RETRY:
-                link.nack(record, verdict.delay, verdict.error)
+                connection.nack(record, verdict.delay, verdict.error)
             case Outcome.REJECT:
-                link.reject(record, verdict.error)
+                connection.reject(record, verdict.error)
             case Outcome.PARK:
-                link.park(record, verdict.delay, verdict.error)
+                connection.park(record, verdict.delay, verdict.error)
             case Outcome.RELEASE:
-                link.release(record)
+                connection.release(record)
 
     def _begin(self, job: Job) -> None:
         if not self._is_async:
@@ -355,16 +355,16 @@ class Runner:
         decisions = self._core.ended(job, error, self._timers.time(), apart)
         if late:
             if not self._core.left:
-                self._sayings.ended_late(job)
+                self._failure_log.ended_late(job)
         elif error is not None and halved:
-            self._sayings.halved(job, error)
+            self._failure_log.halved(job, error)
         else:
             for each, unfit in apart.items():
-                self._sayings.unfit(job, each, unfit, decisions)
+                self._failure_log.unfit(job, each, unfit, decisions)
             if isinstance(error, PayloadError):
-                self._sayings.unfit(job, job, error, decisions)
+                self._failure_log.unfit(job, job, error, decisions)
             elif error is not None:
-                self._sayings.failed(job, error, decisions, apart)
+                self._failure_log.failed(job, error, decisions, apart)
         self._do(decisions, job)
 
     def _fail(self, error: BaseException) -> None:

@@ -1,4 +1,4 @@
-"""Records, options and a link, made by hand."""
+"""Records, options and a connection, made by hand."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def outcomes(decisions: list[Decision]) -> list[tuple[int, str]]:
     return [(offset, verdict.outcome.value) for offset, verdict in told(decisions)]
 
 
-class FakeLink:
+class FakeConnection:
     """A group of one member; what it is told is written down."""
 
     def __init__(self, records: list[Record] = []) -> None:  # noqa: B006  (never changed)

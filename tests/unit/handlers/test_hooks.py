@@ -21,7 +21,7 @@ from holdfast.client.types import Record
 from holdfast.errors import InvalidArgumentError
 from holdfast.testing.clock import VirtualClock
 
-from .kit import FakeLink, begun, options, outcomes, record
+from .kit import FakeConnection, begun, options, outcomes, record
 
 P0, P1 = ("orders", 0), ("orders", 1)
 
@@ -146,8 +146,8 @@ Run = Callable[..., Coroutine[Any, Any, tuple[Runner, "asyncio.Task[None]"]]]
 async def start() -> AsyncIterator[Run]:
     started: list[tuple[Runner, asyncio.Task[None]]] = []
 
-    async def begin(handler: Handler[Any, Any], link: FakeLink, **given: Any) -> Any:
-        runner = Runner(handler, link, **given)
+    async def begin(handler: Handler[Any, Any], connection: FakeConnection, **given: Any) -> Any:
+        runner = Runner(handler, connection, **given)
         started.append((runner, asyncio.create_task(runner.run())))
         return started[-1]
 
@@ -184,21 +184,21 @@ async def test_hooks_are_called_around_the_records(kind: str, start: Run) -> Non
         said.append(record.offset)
 
     hook: Any = {"async": came_async, "thread": came, "partial": partial(came_async)}[kind]
-    link = FakeLink()
-    runner, task = await start(decorate(handle, on_assigned=hook, on_revoked=went), link)
+    connection = FakeConnection()
+    runner, task = await start(decorate(handle, on_assigned=hook, on_revoked=went), connection)
     runner.assigned({P0: 1, P1: 1})
-    link.deliver(record(0), record(1))
-    await link.until(2)
+    connection.deliver(record(0), record(1))
+    await connection.until(2)
     runner.revoke(*P1, 30.0)
     async with asyncio.timeout(20):
-        while not link.gone:
+        while not connection.gone:
             await asyncio.sleep(0.001)
-    assert link.gone == [P1]
+    assert connection.gone == [P1]
     runner.stop()
     async with asyncio.timeout(20):
         await task
     assert said == [("came", [P0, P1], kind != "thread"), 0, 1, ("went", [P1]), ("went", [P0])]
-    assert link.closed
+    assert connection.closed
 
 
 async def test_an_on_assigned_that_fails_is_called_again_and_its_records_wait(
@@ -211,14 +211,14 @@ async def test_an_on_assigned_that_fails_is_called_again_and_its_records_wait(
         calls.append(len(calls))
         if len(calls) < 3:
             raise OSError("no ledger")
-        assert link.told == []
+        assert connection.told == []
 
     async def handle(record: Record) -> None: ...
 
-    link = FakeLink([record(0)])
-    runner, _ = await start(decorate(handle, on_assigned=came), link)
+    connection = FakeConnection([record(0)])
+    runner, _ = await start(decorate(handle, on_assigned=came), connection)
     runner.assigned({P0: 1})
-    await link.until(1)
+    await connection.until(1)
     assert calls == [0, 1, 2]
     text = [r.getMessage().partition("handle: ")[2] for r in caplog.records]
     assert text == [
@@ -241,8 +241,8 @@ async def test_an_on_assigned_that_takes_too_long_is_cancelled_and_called_again(
 
     async def handle(record: Record) -> None: ...
 
-    link = FakeLink([record(0)])
-    runner, _ = await start(decorate(handle, on_assigned=came, timeout=5), link, timers=clock)
+    connection = FakeConnection([record(0)])
+    runner, _ = await start(decorate(handle, on_assigned=came, timeout=5), connection, timers=clock)
     runner.assigned({P0: 1})
     await turns()
     clock.move(4.9)
@@ -250,9 +250,9 @@ async def test_an_on_assigned_that_takes_too_long_is_cancelled_and_called_again(
     assert ended == []
     clock.move(5.1)
     await turns()
-    assert (ended, link.told) == (["cancelled"], [])
+    assert (ended, connection.told) == (["cancelled"], [])
     clock.move(6.2)
-    await link.until(1)
+    await connection.until(1)
 
 
 async def test_a_slow_on_assigned_is_said_to_be_slow(start: Run, caplog: pytest.LogCaptureFixture) -> None:
@@ -264,7 +264,7 @@ async def test_a_slow_on_assigned_is_said_to_be_slow(start: Run, caplog: pytest.
 
     async def handle(record: Record) -> None: ...
 
-    runner, _ = await start(decorate(handle, on_assigned=came), FakeLink(), timers=clock)
+    runner, _ = await start(decorate(handle, on_assigned=came), FakeConnection(), timers=clock)
     runner.assigned({P0: 1})
     await turns()
     clock.move(30.0)
@@ -285,20 +285,20 @@ async def test_a_partition_goes_whatever_its_hook_does(
 
     async def handle(record: Record) -> None: ...
 
-    link = FakeLink()
-    runner, _ = await start(decorate(handle, on_revoked=went), link, timers=clock)
+    connection = FakeConnection()
+    runner, _ = await start(decorate(handle, on_revoked=went), connection, timers=clock)
     runner.assigned({P0: 1})
     await turns()
     runner.revoke(*P0, 30.0)
     await turns()
     if how == "hangs":
-        assert link.gone == []
+        assert connection.gone == []
         clock.move(29.9)
         await turns()
-        assert link.gone == []
+        assert connection.gone == []
         clock.move(30.0)
         await turns()
-    assert link.gone == [P0]
+    assert connection.gone == [P0]
     assert "on_revoked failed for orders[0]; the partitions are given back all the same" in caplog.text
 
 
@@ -316,19 +316,19 @@ async def test_a_partition_that_goes_while_its_on_assigned_runs(start: Run) -> N
     async def handle(record: Record) -> None:
         said.append(record.partition)
 
-    link = FakeLink([record(0), record(7, partition=1)])
-    runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), link)
+    connection = FakeConnection([record(0), record(7, partition=1)])
+    runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), connection)
     runner.assigned({P0: 1, P1: 1})
     await turns()
     runner.revoke(*P0, 30.0)
     await turns()
-    assert (said, link.gone) == ([("came", [P0, P1])], [])
+    assert (said, connection.gone) == ([("came", [P0, P1])], [])
     gate.set()
-    await link.until(2)
+    await connection.until(2)
     await turns()
     assert sorted(said[1:], key=str) == [("went", [P0]), 1]
-    assert link.gone == [P0]
-    assert link.outcomes == {0: "release", 7: "ack"}
+    assert connection.gone == [P0]
+    assert connection.outcomes == {0: "release", 7: "ack"}
 
 
 async def test_a_partition_that_goes_while_its_on_assigned_fails_is_not_tried_again(start: Run) -> None:
@@ -344,14 +344,14 @@ async def test_a_partition_that_goes_while_its_on_assigned_fails_is_not_tried_ag
 
     async def handle(record: Record) -> None: ...
 
-    link = FakeLink()
-    runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), link, timers=clock)
+    connection = FakeConnection()
+    runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), connection, timers=clock)
     runner.assigned({P0: 1})
     await turns()
     runner.revoke(*P0, 30.0)
     clock.move(1.0)
     await turns()
-    assert (calls, link.gone) == ([[P0]], [P0])
+    assert (calls, connection.gone) == ([[P0]], [P0])
 
 
 async def test_a_partition_that_goes_before_its_on_assigned_ends_is_put_away_afterwards(start: Run) -> None:
@@ -368,24 +368,24 @@ async def test_a_partition_that_goes_before_its_on_assigned_ends_is_put_away_aft
 
     async def handle(record: Record) -> None: ...
 
-    link = FakeLink()
-    runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), link, timers=clock)
+    connection = FakeConnection()
+    runner, _ = await start(decorate(handle, on_assigned=came, on_revoked=went), connection, timers=clock)
     runner.assigned({P0: 1, P1: 1})
     await turns()
     runner.revoke(*P0, 5.0)
     await turns()
     for now in (4.9, 5.2):
-        assert link.gone == []
+        assert connection.gone == []
         clock.move(now)
         await turns()
-    assert link.gone == [P0]
+    assert connection.gone == [P0]
     runner.assigned({P0: 3, P1: 1})  # it is back
     await turns()
     assert said == [("came", [P0, P1])]
     gate.set()
     await turns()
     assert said == [("came", [P0, P1]), ("went", [P0]), ("came", [P0])]
-    assert link.gone == [P0]
+    assert connection.gone == [P0]
 
 
 async def test_what_comes_while_the_group_is_left_is_not_told(start: Run) -> None:
@@ -400,12 +400,12 @@ async def test_what_comes_while_the_group_is_left_is_not_told(start: Run) -> Non
 
     async def handle(record: Record) -> None: ...
 
-    class SlowLink(FakeLink):
+    class SlowConnection(FakeConnection):
         async def close(self) -> None:
             await gate.wait()
             await super().close()
 
-    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), SlowLink())
+    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), SlowConnection())
     runner.assigned({P0: 1})
     await turns()
     runner.stop()
@@ -427,21 +427,21 @@ async def test_leaving_waits_for_on_revoked_and_ending_at_once_does_not(start: R
 
     async def handle(record: Record) -> None: ...
 
-    link = FakeLink()
-    runner, task = await start(decorate(handle, on_revoked=went), link)
+    connection = FakeConnection()
+    runner, task = await start(decorate(handle, on_revoked=went), connection)
     runner.assigned({P0: 1})
     await turns()
     runner.stop()
     await turns()
-    assert not link.closed
+    assert not connection.closed
     gate.set()
     async with asyncio.timeout(20):
         await task
-    assert link.closed
+    assert connection.closed
 
     gate.clear()
-    link = FakeLink()
-    runner, task = await start(decorate(handle, on_revoked=went), link)
+    connection = FakeConnection()
+    runner, task = await start(decorate(handle, on_revoked=went), connection)
     runner.assigned({P0: 1})
     await turns()
     runner.stop()
@@ -449,7 +449,7 @@ async def test_leaving_waits_for_on_revoked_and_ending_at_once_does_not(start: R
     runner.abort()
     async with asyncio.timeout(20):
         await task
-    assert link.closed
+    assert connection.closed
 
 
 async def test_what_comes_in_a_thread_while_the_group_is_left_goes_again(start: Run) -> None:
@@ -467,20 +467,20 @@ async def test_what_comes_in_a_thread_while_the_group_is_left_goes_again(start: 
 
     async def handle(record: Record) -> None: ...
 
-    link = FakeLink([record(0)])
-    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), link)
+    connection = FakeConnection([record(0)])
+    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), connection)
     runner.assigned({P0: 1})
     async with asyncio.timeout(20):
         while not begun.is_set():
             await asyncio.sleep(0.001)
     runner.stop()
     await turns()
-    assert not link.closed
+    assert not connection.closed
     gate.set()
     async with asyncio.timeout(20):
         await task
     assert said == [("came", [P0]), ("went", [P0])]
-    assert link.outcomes == {0: "release"}, "nothing is begun any more"
+    assert connection.outcomes == {0: "release"}, "nothing is begun any more"
 
 
 @pytest.mark.parametrize("failing", [False, True])
@@ -502,7 +502,7 @@ async def test_a_thread_that_fails_while_the_group_is_left_is_not_asked_again(
 
     async def handle(record: Record) -> None: ...
 
-    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), FakeLink())
+    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), FakeConnection())
     runner.assigned({P0: 1})
     async with asyncio.timeout(20):
         while not begun.is_set():
@@ -549,14 +549,14 @@ async def test_an_on_assigned_does_not_hold_up_the_end(start: Run) -> None:
 
     async def handle(record: Record) -> None: ...
 
-    link = FakeLink([record(0)])
-    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), link)
+    connection = FakeConnection([record(0)])
+    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), connection)
     runner.assigned({P0: 1})
     await turns()
     runner.stop()
     async with asyncio.timeout(20):
         await task
-    assert link.outcomes == {0: "release"}
+    assert connection.outcomes == {0: "release"}
 
 
 @pytest.mark.parametrize("kind", ["async", "thread"])
@@ -585,15 +585,15 @@ async def test_prune_is_called_now_and_then_with_the_durable_offsets(
         await asyncio.sleep(0.01)
         assert len(said) == calls
 
-    link = FakeLink()
+    connection = FakeConnection()
     handler = decorate(handle, prune=prune if kind == "thread" else prune_async, prune_every=300)
-    runner, task = await start(handler, link, timers=clock)
+    runner, task = await start(handler, connection, timers=clock)
     await at(59, 0)
     await at(60, 0)  # nothing is durable yet
-    link.committed = {P0: 7}
+    connection.committed = {P0: 7}
     await at(360, 1)
     assert "prune failed, and is called again in 300 s" in caplog.text
-    link.committed = {P0: 9}
+    connection.committed = {P0: 9}
     await at(659, 1)
     await at(661, 2)
     assert said == [{P0: 7}, {P0: 9}]

@@ -1,4 +1,4 @@
-"""The runner on a link made by hand: tasks, threads, timeouts, shutdown."""
+"""The runner on a connection made by hand: tasks, threads, timeouts, shutdown."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from holdfast.errors import (
 )
 from holdfast.testing.clock import VirtualClock
 
-from .kit import FakeLink, record
+from .kit import FakeConnection, record
 
 Run = Callable[..., Coroutine[Any, Any, Runner]]
 
@@ -50,8 +50,8 @@ async def start() -> AsyncIterator[Run]:
     """Starts runners; they have to end by themselves when they are told to."""
     started: list[tuple[Runner, asyncio.Task[None]]] = []
 
-    async def begin(handler: Handler[Any, Any], link: FakeLink, **given: Any) -> Runner:
-        runner = Runner(handler, link, **given)
+    async def begin(handler: Handler[Any, Any], connection: FakeConnection, **given: Any) -> Runner:
+        runner = Runner(handler, connection, **given)
         started.append((runner, asyncio.create_task(runner.run())))
         return runner
 
@@ -117,11 +117,11 @@ async def test_a_handlers_end_is_told(kind: str, start: Run) -> None:
         behave_async if kind == "async" else behave, payload=Order, fatal=KeyError, concurrency=4
     )
     values = [b'{"id": %d}' % n for n in range(7)] + [b'{"id": "x"}', b"?"]
-    link = FakeLink([record(n, value=value) for n, value in enumerate(values)])
-    await start(handler, link)
-    told = await link.until(len(TOLD))
+    connection = FakeConnection([record(n, value=value) for n, value in enumerate(values)])
+    await start(handler, connection)
+    told = await connection.until(len(TOLD))
     assert {offset: (what, error) for offset, what, error in told} == TOLD
-    assert sorted(link.delays, key=str) == [2.5, 60, None, None]
+    assert sorted(connection.delays, key=str) == [2.5, 60, None, None]
 
 
 async def test_what_a_handler_is_given(start: Run) -> None:
@@ -131,15 +131,15 @@ async def test_what_a_handler_is_given(start: Run) -> None:
         seen.append((order, it, ctx.record, ctx.group, ctx.attempt, ctx.given_up, ctx.lost))
         ctx.extend(30.0)
 
-    link = FakeLink([record(5, value=b'{"id": 9}')])
-    await start(decorate(handle, payload=Order), link)
-    await link.until(1)
+    connection = FakeConnection([record(5, value=b'{"id": 9}')])
+    await start(decorate(handle, payload=Order), connection)
+    await connection.until(1)
     first = record(5, value=b'{"id": 9}')
     assert seen == [(Order(9), first, first, "billing", 1, False, False)]
     async with asyncio.timeout(20):
-        while not link.extended:
+        while not connection.extended:
             await asyncio.sleep(0)
-    assert link.extended == [(5, 30.0)]
+    assert connection.extended == [(5, 30.0)]
 
 
 async def test_a_thread_may_extend_its_record(start: Run) -> None:
@@ -148,16 +148,16 @@ async def test_a_thread_may_extend_its_record(start: Run) -> None:
             ctx.extend(1e9)
         ctx.extend(9.0)
 
-    link = FakeLink([record(5)])
-    await start(decorate(handle), link)
-    await link.until(1)
-    assert link.extended == [(5, 9.0)]
+    connection = FakeConnection([record(5)])
+    await start(decorate(handle), connection)
+    await connection.until(1)
+    assert connection.extended == [(5, 9.0)]
 
 
 async def test_what_a_thread_says_of_its_record_is_told_on_the_loop(start: Run) -> None:
     threads: list[threading.Thread] = []
 
-    class Watched(FakeLink):
+    class Watched(FakeConnection):
         def park(self, *given: Any) -> Awaitable[None]:
             threads.append(threading.current_thread())
             return super().park(*given)
@@ -165,10 +165,10 @@ async def test_what_a_thread_says_of_its_record_is_told_on_the_loop(start: Run) 
     def handle(record: Record) -> None:
         record.park(60.0)
 
-    link = Watched([record(5)])
-    await start(decorate(handle), link)
-    await link.until(1)
-    assert link.told[0] == (5, "park", "")
+    connection = Watched([record(5)])
+    await start(decorate(handle), connection)
+    await connection.until(1)
+    assert connection.told[0] == (5, "park", "")
     assert threads == [threading.current_thread()]
 
 
@@ -181,9 +181,9 @@ async def test_threads_see_the_context_of_who_started_the_runner(start: Run) -> 
         who.set("the call before")
 
     who.set("me")
-    link = FakeLink([record(1), record(2)])
-    await start(decorate(handle), link)
-    await link.until(2)
+    connection = FakeConnection([record(1), record(2)])
+    await start(decorate(handle), connection)
+    await connection.until(2)
     assert seen == ["me", "me"]
 
 
@@ -192,9 +192,9 @@ async def test_a_function_that_forgets_to_be_async_is_told(
 ) -> None:
     async def later() -> None: ...
 
-    link = FakeLink([record(1)])
-    await start(decorate(lambda record: later()), link)
-    ((offset, what, error),) = await link.until(1)
+    connection = FakeConnection([record(1)])
+    await start(decorate(lambda record: later()), connection)
+    ((offset, what, error),) = await connection.until(1)
     assert (offset, what) == (1, "retry")
     assert "returned an awaitable" in error
 
@@ -209,9 +209,9 @@ async def test_work_that_a_handler_returns_is_waited_for(start: Run) -> None:
     async def handle(record: Record) -> Any:
         return save(record)  # where is the await?
 
-    link = FakeLink([record(1)])
-    await start(decorate(handle), link)
-    assert await link.until(1) == [(1, "ack", "")]
+    connection = FakeConnection([record(1)])
+    await start(decorate(handle), connection)
+    assert await connection.until(1) == [(1, "ack", "")]
     assert done == [1]
 
 
@@ -226,9 +226,9 @@ async def test_a_handler_that_returns_a_generator_has_done_nothing(kind: str, st
     async def handle(record: Record) -> Any:
         return steps(record)
 
-    link = FakeLink([record(1)])
-    await start(decorate(handle if kind == "async" else plain), link)
-    ((_, what, error),) = await link.until(1)
+    connection = FakeConnection([record(1)])
+    await start(decorate(handle if kind == "async" else plain), connection)
+    ((_, what, error),) = await connection.until(1)
     assert what == "retry"
     assert "returned a generator" in error
 
@@ -237,9 +237,9 @@ async def test_a_failure_is_logged_with_its_place(start: Run, caplog: pytest.Log
     async def handle(record: Record) -> None:
         raise ValueError("bad")
 
-    link = FakeLink([record(7)])
-    await start(decorate(handle), link)
-    await link.until(1)
+    connection = FakeConnection([record(7)])
+    await start(decorate(handle), connection)
+    await connection.until(1)
     (entry,) = [e for e in caplog.records if e.levelno == logging.WARNING]
     assert "orders[0]@7 failed" in entry.message
     assert entry.exc_info
@@ -265,9 +265,9 @@ async def test_a_span_for_each_call(
         handle(payload, record)
 
     parent = (("traceparent", b"00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"),)
-    link = FakeLink([record(1, headers=parent), record(2)])
-    await start(decorate(handle_async if kind == "async" else handle), link, links=links)
-    await link.until(2)
+    connection = FakeConnection([record(1, headers=parent), record(2)])
+    await start(decorate(handle_async if kind == "async" else handle), connection, links=links)
+    await connection.until(2)
     first, second = exporter.get_finished_spans()
     assert [first.context.span_id, second.context.span_id] == inside
     assert first.name == "process orders"
@@ -315,11 +315,11 @@ async def test_as_many_at_once_as_asked_for(kind: str, start: Run) -> None:
         await waiting[-1]
         enter(-1)
 
-    link = FakeLink([record(n) for n in range(30)])
-    await start(decorate(in_task if kind == "async" else in_thread, concurrency=3), link)
-    await link.until(30)
+    connection = FakeConnection([record(n) for n in range(30)])
+    await start(decorate(in_task if kind == "async" else in_thread, concurrency=3), connection)
+    await connection.until(30)
     assert most == 3
-    assert set(link.outcomes.values()) == {"ack"}
+    assert set(connection.outcomes.values()) == {"ack"}
 
 
 async def test_partitions_in_order(start: Run) -> None:
@@ -329,9 +329,9 @@ async def test_partitions_in_order(start: Run) -> None:
         await asyncio.sleep(0)
         seen.append((record.partition, record.offset))
 
-    link = FakeLink([record(n, partition=n % 3) for n in range(60)])
-    await start(decorate(handle, ordering="partition", concurrency=8), link)
-    await link.until(60)
+    connection = FakeConnection([record(n, partition=n % 3) for n in range(60)])
+    await start(decorate(handle, ordering="partition", concurrency=8), connection)
+    await connection.until(60)
     for partition in range(3):
         assert [offset for p, offset in seen if p == partition] == list(range(partition, 60, 3))
 
@@ -342,17 +342,17 @@ async def test_no_more_is_taken_than_there_is_room_for(start: Run) -> None:
     async def handle(record: Record) -> None:
         await gate.wait()
 
-    link = FakeLink([record(n) for n in range(20)])
-    await start(decorate(handle, concurrency=2, prefetch=5), link)
+    connection = FakeConnection([record(n) for n in range(20)])
+    await start(decorate(handle, concurrency=2, prefetch=5), connection)
     async with asyncio.timeout(20):
-        while len(link.coming) > 15:
+        while len(connection.coming) > 15:
             await asyncio.sleep(0)
     for _ in range(10):
         await asyncio.sleep(0)
-    assert len(link.coming) == 15
+    assert len(connection.coming) == 15
     gate.set()
-    await link.until(20)
-    assert max(link.asked) == 5
+    await connection.until(20)
+    assert max(connection.asked) == 5
 
 
 async def test_a_busy_handler_lets_the_loop_turn(start: Run, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -367,10 +367,10 @@ async def test_a_busy_handler_lets_the_loop_turn(start: Run, monkeypatch: pytest
     async def handle(record: Record) -> None:
         pass  # never waits for anything
 
-    link = FakeLink([record(n) for n in range(50)])
-    await start(decorate(handle, ordering="partition"), link)
+    connection = FakeConnection([record(n) for n in range(50)])
+    await start(decorate(handle, ordering="partition"), connection)
     turn()
-    await link.until(50)
+    await connection.until(50)
     assert turns > 40
 
 
@@ -387,12 +387,12 @@ async def test_a_task_past_its_time_is_cancelled(start: Run) -> None:
             finally:
                 ended.append("cleaned up")
 
-    link = FakeLink([record(1), record(2)])
-    runner = await start(decorate(handle, timeout=0.05), link)
-    assert await link.until(2) == [(1, "retry", "timeout: not done within 0.05 s"), (2, "ack", "")]
+    connection = FakeConnection([record(1), record(2)])
+    runner = await start(decorate(handle, timeout=0.05), connection)
+    assert await connection.until(2) == [(1, "retry", "timeout: not done within 0.05 s"), (2, "ack", "")]
     assert ended == ["cleaned up"]
-    link.deliver(record(3))
-    assert (await link.until(3))[2] == (3, "ack", ""), "the worker goes on"
+    connection.deliver(record(3))
+    assert (await connection.until(3))[2] == (3, "ack", ""), "the worker goes on"
     await finish(runner)
 
 
@@ -404,9 +404,9 @@ async def test_a_call_that_finishes_in_spite_of_it_counts(start: Run) -> None:
             except asyncio.CancelledError:
                 return
 
-    link = FakeLink([record(1), record(2)])
-    await start(decorate(handle, timeout=0.05), link)
-    assert await link.until(2) == [(1, "ack", ""), (2, "ack", "")]
+    connection = FakeConnection([record(1), record(2)])
+    await start(decorate(handle, timeout=0.05), connection)
+    assert await connection.until(2) == [(1, "ack", ""), (2, "ack", "")]
 
 
 async def test_a_task_that_ignores_it_is_given_up(
@@ -422,12 +422,12 @@ async def test_a_task_that_ignores_it_is_given_up(
             except asyncio.CancelledError:
                 continue
 
-    link = FakeLink([record(1)])
-    runner = await start(decorate(handle, timeout=0.05, concurrency=2), link)
-    assert await link.until(1) == [(1, "retry", "timeout: not done within 0.05 s")]
+    connection = FakeConnection([record(1)])
+    runner = await start(decorate(handle, timeout=0.05, concurrency=2), connection)
+    assert await connection.until(1) == [(1, "retry", "timeout: not done within 0.05 s")]
     assert "its place stays taken (1 of 2)" in caplog.text
-    link.deliver(record(2))
-    assert (await link.until(2))[1:] == [(2, "ack", "")]
+    connection.deliver(record(2))
+    assert (await connection.until(2))[1:] == [(2, "ack", "")]
     gate.set()
     await finish(runner)
 
@@ -442,19 +442,19 @@ async def test_a_thread_past_its_time_keeps_its_place(start: Run) -> None:
             if ctx.given_up:
                 given_up.set()
 
-    link = FakeLink([record(1), record(2), record(3)])
-    runner = await start(decorate(handle, timeout=0.5, concurrency=1), link)
-    told = await link.until(3)
+    connection = FakeConnection([record(1), record(2), record(3)])
+    runner = await start(decorate(handle, timeout=0.5, concurrency=1), connection)
+    told = await connection.until(3)
     assert told[0] == (1, "retry", "timeout: not done within 0.5 s")
     assert {what for _, what, _ in told[1:]} == {"release"}, "no thread is left for them"
-    assert link.flow == ["pause"]
+    assert connection.flow == ["pause"]
     gate.set()
     async with asyncio.timeout(20):
-        while link.flow != ["pause", "resume"]:
+        while connection.flow != ["pause", "resume"]:
             await asyncio.sleep(0)
     assert given_up.is_set()
-    link.deliver(record(3))
-    assert (await link.until(4))[3] == (3, "ack", ""), "what the first one said late is dropped"
+    connection.deliver(record(3))
+    assert (await connection.until(4))[3] == (3, "ack", ""), "what the first one said late is dropped"
     await finish(runner)
 
 
@@ -474,10 +474,10 @@ async def test_a_call_cancelled_by_others_is_a_failure_and_the_runner_goes_on(st
         work.cancel()
         await work
 
-    link = FakeLink([record(1), record(2), record(3)])
-    await start(decorate(handle), link)
-    assert await link.until(3) == [(1, "retry", "cancelled"), (2, "retry", "cancelled"), (3, "ack", "")]
-    other = FakeLink([record(1)])
+    connection = FakeConnection([record(1), record(2), record(3)])
+    await start(decorate(handle), connection)
+    assert await connection.until(3) == [(1, "retry", "cancelled"), (2, "retry", "cancelled"), (3, "ack", "")]
+    other = FakeConnection([record(1)])
     await start(decorate(inner), other)
     assert await other.until(1) == [(1, "retry", "cancelled")]
 
@@ -492,18 +492,18 @@ async def test_a_breaker_pauses_the_link_and_tries_again(start: Run) -> None:
         if not healthy:
             raise ConnectionError("database is down")
 
-    link = FakeLink([record(n) for n in range(5)])
-    await start(decorate(handle, breaker=Breaker(failures=2, rest=0.05)), link)
-    told = await link.until(4)
+    connection = FakeConnection([record(n) for n in range(5)])
+    await start(decorate(handle, breaker=Breaker(failures=2, rest=0.05)), connection)
+    told = await connection.until(4)
     assert [what for _, what, _ in told[:2]] == ["retry", "retry"]
     assert {what for _, what, _ in told[2:]} == {"release"}
     async with asyncio.timeout(20):
-        while link.flow != ["pause", "resume 1"]:
+        while connection.flow != ["pause", "resume 1"]:
             await asyncio.sleep(0.01)
     healthy = True
-    link.deliver(record(9))
-    assert (await link.until(len(link.told) + 1))[-1] == (9, "ack", "")
-    assert link.flow == ["pause", "resume 1", "resume"]
+    connection.deliver(record(9))
+    assert (await connection.until(len(connection.told) + 1))[-1] == (9, "ack", "")
+    assert connection.flow == ["pause", "resume 1", "resume"]
 
 
 # -- shutdown ----------------------------------------------------------------------------------------
@@ -522,21 +522,21 @@ async def test_shutdown_drains_and_releases(kind: str, start: Run) -> None:
         while not gate.is_set():
             await asyncio.sleep(0.001)
 
-    link = FakeLink([record(1), record(2)])
-    runner = await start(decorate(in_task if kind == "async" else in_thread), link)
+    connection = FakeConnection([record(1), record(2)])
+    runner = await start(decorate(in_task if kind == "async" else in_thread), connection)
     async with asyncio.timeout(20):
         while not begun.is_set():
             await asyncio.sleep(0.001)
     runner.stop(20.0)
-    assert link.outcomes == {2: "release"}
-    assert link.flow == ["pause"]
-    link.deliver(record(3))
-    await link.until(2)
-    assert link.outcomes == {2: "release", 3: "release"}
-    assert not link.closed
+    assert connection.outcomes == {2: "release"}
+    assert connection.flow == ["pause"]
+    connection.deliver(record(3))
+    await connection.until(2)
+    assert connection.outcomes == {2: "release", 3: "release"}
+    assert not connection.closed
     gate.set()
     await finish(runner)
-    assert link.outcomes == {1: "ack", 2: "release", 3: "release"}
+    assert connection.outcomes == {1: "ack", 2: "release", 3: "release"}
 
 
 async def test_past_the_grace_calls_are_cancelled_and_released(start: Run) -> None:
@@ -546,12 +546,12 @@ async def test_past_the_grace_calls_are_cancelled_and_released(start: Run) -> No
         except asyncio.CancelledError:
             raise RuntimeError("what a driver makes of it") from None
 
-    link = FakeLink([record(1), record(2)])
-    runner = await start(decorate(handle, concurrency=2), link)
+    connection = FakeConnection([record(1), record(2)])
+    runner = await start(decorate(handle, concurrency=2), connection)
     while len(runner._at) < 2:
         await asyncio.sleep(0)
     await finish(runner, 0.05)
-    assert link.outcomes == {1: "release", 2: "release"}
+    assert connection.outcomes == {1: "release", 2: "release"}
 
 
 async def test_a_handler_may_stop_its_runner(start: Run) -> None:
@@ -560,35 +560,35 @@ async def test_a_handler_may_stop_its_runner(start: Run) -> None:
     async def handle(record: Record) -> None:
         holder[0].stop(0.0)  # cancels this very call, which goes on to its end
 
-    link = FakeLink([record(1), record(2)])
-    holder.append(await start(decorate(handle), link))
+    connection = FakeConnection([record(1), record(2)])
+    holder.append(await start(decorate(handle), connection))
     async with asyncio.timeout(20):
         await holder[0]._over.wait()
-    assert link.outcomes == {1: "ack", 2: "release"}
+    assert connection.outcomes == {1: "ack", 2: "release"}
 
 
 async def test_a_cancelled_runner_gives_everything_back() -> None:
     async def handle(record: Record) -> None:
         await asyncio.Event().wait()
 
-    link = FakeLink([record(1), record(2), record(3)])
-    runner = Runner(decorate(handle, concurrency=2), link)
+    connection = FakeConnection([record(1), record(2), record(3)])
+    runner = Runner(decorate(handle, concurrency=2), connection)
     task = asyncio.create_task(runner.run())
     while len(runner._at) < 2:
         await asyncio.sleep(0)
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    assert set(link.outcomes.values()) == {"release"}
-    assert len(link.outcomes) >= 2
-    assert link.closed, "a member that nobody runs keeps its partitions from others"
+    assert set(connection.outcomes.values()) == {"release"}
+    assert len(connection.outcomes) >= 2
+    assert connection.closed, "a member that nobody runs keeps its partitions from others"
     assert len(asyncio.all_tasks()) == 1, "no task is left"
 
 
 async def test_brokers_that_are_away_do_not_hold_up_an_end_at_once(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    class Deaf(FakeLink):
+    class Deaf(FakeConnection):
         async def close(self) -> None:
             leaving.set()
             await asyncio.Event().wait()
@@ -608,21 +608,21 @@ async def test_brokers_that_are_away_do_not_hold_up_an_end_at_once(
 
 def test_a_program_that_ends_charges_nobody() -> None:
     """asyncio.run cancels all tasks at once, in no order: the calls in them did not fail."""
-    links: list[FakeLink] = []
+    connections: list[FakeConnection] = []
 
     async def handle(record: Record) -> None:
         await asyncio.Event().wait()
 
     async def main() -> None:
-        links.append(FakeLink([record(1), record(2)]))
-        runner = Runner(decorate(handle, concurrency=2), links[0])
+        connections.append(FakeConnection([record(1), record(2)]))
+        runner = Runner(decorate(handle, concurrency=2), connections[0])
         running = asyncio.create_task(runner.run())
         while len(runner._at) < 2:
             await asyncio.sleep(0)
         assert not running.done()
 
     asyncio.run(main())
-    assert links[0].outcomes == {1: "release", 2: "release"}
+    assert connections[0].outcomes == {1: "release", 2: "release"}
 
 
 async def test_leaving_at_once(start: Run) -> None:
@@ -631,19 +631,19 @@ async def test_leaving_at_once(start: Run) -> None:
     def handle(record: Record) -> None:
         gate.wait(20)
 
-    link = FakeLink([record(1)])
-    runner = await start(decorate(handle), link)
+    connection = FakeConnection([record(1)])
+    runner = await start(decorate(handle), connection)
     while not runner._core.busy:
         await asyncio.sleep(0)
     runner.abort()
-    assert link.outcomes == {1: "release"}
+    assert connection.outcomes == {1: "release"}
     gate.set()
 
 
 async def test_a_hung_thread_keeps_nobody_waiting(start: Run) -> None:
     gate = threading.Event()
-    link = FakeLink([record(1)])
-    runner = Runner(decorate(lambda record: gate.wait(60)), link)
+    connection = FakeConnection([record(1)])
+    runner = Runner(decorate(lambda record: gate.wait(60)), connection)
     task = asyncio.create_task(runner.run())
     while not runner._core.busy:
         await asyncio.sleep(0)
@@ -666,22 +666,22 @@ async def test_a_link_that_fails_ends_the_run() -> None:
         finally:
             cancelled.set()
 
-    link = FakeLink([record(1)])
-    runner = Runner(decorate(handle), link)
+    connection = FakeConnection([record(1)])
+    runner = Runner(decorate(handle), connection)
     task = asyncio.create_task(runner.run())
     while not runner._at:
         await asyncio.sleep(0)
-    link.fail(UnknownTopicError("no topic orders"))
+    connection.fail(UnknownTopicError("no topic orders"))
     with pytest.raises(UnknownTopicError):
         await task
     assert cancelled.is_set()
 
 
 async def test_a_link_that_is_closed_ends_the_run() -> None:
-    link = FakeLink()
-    task = asyncio.create_task(Runner(decorate(lambda record: None), link).run())
+    connection = FakeConnection()
+    task = asyncio.create_task(Runner(decorate(lambda record: None), connection).run())
     await asyncio.sleep(0)
-    await link.close()
+    await connection.close()
     async with asyncio.timeout(20):
         await task
 
@@ -694,16 +694,16 @@ async def test_a_handler_that_ends_the_program(kind: str) -> None:
     async def leave_async(record: Record) -> None:
         leave(record)
 
-    link = FakeLink([record(1), record(2)])
+    connection = FakeConnection([record(1), record(2)])
     handler = decorate(leave_async if kind == "async" else leave)
     with pytest.raises(SystemExit):
-        await Runner(handler, link).run()
-    assert link.outcomes == {1: "retry", 2: "release"}
+        await Runner(handler, connection).run()
+    assert connection.outcomes == {1: "retry", 2: "release"}
 
 
 async def test_a_fault_of_ours_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    link = FakeLink([record(1)])
-    runner = Runner(decorate(lambda record: None), link)
+    connection = FakeConnection([record(1)])
+    runner = Runner(decorate(lambda record: None), connection)
     monkeypatch.setattr(runner._core, "deliver", lambda records, now: 1 / 0)
     with pytest.raises(Exception, match="the runner stopped unexpectedly: ZeroDivisionError"):
         await runner.run()
@@ -724,7 +724,7 @@ async def test_a_program_that_is_stopped_while_it_begins_ends() -> None:
 
 async def test_a_program_may_be_stopped_by_the_thread_of_a_handler() -> None:
     nobody: Any = None
-    link = FakeLink([record(1), record(2)])
+    connection = FakeConnection([record(1), record(2)])
 
     async def topic(name: str) -> Any:
         return None
@@ -733,10 +733,10 @@ async def test_a_program_may_be_stopped_by_the_thread_of_a_handler() -> None:
         host.stop(30.0)
 
     asyncio.get_running_loop().set_debug(True)  # then it refuses what other threads may not ask of it
-    host = HandlerHost(topic, nobody, lambda *_, **options: link, nobody)
+    host = HandlerHost(topic, nobody, lambda *_, **options: connection, nobody)
     host.handlers.append(decorate(last))
     await host.run(grace=30.0, signals=False)
-    assert link.outcomes[1] == "ack"
+    assert connection.outcomes[1] == "ack"
 
 
 # -- exactly once -----------------------------------------------------------------------------------------
@@ -772,7 +772,7 @@ async def test_a_transaction_for_each_record(start: Run) -> None:
 
     pay.__annotations__.pop("tx")
     ledger = Ledger()
-    link = FakeLink(
+    connection = FakeConnection(
         [
             record(1, value=b'{"id": 1}'),
             record(2, value=b'{"id": 2}'),
@@ -782,14 +782,14 @@ async def test_a_transaction_for_each_record(start: Run) -> None:
         ]
     )
     handler = decorate(pay, payload=Order, semantics="exactly_once")
-    runner = await start(handler, link, transaction=ledger.open)
-    await link.until(2)
+    runner = await start(handler, connection, transaction=ledger.open)
+    await connection.until(2)
     async with asyncio.timeout(20):
         while len(ledger.ended) < 4:
             await asyncio.sleep(0)
     await finish(runner)
     assert ledger.ended == ["1 committed", "2 dropped", "4 committed", "5 committed"]
-    assert link.outcomes == {2: "retry", 3: "reject"}, "a commit settles by itself"
+    assert connection.outcomes == {2: "retry", 3: "reject"}, "a commit settles by itself"
     assert seen == [(1, "tx of 1"), (2, "tx of 2"), (5, "tx of 5")]
 
 
@@ -801,29 +801,29 @@ async def test_a_commit_refused_because_the_record_is_anothers_costs_nothing(
 ) -> None:
     async def pay(record: Record) -> None: ...
 
-    link = FakeLink([record(1)])
+    connection = FakeConnection([record(1)])
     ledger = Ledger(refusal)
-    await start(decorate(pay, semantics="exactly_once"), link, transaction=ledger.open)
-    assert await link.until(1) == [(1, "release", "")]
+    await start(decorate(pay, semantics="exactly_once"), connection, transaction=ledger.open)
+    assert await connection.until(1) == [(1, "release", "")]
 
 
 async def test_the_same_error_from_the_handler_itself_is_a_failure(start: Run) -> None:
     async def pay(record: Record) -> None:
         raise AlreadySettledError("of something else")
 
-    link = FakeLink([record(1)])
-    await start(decorate(pay, semantics="exactly_once"), link, transaction=Ledger().open)
-    assert (await link.until(1))[0][1] == "retry"
+    connection = FakeConnection([record(1)])
+    await start(decorate(pay, semantics="exactly_once"), connection, transaction=Ledger().open)
+    assert (await connection.until(1))[0][1] == "retry"
 
 
 async def test_exactly_once_needs_transactions() -> None:
     async def pay(record: Record) -> None: ...
 
     with pytest.raises(InvalidArgumentError):
-        Runner(decorate(pay, semantics="exactly_once"), FakeLink())
+        Runner(decorate(pay, semantics="exactly_once"), FakeConnection())
 
 
-# -- what the link tells ---------------------------------------------------------------------------------
+# -- what the connection tells -------------------------------------------------------------------------
 
 
 async def test_lost_and_revoked_records(start: Run) -> None:
@@ -832,18 +832,18 @@ async def test_lost_and_revoked_records(start: Run) -> None:
     async def handle(record: Record) -> None:
         await gate.wait()
 
-    link = FakeLink([record(1), record(2), record(3), record(4, partition=1)])
-    runner = await start(decorate(handle, prefetch=10), link)
+    connection = FakeConnection([record(1), record(2), record(3), record(4, partition=1)])
+    runner = await start(decorate(handle, prefetch=10), connection)
     while not runner._at:
         await asyncio.sleep(0)
     runner.lost("orders", 0, 1)
     runner.lost("orders", 0, 2)
     runner.revoke("orders", 0)
-    assert link.outcomes == {3: "release"}
+    assert connection.outcomes == {3: "release"}
     gate.set()
-    await link.until(2)
+    await connection.until(2)
     await finish(runner)
-    assert link.outcomes == {3: "release", 4: "ack"}
+    assert connection.outcomes == {3: "release", 4: "ack"}
 
 
 # -- batches -----------------------------------------------------------------------------------------------
@@ -863,13 +863,13 @@ async def test_a_handler_of_batches_is_given_lists(kind: str, start: Run) -> Non
     async def take_async(orders: list[Order], records: list[Record], ctx: Context) -> None:
         take(orders, records, ctx)
 
-    link = FakeLink([record(n, value=b'{"id": %d}' % n) for n in range(5)])
-    await start(decorate(take_async if kind == "async" else take, batch=3), link)
-    await link.until(5)
+    connection = FakeConnection([record(n, value=b'{"id": %d}' % n) for n in range(5)])
+    await start(decorate(take_async if kind == "async" else take, batch=3), connection)
+    await connection.until(5)
     assert seen == [([0, 1, 2], [0, 1, 2]), ([3, 4], [3, 4])]
-    assert link.outcomes == dict.fromkeys(range(5), "ack")
+    assert connection.outcomes == dict.fromkeys(range(5), "ack")
     await asyncio.sleep(0)
-    assert {offset for offset, seconds in link.extended} == set(range(5))
+    assert {offset for offset, seconds in connection.extended} == set(range(5))
 
 
 async def test_a_batch_of_one_is_a_list_too(start: Run) -> None:
@@ -878,9 +878,9 @@ async def test_a_batch_of_one_is_a_list_too(start: Run) -> None:
     async def take(values: list[bytes]) -> None:
         seen.append(values)
 
-    link = FakeLink([record(1, value=b"a")])
-    await start(decorate(take, batch=3), link)
-    await link.until(1)
+    connection = FakeConnection([record(1, value=b"a")])
+    await start(decorate(take, batch=3), connection)
+    await connection.until(1)
     assert seen == [[b"a"]]
 
 
@@ -899,10 +899,10 @@ async def test_a_payload_of_a_batch_that_does_not_parse_is_rejected_alone(
         take(orders)
 
     values = [b'{"id": 0}', b"?", b'{"id": 2}', b"!"]
-    link = FakeLink([record(n, value=value) for n, value in enumerate(values)])
+    connection = FakeConnection([record(n, value=value) for n, value in enumerate(values)])
     handler = decorate(take_async if kind == "async" else take, batch=4, ordering=ordering)
-    await start(handler, link)
-    told = {offset: (what, error) for offset, what, error in await link.until(4)}
+    await start(handler, connection)
+    told = {offset: (what, error) for offset, what, error in await connection.until(4)}
     unfit = ("reject", "payload: JSON is malformed: invalid character (byte 0)")
     if ordering == "none":
         assert seen == [[0, 2]]
@@ -919,10 +919,10 @@ async def test_a_batch_of_which_nothing_parses_is_not_called(start: Run) -> None
 
     take.__annotations__.pop("tx")
     ledger = Ledger()
-    link = FakeLink([record(n, value=b"?") for n in range(2)])
-    await start(decorate(take, batch=4, semantics="exactly_once"), link, transaction=ledger.open)
-    await link.until(2)
-    assert link.outcomes == {0: "reject", 1: "reject"}
+    connection = FakeConnection([record(n, value=b"?") for n in range(2)])
+    await start(decorate(take, batch=4, semantics="exactly_once"), connection, transaction=ledger.open)
+    await connection.until(2)
+    assert connection.outcomes == {0: "reject", 1: "reject"}
     assert ledger.ended == []
 
 
@@ -931,10 +931,10 @@ async def test_a_failed_batch_is_said_to_be_taken_apart(start: Run, caplog: pyte
         if any(order.id == 3 for order in orders):
             raise ValueError("bad")
 
-    link = FakeLink([record(n, value=b'{"id": %d}' % n) for n in range(4)])
-    await start(decorate(take, batch=4), link)
-    await link.until(4)
-    assert link.outcomes == {0: "ack", 1: "ack", 2: "ack", 3: "retry"}
+    connection = FakeConnection([record(n, value=b'{"id": %d}' % n) for n in range(4)])
+    await start(decorate(take, batch=4), connection)
+    await connection.until(4)
+    assert connection.outcomes == {0: "ack", 1: "ack", 2: "ack", 3: "retry"}
     said = [r.getMessage().partition("take: ")[2] for r in caplog.records]
     assert said == [
         "a batch of 4 records, orders[0]@0 and 3 more, failed, and is tried again in halves until the record "
@@ -956,7 +956,7 @@ async def test_a_batch_is_one_transaction(start: Run) -> None:
 
     pay.__annotations__.pop("tx")
     ledger = Ledger()
-    link = FakeLink(
+    connection = FakeConnection(
         [
             record(1, value=b'{"id": 1}'),
             record(2, value=b'{"id": 2}'),
@@ -965,14 +965,14 @@ async def test_a_batch_is_one_transaction(start: Run) -> None:
         ]
     )
     handler = decorate(pay, batch=4, semantics="exactly_once")
-    runner = await start(handler, link, transaction=ledger.open)
-    await link.until(2)
+    runner = await start(handler, connection, transaction=ledger.open)
+    await connection.until(2)
     async with asyncio.timeout(20):
         while len(ledger.ended) < 5:
             await asyncio.sleep(0)
     await finish(runner)
     assert ledger.ended == ["1,2,4 dropped", "1,2 dropped", "1 committed", "2 dropped", "4 committed"]
-    assert link.outcomes == {2: "retry", 3: "reject"}, "a commit settles by itself"
+    assert connection.outcomes == {2: "retry", 3: "reject"}, "a commit settles by itself"
     assert seen == [([1, 2], "tx of 1,2,4"), ([1, 2], "tx of 1,2"), ([1], "tx of 1"), ([2], "tx of 2")]
 
 
@@ -982,12 +982,12 @@ async def test_a_batch_waits_no_longer_than_it_may(start: Run) -> None:
     async def take(records: list[Record]) -> None:
         seen.append(len(records))
 
-    link = FakeLink([record(1)])
-    await start(decorate(take, batch=10, max_wait=0.05), link)
+    connection = FakeConnection([record(1)])
+    await start(decorate(take, batch=10, max_wait=0.05), connection)
     began = asyncio.get_running_loop().time()
     await asyncio.sleep(0.01)
-    link.deliver(record(2), record(3))
-    await link.until(3)
+    connection.deliver(record(2), record(3))
+    await connection.until(3)
     assert seen == [3]
     assert 0.05 <= asyncio.get_running_loop().time() - began < 5
 
@@ -1010,11 +1010,11 @@ async def test_a_call_ends_in_time_though_its_batch_could_have_waited_much_longe
         for _ in range(20):
             await asyncio.sleep(0)
 
-    link = FakeLink([record(0)])
+    connection = FakeConnection([record(0)])
     timeout = 1.0 if ends == "timeout" else None
-    runner = await start(decorate(handle, batch=2, max_wait=60, timeout=timeout), link, timers=clock)
+    runner = await start(decorate(handle, batch=2, max_wait=60, timeout=timeout), connection, timers=clock)
     await move(0.1)  # it waits for company
-    link.deliver(record(1))
+    connection.deliver(record(1))
     await move(0.1)
     if ends == "grace":
         runner.stop(1.0)
@@ -1042,11 +1042,11 @@ async def test_a_transaction_that_the_handler_commits_itself_and_that_is_refused
         await tx.commit()
 
     pay.__annotations__.pop("tx")
-    link = FakeLink([record(1), record(2)])
+    connection = FakeConnection([record(1), record(2)])
     handler = decorate(pay, batch=2, semantics="exactly_once")
-    await start(handler, link, transaction=lambda records: Own())
-    await link.until(2)
-    assert link.outcomes == {1: "release", 2: "release"}
+    await start(handler, connection, transaction=lambda records: Own())
+    await connection.until(2)
+    assert connection.outcomes == {1: "release", 2: "release"}
 
 
 def test_handlers_of_one_group_are_members_of_their_own() -> None:

@@ -23,7 +23,7 @@ from holdfast.client.retry import Retry
 from holdfast.client.types import Record
 from holdfast.errors import OutcomeUnknownError, TransactionRefusedError, UnavailableError
 
-from .kit import FakeLink, record
+from .kit import FakeConnection, record
 
 Run = Callable[..., Coroutine[Any, Any, Runner]]
 
@@ -32,8 +32,8 @@ Run = Callable[..., Coroutine[Any, Any, Runner]]
 async def start() -> AsyncIterator[Run]:
     started: list[tuple[Runner, asyncio.Task[None]]] = []
 
-    async def begin(handler: Handler[Any, Any], link: FakeLink, **given: Any) -> Runner:
-        runner = Runner(handler, link, **given)
+    async def begin(handler: Handler[Any, Any], connection: FakeConnection, **given: Any) -> Runner:
+        runner = Runner(handler, connection, **given)
         started.append((runner, asyncio.create_task(runner.run())))
         return runner
 
@@ -108,9 +108,9 @@ async def test_a_failure_says_what_becomes_of_its_record(
     async def handle(record: Record) -> None:
         raise error
 
-    link = FakeLink([record(5)._replace(attempt=attempt)])
-    await start(decorate(handle, **given), link)
-    await link.until(1)
+    connection = FakeConnection([record(5)._replace(attempt=attempt)])
+    await start(decorate(handle, **given), connection)
+    await connection.until(1)
     assert said(caplog) == [text]
     assert (caplog.records[0].exc_info is not None) == (
         not isinstance(error, RejectRecord | RetryLater | ParkRecord)
@@ -120,9 +120,9 @@ async def test_a_failure_says_what_becomes_of_its_record(
 async def test_a_payload_that_does_not_parse(start: Run, caplog: pytest.LogCaptureFixture) -> None:
     async def handle(order: dict[str, int]) -> None: ...
 
-    link = FakeLink([record(5, value=b'{"id": "secret"}')])
-    await start(decorate(handle), link)
-    await link.until(1)
+    connection = FakeConnection([record(5, value=b'{"id": "secret"}')])
+    await start(decorate(handle), connection)
+    await connection.until(1)
     assert said(caplog) == [
         "WARNING orders[0]@5 does not parse, and goes to dead: Expected `int`, got `str` - at `$[...]`"
     ]
@@ -132,9 +132,9 @@ async def test_a_call_that_takes_too_long(start: Run, caplog: pytest.LogCaptureF
     async def handle(record: Record) -> None:
         await asyncio.sleep(20)
 
-    link = FakeLink([record(5)])
-    await start(decorate(handle, timeout=0.05), link)
-    await link.until(1)
+    connection = FakeConnection([record(5)])
+    await start(decorate(handle, timeout=0.05), connection)
+    await connection.until(1)
     assert said(caplog) == [
         "WARNING orders[0]@5 was not done within 0.05 s, and comes again after the group's pause (attempt 1)"
     ]
@@ -146,9 +146,9 @@ async def test_a_thread_that_hangs(start: Run, caplog: pytest.LogCaptureFixture)
     def handle(record: Record) -> None:
         gate.wait(20)
 
-    link = FakeLink([record(5)])
-    await start(decorate(handle, timeout=0.05), link)
-    await link.until(1)
+    connection = FakeConnection([record(5)])
+    await start(decorate(handle, timeout=0.05), connection)
+    await connection.until(1)
     gate.set()
     async with asyncio.timeout(20):
         while len(said(caplog)) < 2:
@@ -173,9 +173,9 @@ async def test_a_coroutine_that_ignores_its_cancellation(
             except asyncio.CancelledError:
                 continue
 
-    link = FakeLink([record(5)])
-    await start(decorate(handle, timeout=0.05, concurrency=2), link)
-    await link.until(1)
+    connection = FakeConnection([record(5)])
+    await start(decorate(handle, timeout=0.05, concurrency=2), connection)
+    await connection.until(1)
     assert said(caplog) == [
         "WARNING the call for orders[0]@5 is given up: it does not end though it was cancelled; what it had "
         "is handed back, and its place stays taken (1 of 2)"
@@ -189,12 +189,12 @@ async def test_a_call_that_the_end_cancels(start: Run, caplog: pytest.LogCapture
     async def handle(record: Record) -> None:
         await asyncio.sleep(20)
 
-    link = FakeLink([record(5)])
-    runner = await start(decorate(handle), link)
+    connection = FakeConnection([record(5)])
+    runner = await start(decorate(handle), connection)
     while not runner.busy:
         await asyncio.sleep(0)
     runner.stop(0.05)
-    await link.until(1)
+    await connection.until(1)
     assert said(caplog) == [
         "INFO orders[0]@5 was not done within the grace, and is given back, with no attempt charged"
     ]
@@ -207,20 +207,20 @@ async def test_the_breaker(start: Run, caplog: pytest.LogCaptureFixture) -> None
         if down[0]:
             raise ConnectionError("down")
 
-    link = FakeLink([record(1)])
+    connection = FakeConnection([record(1)])
     breaker = Breaker(failures=1, rest=0.05)
-    await start(decorate(handle, breaker=breaker), link)
-    await link.until(1)
+    await start(decorate(handle, breaker=breaker), connection)
+    await connection.until(1)
     async with asyncio.timeout(20):
-        while "resume 1" not in link.flow:
+        while "resume 1" not in connection.flow:
             await asyncio.sleep(0.001)
-        link.deliver(record(2))
-        await link.until(2)
+        connection.deliver(record(2))
+        await connection.until(2)
         down[0] = False
-        while link.flow.count("resume 1") < 2:
+        while connection.flow.count("resume 1") < 2:
             await asyncio.sleep(0.001)
-        link.deliver(record(3))
-        await link.until(3)
+        connection.deliver(record(3))
+        await connection.until(3)
     texts = [text for text in said(caplog) if "breaker" in text]
     assert texts == [
         "WARNING the breaker opens: too many failures in a row; nothing is handled here for 0.05 s, then one "
@@ -262,10 +262,10 @@ async def test_a_commit_that_fails(
 
     async def handle(record: Record) -> None: ...
 
-    link = FakeLink([record(5)])
-    await start(decorate(handle, semantics="exactly_once"), link, transaction=transaction)
-    await link.until(1)
-    assert link.outcomes == {5: told}
+    connection = FakeConnection([record(5)])
+    await start(decorate(handle, semantics="exactly_once"), connection, transaction=transaction)
+    await connection.until(1)
+    assert connection.outcomes == {5: told}
     assert said(caplog) == [text]
 
 
@@ -277,8 +277,8 @@ async def test_a_record_that_was_taken_away(start: Run, caplog: pytest.LogCaptur
         await gate.wait()
         raise ValueError("x")
 
-    link = FakeLink([record(5)])
-    runner = await start(decorate(handle), link)
+    connection = FakeConnection([record(5)])
+    runner = await start(decorate(handle), connection)
     while not runner.busy:
         await asyncio.sleep(0)
     runner.lost("orders", 0, 5)
@@ -297,24 +297,24 @@ async def test_a_batch_of_which_one_was_taken_away(start: Run, caplog: pytest.Lo
         runner.lost("orders", 0, 0)
         raise UnavailableError("away")
 
-    link = FakeLink([record(0), record(1, value=b"?"), record(2), record(3)])
-    runner = await start(decorate(handle, batch=4), link)
-    await link.until(3)
+    connection = FakeConnection([record(0), record(1, value=b"?"), record(2), record(3)])
+    runner = await start(decorate(handle, batch=4), connection)
+    await connection.until(3)
     does_not_parse, failed = said(caplog)
     assert "orders[0]@1 does not parse, and goes to dead" in does_not_parse
     assert failed == (
         "WARNING orders[0]@0 and 3 more failed, and comes again after the group's pause (attempt 1)"
     )
-    assert link.outcomes == {1: "reject", 2: "retry", 3: "retry"}
+    assert connection.outcomes == {1: "reject", 2: "retry", 3: "retry"}
 
 
 async def test_at_most_once_a_failure_is_a_loss(start: Run, caplog: pytest.LogCaptureFixture) -> None:
     async def handle(record: Record) -> None:
         raise ValueError("x")
 
-    link = FakeLink([record(5)])
-    await start(decorate(handle, semantics="at_most_once", dead_letter=None), link)
-    await link.until(1)
+    connection = FakeConnection([record(5)])
+    await start(decorate(handle, semantics="at_most_once", dead_letter=None), connection)
+    await connection.until(1)
     assert said(caplog) == [
         "WARNING orders[0]@5 failed",
         "WARNING orders[0]@5 is lost, as at_most_once has it: ValueError: x",
@@ -365,12 +365,12 @@ async def test_a_failure_is_logged_with_its_record_and_within_its_span(
         handle(record)
 
     dead_letter = "dead" if semantics == "at_least_once" else None
-    link = FakeLink([record(5)._replace(attempt=2)])
+    connection = FakeConnection([record(5)._replace(attempt=2)])
     handler = decorate(
         handle_async if kind == "async" else handle, semantics=semantics, dead_letter=dead_letter
     )
-    await start(handler, link)
-    await link.until(1)
+    await start(handler, connection)
+    await connection.until(1)
     place = {"group": "billing", "topic": "orders", "partition": 0, "offset": 5, "attempt": 2}
     assert [fields(entry) for entry in caplog.records] == [place] * len(in_spans.spans)
     assert in_spans.spans == spans * (1 if semantics == "at_least_once" else 2)
@@ -386,9 +386,9 @@ async def test_a_call_that_hangs_is_logged_within_its_span(
         spans.append(trace.get_current_span().get_span_context().span_id)
         gate.wait(20)
 
-    link = FakeLink([record(5)])
-    await start(decorate(handle, timeout=0.05), link)
-    await link.until(1)
+    connection = FakeConnection([record(5)])
+    await start(decorate(handle, timeout=0.05), connection)
+    await connection.until(1)
     gate.set()
     assert in_spans.spans == spans
     assert [fields(entry)["offset"] for entry in caplog.records] == [5]
@@ -400,9 +400,9 @@ async def test_a_failed_batch_names_each_of_its_records(
     async def handle(orders: list[dict[str, int]], records: list[Record]) -> None:
         raise UnavailableError("away")
 
-    link = FakeLink([record(0), record(1, value=b"?"), record(2)])
-    await start(decorate(handle, batch=3), link)
-    await link.until(3)
+    connection = FakeConnection([record(0), record(1, value=b"?"), record(2)])
+    await start(decorate(handle, batch=3), connection)
+    await connection.until(3)
     unfit, failed = [fields(entry) for entry in caplog.records]
     assert (unfit["offset"], unfit.get("records")) == (1, None)
     assert (failed["offset"], failed["records"]) == (0, ["orders[0]@0", "orders[0]@2"])
@@ -416,9 +416,9 @@ async def test_errors_cannot_write_lines_of_their_own(start: Run, caplog: pytest
     async def handle(record: Record) -> None:
         raise RejectRecord("no\n\x1b[2Jorders[0]@6 failed")
 
-    link = FakeLink([record(5)])
-    await start(decorate(handle), link)
-    await link.until(1)
+    connection = FakeConnection([record(5)])
+    await start(decorate(handle), connection)
+    await connection.until(1)
     assert said(caplog) == [
         "INFO orders[0]@5 goes to dead, as the handler asked: no \\x1b[2Jorders[0]@6 failed"
     ]
@@ -438,6 +438,20 @@ class Busy:
         self.asked.append("abort")
 
 
+@pytest.mark.parametrize(
+    ("stop", "hint"), [(HandlerHost.stop, ""), (HandlerHost.interrupt, "; a second signal cancels it")]
+)
+def test_a_second_signal_is_mentioned_only_after_a_first(
+    stop: Callable[[HandlerHost, float], None], hint: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    nobody: Any = None
+    host = HandlerHost(nobody, nobody, nobody, nobody)
+    runner: Any = Busy(3)
+    host._runners = [runner]
+    stop(host, 30.0)
+    assert caplog.messages == [f"stopping when what runs has ended (calls: 3, at most 30 s){hint}"]
+
+
 @pytest.mark.parametrize("busy", [0, 3])
 def test_ctrl_c_once_and_twice(busy: int, caplog: pytest.LogCaptureFixture) -> None:
     nobody: Any = None
@@ -450,6 +464,6 @@ def test_ctrl_c_once_and_twice(busy: int, caplog: pytest.LogCaptureFixture) -> N
     assert runner.asked == [30.0, 20.0, 30.0], "nobody is in a hurry yet"
     host.interrupt(30.0)
     assert runner.asked[3:] == ["abort"]
-    once = "stopping when what runs has ended (calls: 3, at most 30 s); a second signal cancels it"
+    once = "stopping when what runs has ended (calls: 3, at most 30 s)"
     twice = "stopping at once; calls cancelled and given back: 3"
     assert [each.getMessage() for each in caplog.records] == ([once, twice] if busy else [])

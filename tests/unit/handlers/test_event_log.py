@@ -42,15 +42,15 @@ def test_a_partition_that_stands_still_says_why(
 
 def test_once_a_minute_and_partition(caplog: pytest.LogCaptureFixture) -> None:
     time = Time()
-    news = EventLog("billing", time)
+    event_log = EventLog("billing", time)
     for _ in range(100):
-        news.hear(paused("max_unacked"))
-        news.hear(paused("", stands=False))
-        news.hear(paused("max_unacked", 1))
+        event_log.hear(paused("max_unacked"))
+        event_log.hear(paused("", stands=False))
+        event_log.hear(paused("max_unacked", 1))
         time.now += 0.5
     assert len(caplog.messages) == 2
     time.now += 60
-    news.hear(paused("max_unacked"))
+    event_log.hear(paused("max_unacked"))
     assert len(caplog.messages) == 3
 
 
@@ -61,12 +61,12 @@ def test_what_the_program_does_itself_is_no_news(caplog: pytest.LogCaptureFixtur
 
 def test_an_outage_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    news = EventLog("billing", Time())
-    news.hear(Assigned(1, {}))
+    event_log = EventLog("billing", Time())
+    event_log.hear(Assigned(1, {}))
     for _ in range(5):
-        news.hear(Disconnected(NoLeaderError("nobody leads")))
-    news.hear(Assigned(1, {}))
-    news.hear(Assigned(1, {}))
+        event_log.hear(Disconnected(NoLeaderError("nobody leads")))
+    event_log.hear(Assigned(1, {}))
+    event_log.hear(Assigned(1, {}))
     first, second = caplog.messages
     assert "nobody leads" in first
     assert second == "group billing: connected again"
@@ -76,18 +76,18 @@ def test_an_outage_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
 
 def test_what_the_semantics_mean_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    news = EventLog("billing", Time())
+    event_log = EventLog("billing", Time())
     for _ in range(2):
-        news.hear(Welcomed("m", "what a consumer loses is lost"))
+        event_log.hear(Welcomed("m", "what a consumer loses is lost"))
     assert caplog.messages == ["group billing: what a consumer loses is lost"]
 
 
 def test_a_connection_that_comes_and_goes_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     time = Time()
-    news = EventLog("billing", time)
+    event_log = EventLog("billing", time)
     for _ in range(100):
-        news.hear(Disconnected(NoLeaderError("nobody leads")))
-        news.hear(Assigned(1, {}))
+        event_log.hear(Disconnected(NoLeaderError("nobody leads")))
+        event_log.hear(Assigned(1, {}))
         time.now += 0.5
     assert len(caplog.messages) == 20
