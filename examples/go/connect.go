@@ -10,18 +10,31 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
+// retries has gRPC repeat Receive and Settle for about 20 seconds, which outlasts a change of leader.
+var retries = grpc.WithDefaultServiceConfig(`{"methodConfig": [{
+	"name": [
+		{"service": "holdfast.v1.EventBus", "method": "Receive"},
+		{"service": "holdfast.v1.EventBus", "method": "Settle"}
+	],
+	"timeout": "90s",
+	"retryPolicy": {
+		"maxAttempts": 5, "initialBackoff": "0.5s", "backoffMultiplier": 3, "maxBackoff": "15s",
+		"retryableStatusCodes": ["UNAVAILABLE", "ABORTED", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED"]
+	}
+}]}`)
+
 // connect reaches a broker in plain text or, with HOLDFAST_CA and HOLDFAST_TOKEN_FILE, by TLS and with a token.
 func connect(address string) (*grpc.ClientConn, error) {
 	ca := os.Getenv("HOLDFAST_CA")
 	if ca == "" {
-		return grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		return grpc.NewClient(address, retries, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	}
 	tls, err := credentials.NewClientTLSFromFile(ca, "")
 	if err != nil {
 		return nil, err
 	}
 	token := tokenFile(os.Getenv("HOLDFAST_TOKEN_FILE"))
-	return grpc.NewClient(address, grpc.WithTransportCredentials(tls), grpc.WithPerRPCCredentials(token))
+	return grpc.NewClient(address, retries, grpc.WithTransportCredentials(tls), grpc.WithPerRPCCredentials(token))
 }
 
 // tokenFile is read for each call, so that a token that is renewed in its file counts at once.

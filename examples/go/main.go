@@ -7,6 +7,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log"
@@ -17,40 +18,41 @@ import (
 
 func main() {
 	address, topic, group := os.Args[1], os.Args[2], os.Args[3]
-	connection, err := connect(address)
-	if err != nil {
-		log.Fatal(err)
-	}
-	bus := holdfastv1.NewEventBusClient(connection)
-	if err := workOff(context.Background(), bus, topic, group); err != nil {
-		log.Fatal(err)
-	}
-}
-
-func workOff(ctx context.Context, bus holdfastv1.EventBusClient, topic, group string) error {
+	bus := holdfastv1.NewEventBusClient(must(connect(address)))
 	definition := &holdfastv1.GroupDefinition{
 		Topics:   []string{topic},
 		Ordering: holdfastv1.Ordering_ORDERING_KEY,                // what fails holds up nothing but its key
 		Retry:    &holdfastv1.RetryPolicy{InitialMs: new(uint64)}, // the second try follows at once
 	}
+	request := &holdfastv1.ReceiveRequest{Group: group, MaxRecords: 100, WaitMs: 1000, Definition: definition}
+	consume(context.Background(), bus, request)
+}
+
+// consume handles records until none comes within the request's wait. gRPC retries failed calls: see connect.go.
+func consume(ctx context.Context, bus holdfastv1.EventBusClient, request *holdfastv1.ReceiveRequest) {
 	for {
-		request := &holdfastv1.ReceiveRequest{Group: group, MaxRecords: 100, WaitMs: 1000, Definition: definition}
-		received, err := bus.Receive(ctx, request)
-		if err != nil || len(received.Records) == 0 {
-			return err
+		request.RequestId = rand.Text() // a retry has the same id, and gets the records of the lost answer
+		records := must(bus.Receive(ctx, request)).Records
+		if len(records) == 0 {
+			return
 		}
-		settle := &holdfastv1.SettleRequest{}
-		for _, it := range received.Records {
-			if err := handle(it.Record); err != nil {
-				settle.Nacks = append(settle.Nacks, &holdfastv1.FailedRecord{Token: it.Token, Error: err.Error()})
-			} else {
-				settle.Acks = append(settle.Acks, it.Token)
-			}
-		}
-		if _, err := bus.Settle(ctx, settle); err != nil {
-			return err
+		for _, refused := range must(bus.Settle(ctx, handleAll(records))).Refused {
+			log.Println("not settled, and may come again:", refused.Error.Reason, refused.Token)
 		}
 	}
+}
+
+// handleAll returns an ack for each record that was handled, and a nack for each that failed.
+func handleAll(records []*holdfastv1.ReceivedRecord) *holdfastv1.SettleRequest {
+	outcomes := &holdfastv1.SettleRequest{}
+	for _, it := range records {
+		if err := handle(it.Record); err != nil {
+			outcomes.Nacks = append(outcomes.Nacks, &holdfastv1.FailedRecord{Token: it.Token, Error: err.Error()})
+		} else {
+			outcomes.Acks = append(outcomes.Acks, it.Token)
+		}
+	}
+	return outcomes
 }
 
 func handle(record *holdfastv1.Record) error {
@@ -59,4 +61,12 @@ func handle(record *holdfastv1.Record) error {
 	}
 	fmt.Println(string(record.Value))
 	return nil
+}
+
+// must ends the program on an error. Records that are not settled come again when their leases expire.
+func must[T any](value T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return value
 }

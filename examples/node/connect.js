@@ -19,4 +19,18 @@ function credentials({ HOLDFAST_CA, HOLDFAST_CERT, HOLDFAST_KEY, HOLDFAST_TOKEN_
   return grpc.credentials.combineChannelCredentials(tls, token);
 }
 
-module.exports = { credentials };
+// Channel options that have gRPC repeat Receive and Settle for about 20 seconds, which outlasts a change of leader.
+const retries = {
+  'grpc.service_config': JSON.stringify({
+    methodConfig: [{
+      name: ['Receive', 'Settle'].map((method) => ({ service: 'holdfast.v1.EventBus', method })),
+      timeout: '90s',
+      retryPolicy: {
+        maxAttempts: 5, initialBackoff: '0.5s', backoffMultiplier: 3, maxBackoff: '15s',
+        retryableStatusCodes: ['UNAVAILABLE', 'ABORTED', 'RESOURCE_EXHAUSTED', 'DEADLINE_EXCEEDED'],
+      },
+    }],
+  }),
+};
+
+module.exports = { credentials, retries };

@@ -5,11 +5,12 @@
 // Prints the value of each record. A record whose first try fails comes again; here every first try does.
 'use strict';
 
+const { randomUUID } = require('crypto');
 const path = require('path');
 const { promisify } = require('util');
 const grpc = require('@grpc/grpc-js');
 const protoLoader = require('@grpc/proto-loader');
-const { credentials } = require('./connect');
+const { credentials, retries } = require('./connect');
 
 const proto = protoLoader.loadSync('holdfast/v1/bus.proto', {
   includeDirs: [path.join(__dirname, '..', '..', 'proto')], keepCase: true, longs: Number, enums: String, defaults: true,
@@ -21,27 +22,38 @@ function handle(record) {
   console.log(record.value.toString());
 }
 
-async function main([address, topic, group]) {
-  const bus = new EventBus(address, credentials());
+// Returns an ack for each record that was handled, and a nack for each that failed.
+function handleAll(records) {
+  const outcomes = { acks: [], nacks: [] };
+  for (const { record, token } of records) {
+    try {
+      handle(record);
+      outcomes.acks.push(token);
+    } catch (error) {
+      outcomes.nacks.push({ token, error: error.message });
+    }
+  }
+  return outcomes;
+}
+
+// Handles records until none comes within the request's wait. gRPC retries failed calls: see connect.js.
+async function consume(bus, request) {
   const receive = promisify(bus.Receive.bind(bus));
   const settle = promisify(bus.Settle.bind(bus));
+  for (;;) {
+    // A retry has the same id, and gets the records of the lost answer.
+    const { records } = await receive({ ...request, request_id: randomUUID() });
+    if (records.length === 0) return;
+    const { refused } = await settle(handleAll(records));
+    for (const { token, error } of refused) console.error('not settled, and may come again:', error.reason, token);
+  }
+}
+
+async function main([address, topic, group]) {
+  const bus = new EventBus(address, credentials(), retries);
   // By key, what fails holds up nothing but later records of its key. The second try follows at once.
   const definition = { topics: [topic], ordering: 'ORDERING_KEY', retry: { initial_ms: 0 } };
-  const request = { group, max_records: 100, wait_ms: 1000, definition };
-  for (;;) {
-    const { records } = await receive(request);
-    if (records.length === 0) break;
-    const said = { acks: [], nacks: [] };
-    for (const { record, token } of records) {
-      try {
-        handle(record);
-        said.acks.push(token);
-      } catch (error) {
-        said.nacks.push({ token, error: error.message });
-      }
-    }
-    await settle(said);
-  }
+  await consume(bus, { group, max_records: 100, wait_ms: 1000, definition });
   bus.close();
 }
 
