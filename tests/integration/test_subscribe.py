@@ -10,6 +10,7 @@ from typing import Any
 import grpc
 import pytest
 
+import holdfast
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.v1 import bus_pb2, groups_pb2, groups_pb2_grpc, log_pb2, topics_pb2
@@ -196,6 +197,30 @@ async def test_a_topic_per_member(tmp_path: Path) -> None:
             await two.until_delivered(1)
             assert list(one.values.values()) == [b"in a"]
             assert list(two.values.values()) == [b"in b"]
+
+
+async def test_members_of_a_plain_group_read_their_own_topics_from_their_own_starts(tmp_path: Path) -> None:
+    async with single(tmp_path) as node:
+        for topic in "abc":
+            await node.create(topic)
+            await node.publish([b"0", b"1", b"2"], topic=topic, times=[1_000, 2_000, 3_000])
+        # Two members of the first protocol, and one of the SDK's.
+        async with Member(node, group="g", topics=["a"], initial=LATEST) as latest:
+            assert (await latest.next("assignment")).partitions[0].start_offset == 3
+            async with (
+                asyncio.timeout(PATIENCE),
+                Member(node, group="g", topics=["b"], initial=bus_pb2.Position(time_us=3_000)) as timed,
+                holdfast.connect(node.broker.client_address) as bus,
+                bus.subscribe("c", "g", initial="earliest") as earliest,
+            ):
+                for topic in "abc":
+                    await node.publish([b"new in " + topic.encode()], topic=topic)
+                await latest.until_delivered(1)
+                await timed.until_delivered(2)
+                taken = [record.value for _ in range(4) for record in await earliest.take(1)]
+                assert list(latest.values.values()) == [b"new in a"]
+                assert list(timed.values.values()) == [b"2", b"new in b"]
+                assert taken == [b"0", b"1", b"2", b"new in c"]
 
 
 async def test_the_initial_position_is_kept_even_when_nothing_is_acked(tmp_path: Path) -> None:
