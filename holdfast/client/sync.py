@@ -6,6 +6,7 @@ import signal
 import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from datetime import datetime
+from functools import partial
 from types import TracebackType
 from typing import Any, TypeVar
 
@@ -26,7 +27,7 @@ from holdfast.client.inputs import HeadersInput
 from holdfast.client.loop_thread import LoopThread
 from holdfast.client.parameters import like_function, like_method
 from holdfast.client.quota_calls import SyncQuotaCalls
-from holdfast.client.sync_fetched import Fetched
+from holdfast.client.sync_consumer import SyncConsumer
 from holdfast.client.sync_membership import SyncMembership
 from holdfast.client.sync_transaction import SyncTransaction
 from holdfast.client.threaded import ThreadedClient
@@ -35,6 +36,8 @@ from holdfast.client.types import Ack, Batch, ClusterInfo, PartitionDigest, Publ
 from holdfast.errors import HoldfastError
 
 _T = TypeVar("_T")
+_C = TypeVar("_C", bound=SyncConsumer[Any])
+_Listener = Callable[[SubscriptionEvent], None]
 
 #: Records fetched from the loop's thread in one go.
 _FETCH = 1000
@@ -182,18 +185,8 @@ class SyncClient(
         **options: Any,
     ) -> SyncSubscription:
         """Consume as a member of a group. See ``Client.subscribe``."""
-
-        async def open_it() -> SyncSubscription:
-            def heard(event: SubscriptionEvent) -> None:
-                made.hear(event)
-                if on_event is not None:
-                    on_event(event)
-
-            subscription = self._client.subscribe(topics, group, on_event=heard, **options)
-            made = SyncSubscription(self, subscription)
-            return made
-
-        return self._run(open_it())
+        join = partial(self._client.subscribe, topics, group, **options)
+        return self._run(_open(lambda hear: SyncSubscription(self, join(on_event=hear)), on_event))
 
     def transaction(self, *, timeout: float | None = None) -> SyncTransaction:
         """Publish records and settle consumed ones, all or nothing. See ``Client.transaction``."""
@@ -213,18 +206,10 @@ class SyncClient(
         **options: Any,
     ) -> SyncMembership:
         """Join a defined group. See ``Client.join``."""
-
-        async def open_it() -> SyncMembership:
-            def heard(event: SubscriptionEvent) -> None:
-                member.hear(event)
-                if on_event is not None:
-                    on_event(event)
-
-            membership = self._client.join(group, definition, on_event=heard, **options)
-            member = SyncMembership(membership, self._loop, self._run)
-            return member
-
-        return self._run(open_it())
+        join = partial(self._client.join, group, definition, **options)
+        return self._run(
+            _open(lambda hear: SyncMembership(join(on_event=hear), self._loop, self._run), on_event)
+        )
 
     # -- handlers --------------------------------------------------------------------
 
@@ -306,29 +291,15 @@ class SyncClient(
             self._loop.run(found.aclose())
 
 
-class SyncSubscription:
+class SyncSubscription(SyncConsumer[Subscription]):
     """Records of a group as an iterator; leave with ``close()`` or ``with``."""
 
     def __init__(self, client: SyncClient, subscription: Subscription) -> None:
+        super().__init__(subscription, client._loop, client._run)
         self._client = client
-        self._subscription = subscription
-        self._fetched = Fetched()
 
-    def __iter__(self) -> Iterator[Record]:
-        while True:
-            record = self._fetched.next()
-            if record is not None:
-                yield record._replace(subscription=self)
-                if self._subscription.auto_ack:
-                    self.ack(record)
-            elif not self._client._run(self._fetch()):
-                return
-
-    async def _fetch(self) -> bool:
-        """Take what is there. False: nothing will come."""
-        some = await self._subscription.take(_FETCH)
-        self._fetched.add(some)
-        return bool(some)
+    async def _take(self) -> list[Record]:
+        return await self._membership.take(_FETCH)
 
     def hear(self, event: SubscriptionEvent) -> None:
         """On the loop's thread: what is delivered again, here or elsewhere, is not begun."""
@@ -337,32 +308,31 @@ class SyncSubscription:
         elif isinstance(event, Assigned):
             self._fetched.withdraw(lambda record: (record.topic, record.partition) not in event.partitions)
 
-    @property
-    def subscription(self) -> Subscription:
-        """The one that runs on the client's thread."""
-        return self._subscription
-
     def ack(self, record: Record) -> Awaitable[None]:
         """Acknowledge a record. Returns at once; nothing needs to be awaited."""
-        self._client._loop.call(self._subscription.ack, record)
+        self._loop.call(self._membership.ack, record)
         return NOTHING
 
     def committed(self, timeout: float | None = None) -> dict[tuple[str, int], int]:
         """See ``Subscription.committed``."""
-        return self._client._run(self._subscription.committed(timeout))
+        return self._client._run(self._membership.committed(timeout))
 
     def close(self) -> None:
         """See ``Subscription.close``."""
         if not self._client._inner.closed:
-            self._client._run(self._subscription.close())
+            super().close()
 
-    def __enter__(self) -> SyncSubscription:
-        return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
+async def _open(make: Callable[[_Listener], _C], on_event: _Listener | None) -> _C:
+    """Make a consumer on the loop's thread. It gets each event before the application's ``on_event`` does."""
+
+    def hear(event: SubscriptionEvent) -> None:
+        consumer.hear(event)
+        if on_event is not None:
+            on_event(event)
+
+    consumer = make(hear)
+    return consumer
 
 
 async def _next(batches: AsyncGenerator[Batch, None]) -> Batch | None:
