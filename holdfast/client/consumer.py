@@ -1,4 +1,4 @@
-"""Consuming as a member of a group that is given no definition."""
+"""Consumes topics as a member of a plain group, one without a definition."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ __all__ = ["NOTHING", "Subscription"]
 
 
 class Subscription(Membership):
-    """Records of a group's topics, as an async iterator. Made by ``Client.subscribe``.
+    """Yields the records of a group's topics, as an async iterator. Made by ``Client.subscribe``.
 
     Delivery is at least once: after a broken connection or a change of leader
     the records not acknowledged come again. Iterate in one task, or in
@@ -90,11 +90,11 @@ class Subscription(Membership):
 
     @property
     def by_place(self) -> bool:
-        """See ``Membership.by_place``."""
+        """Tell whether transactions name records by place, not by lease. See ``Membership.by_place``."""
         return self._first_protocol.speaks or self._closing
 
     def fence(self, topic: str, partition: int) -> int:
-        """The generation since which this member owns the partition; 0: not known."""
+        """Return the generation since which this member owns the partition; 0: not known."""
         slot = self._handed.by_place.get((topic, partition))
         return 0 if slot is None else slot.fence
 

@@ -1,4 +1,4 @@
-"""Records of one partition as a member of a group receives them: stored batches, and picked records."""
+"""Decodes the records of one partition as a member receives them: stored batches, and picked records."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from holdfast.v1 import bus_pb2, records_pb2
 
 
 class Delivered:
-    """Records that wait for the application, by ascending offset.
+    """Holds records that wait for the application, by ascending offset.
 
     They become objects when the first one is taken: until then they cost less memory, and the garbage
     collector nothing.

@@ -1,4 +1,4 @@
-"""What a member of a group was handed, and what it has said of it. No I/O, no clock.
+"""Tracks a member's in-flight records and their outcomes. No I/O, no clock.
 
 A record is *open* from its delivery until its outcome is told. What has been
 told is repeated over a new connection until the broker confirms it; what the
@@ -36,7 +36,7 @@ MAX_LATE = 200_000
 
 
 class Nack(NamedTuple):
-    """An outcome that is not an ack."""
+    """Holds an outcome that is not an ack."""
 
     kind: bus_pb2.NackKind
     delay_ms: int | None = None
@@ -50,7 +50,7 @@ Outcome = Nack | None
 
 
 class Slot:
-    """One partition of an assignment."""
+    """Tracks the in-flight records of one assigned partition."""
 
     __slots__ = ("acked", "failed", "fence", "number", "open", "place")
 
@@ -69,7 +69,7 @@ class Slot:
 
 
 class Handed:
-    """The records of one member.
+    """Tracks the in-flight records of one member.
 
     Args:
         in_order: the group's ordering is by partition: behind a record that failed nothing is valid.
@@ -107,7 +107,7 @@ class Handed:
     # -- from the broker --------------------------------------------------------------
 
     def deliver(self, slot_number: int, lease: int, offsets: Sequence[int]) -> Slot | None:
-        """Note a delivery; None when it is void and to be dropped."""
+        """Note a delivery and return its slot; None if it is void and must be dropped."""
         slot = self.slots.get(slot_number)
         if slot is None or (slot.failed and self._is_void(slot, lease, offsets)):
             return None
@@ -125,7 +125,7 @@ class Handed:
         return slot
 
     def ack_late(self, slot: Slot, lease: int, offsets: Sequence[int]) -> Sequence[int]:
-        """Acknowledge what was handled under an earlier lease; return the others."""
+        """Acknowledge the offsets that were handled under an earlier lease; return the others."""
         late = self._late.get(slot.place, set())
         handled = late.intersection(offsets)
         if not handled:
@@ -163,7 +163,7 @@ class Handed:
                 self.lost.append((*slot.place, offset))
 
     def _is_void(self, slot: Slot, lease: int, offsets: Sequence[int]) -> bool:
-        """Does it lie behind a record that failed?
+        """Tell whether a delivery lies behind a failed record, and release it if so.
 
         Answers to later Settles do not count: between these the broker may have handed out again what
         the first one made void, and what follows that would be taken, and it would not.
@@ -179,7 +179,7 @@ class Handed:
         return False
 
     def places_of(self, numbers: Iterable[int]) -> dict[int, Place]:
-        """Where the slots are of which these Settles spoke, those that have gone since included."""
+        """Map slot numbers to partitions: the current slots, and former ones that these Settles named."""
         slots = (slot for number in numbers for slot, _, _ in self._told.get(number, ()))
         return {slot.number: slot.place for slot in (*self.slots.values(), *slots)}
 
@@ -194,14 +194,14 @@ class Handed:
                     self._note_late(slot.place, [offset for offset in offsets if first <= offset <= last])
 
     def settled(self, number: int) -> None:
-        """The Settle of this number is durable, but for what was refused."""
+        """Forget a Settle that the broker has answered: it is durable, except for its refusals."""
         self._told.pop(number, None)
         for slot in self.slots.values():
             if slot.failed:
                 slot.failed = {at: said for at, said in slot.failed.items() if said != number}
 
     def assign(self, parts: Iterable[bus_pb2.AssignedPartition]) -> None:
-        """The slots this member has from now on; records of those that go are lost."""
+        """Replace the member's slots with a new assignment; records of removed slots are lost."""
         wanted = {part.slot: part for part in parts}
         for number in [number for number in self.slots if number not in wanted]:
             self._close(self.slots.pop(number))
@@ -223,7 +223,7 @@ class Handed:
             self._unclaimed.pop(place, None)
 
     def disconnect(self) -> list[bus_pb2.Holding]:
-        """The connection is gone; what the next one claims."""
+        """Drop the state of a lost connection, and return the records that the next one claims."""
         held: dict[Place, dict[int, Outcome | bool]] = {}
         for place, offsets in self._held.items():
             held.setdefault(place, {}).update(offsets)  # of a connection that was never answered
@@ -260,7 +260,7 @@ class Handed:
         return claims
 
     def welcome(self, kept: Iterable[bus_pb2.Holding]) -> None:
-        """What of the claims is still this member's; taken up with the assignment that follows."""
+        """Note the claims that the broker granted; they take effect with the next assignment."""
         self._kept = {
             (claim.topic, claim.partition): set(offsets_of(claim.base, claim.runs)) for claim in kept
         }
@@ -297,10 +297,10 @@ class Handed:
     # -- from the application -----------------------------------------------------------
 
     def begin(self, slot: Slot, offset: int, lease: int) -> bool:
-        """The application takes a record; False when it is not this member's any more.
+        """Mark a record as taken by the application; return False if it is no longer this member's.
 
-        Nor under that lease: what was given back and delivered again is taken from the later delivery,
-        in its order.
+        Also False under an outdated lease: a record that was given back and delivered again is taken from
+        the later delivery, in its order.
         """
         if self.settled_before:
             self.open -= 1
@@ -312,7 +312,7 @@ class Handed:
         return True
 
     def begin_all(self, slot: Slot, offsets: Sequence[int], lease: int) -> bool:
-        """The application takes these records of one delivery; False: not all are this member's any more."""
+        """Mark records of one delivery as taken; mark none and return False if any is gone."""
         if self.settled_before:
             self.open -= len(offsets)
             return True
@@ -323,7 +323,7 @@ class Handed:
         return True
 
     def ack(self, topic: str, partition: int, offset: int) -> bool:
-        """A record has been handled; False when that changes nothing."""
+        """Acknowledge a record; return False if that changes nothing."""
         slot = self.by_place.get((topic, partition))
         value = None if slot is None else slot.open.pop(offset, None)
         if slot is None or value is None:
@@ -354,14 +354,14 @@ class Handed:
                 self.ack(place[0], place[1], offset)
 
     def _ack_unclaimed(self, place: Place, offset: int) -> None:
-        """A record of an earlier connection has been handled: it need not come again."""
+        """Remember the ack of an earlier connection's record, so that it is not handled again."""
         unclaimed = self._unclaimed.get(place, set())
         if offset in unclaimed:
             unclaimed.discard(offset)
             self._note_late(place, [offset])
 
     def ack_through(self, topic: str, partition: int, offset: int) -> int:
-        """All records of the partition up to this one have been handled; how many that were."""
+        """Acknowledge a partition's records up to and including this one; return their number."""
         slot = self.by_place.get((topic, partition))
         if slot is None:
             claimed = [at for at in self._held.get((topic, partition), ()) if at <= offset]
@@ -378,7 +378,7 @@ class Handed:
         return len(done)
 
     def nack(self, topic: str, partition: int, offset: int, nack: Nack) -> bool:
-        """A record has another outcome; False when it is not this member's any more."""
+        """Queue a record's nack; return False if the record is no longer this member's."""
         slot = self.by_place.get((topic, partition))
         value = None if slot is None else slot.open.pop(offset, None)
         if slot is None or value is None:
@@ -388,7 +388,7 @@ class Handed:
         return True
 
     def _say_later(self, place: Place, offset: int, outcome: Outcome) -> bool:
-        """Of a record that is claimed over a new connection: it is said once the claim is answered."""
+        """Keep a claimed record's outcome until the claim is answered; return False if none is awaited."""
         claimed = self._held.get(place, {})
         if claimed.get(offset) is not True:
             return False
@@ -410,7 +410,7 @@ class Handed:
             slot.failed[offset] = 0  # the number follows when it is sent
 
     def extend(self, topic: str, partition: int, offset: int, by_ms: int) -> bool:
-        """The record's lease ends ``by_ms`` from now; False when it is not this member's any more."""
+        """Extend a record's lease to ``by_ms`` from now; return False if it is no longer this member's."""
         slot = self.by_place.get((topic, partition))
         value = None if slot is None else slot.open.get(offset)
         if slot is None or value is None:
@@ -419,7 +419,7 @@ class Handed:
         return True
 
     def consumed(self, topic: str, partition: int, offset: int) -> None:
-        """A transaction has settled the record."""
+        """Forget a record that a transaction has settled."""
         slot = self.by_place.get((topic, partition))
         if slot is not None and slot.open.pop(offset, None) is not None:
             self.open -= 1
@@ -427,13 +427,13 @@ class Handed:
             del self._held[topic, partition][offset]
 
     def lease(self, topic: str, partition: int, offset: int) -> tuple[int, int] | None:
-        """Slot and lease of an open record."""
+        """Return the slot and the lease of an open record."""
         slot = self.by_place.get((topic, partition))
         value = None if slot is None else slot.open.get(offset)
         return None if slot is None or value is None else (slot.number, value >> 1)
 
     def waiting(self) -> Iterator[tuple[Slot, int]]:
-        """Open records the application has not begun."""
+        """Yield the open records that the application has not begun."""
         for slot in self.slots.values():
             for offset, value in slot.open.items():
                 if not value & 1:
@@ -441,14 +441,14 @@ class Handed:
 
     @property
     def unbegun(self) -> int:
-        """How many records are here that the application has not begun."""
+        """Return the number of records here that the application has not begun."""
         return self.open if self.settled_before else sum(1 for _ in self.waiting())
 
     # -- to the broker --------------------------------------------------------------------
 
     @property
     def due(self) -> bool:
-        """Something is to be sent."""
+        """Tell whether outcomes or extensions wait to be sent."""
         return bool(
             self._nacks
             or self._releases
@@ -458,11 +458,11 @@ class Handed:
 
     @property
     def unconfirmed(self) -> bool:
-        """Something was told and is not known to be durable."""
+        """Tell whether any outcome or claim is still unconfirmed by the broker."""
         return bool(self._told) or bool(self._held) or self.due
 
     def collect(self, *, even_empty: bool = False) -> list[bus_pb2.Settle]:
-        """Take what is to be sent now, numbered; with ``even_empty`` at least one message."""
+        """Take the pending outcomes as numbered Settles; with ``even_empty`` at least one."""
         found = []
         settle = bus_pb2.Settle()
         told: list[tuple[Slot, Sequence[int], Outcome]] = []
@@ -517,12 +517,12 @@ class Handed:
 
 
 def _cut(error: str) -> str:
-    """As far as brokers keep it, and what they can be sent: some file names are no UTF-8."""
+    """Shorten an error to the length that brokers keep, as valid UTF-8, which some file names are not."""
     return error[:MAX_ERROR_BYTES].encode(errors="replace")[:MAX_ERROR_BYTES].decode(errors="ignore")
 
 
 def _portions(offsets: Sequence[int]) -> Iterator[tuple[Sequence[int], int, list[int]]]:
-    """Ascending offsets, as many at a time as one message holds, with base and runs."""
+    """Split ascending offsets into portions that fit one message, each with its base and runs."""
     base, runs = runs_of(offsets)
     if len(runs) // 2 < MAX_ITEMS:
         yield offsets, base, runs
@@ -533,7 +533,7 @@ def _portions(offsets: Sequence[int]) -> Iterator[tuple[Sequence[int], int, list
 
 
 def runs_of(offsets: Sequence[int]) -> tuple[int, list[int]]:
-    """Base and runs, as in OffsetRuns, of offsets in ascending order."""
+    """Encode ascending offsets as the base and runs of an OffsetRuns."""
     base = offsets[0]
     if offsets[-1] - base + 1 == len(offsets):
         return base, [0, len(offsets)]

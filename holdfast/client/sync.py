@@ -1,4 +1,4 @@
-"""The client for programs without an event loop: the asynchronous one, on a thread of its own."""
+"""Runs the asynchronous client on a thread of its own, for programs without an event loop."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _FETCH = 1000
 class SyncClient(
     SyncClusterCalls, SyncGroupCalls, SyncDeadLetterCalls, SyncBackupCalls, SyncAccessCalls, SyncQuotaCalls
 ):
-    """What ``Client`` does, with calls that wait. Made by ``connect_sync``; use it with ``with``.
+    """Offers the calls of ``Client`` as blocking ones. Made by ``connect_sync``; use it with ``with``.
 
     May be used by several threads. Arguments and errors are those of the
     methods of ``Client`` of the same names.
@@ -59,7 +59,7 @@ class SyncClient(
         self._inner = ThreadedClient(client)
 
     def close(self) -> None:
-        """See ``Client.close``."""
+        """Close the client and end its thread. See ``Client.close``."""
         self._inner.close(failed=False)
 
     def __enter__(self) -> SyncClient:
@@ -142,7 +142,7 @@ class SyncClient(
         self._inner.flush()
 
     def health(self) -> ClientHealth:
-        """See ``Client.health``."""
+        """Return the client's health. See ``Client.health``."""
         return self._run(self._health())
 
     async def _health(self) -> ClientHealth:
@@ -157,13 +157,13 @@ class SyncClient(
 
     @like_method(Client.replay)
     def replay(self, topic: str, **options: Any) -> Iterator[Record]:
-        """Records of a topic. See ``Client.replay``."""
+        """Yield the records of a topic. See ``Client.replay``."""
         for batch in self.replay_batches(topic, **options):
             yield from batch.records()
 
     @like_method(Client.replay_batches)
     def replay_batches(self, topic: str, **options: Any) -> Iterator[Batch]:
-        """Batches of a topic. See ``Client.replay_batches``."""
+        """Yield the batches of a topic. See ``Client.replay_batches``."""
         self._inner.check_open()
         batches = self._client.replay_batches(topic, **options)
         try:
@@ -184,7 +184,7 @@ class SyncClient(
         on_event: Callable[[SubscriptionEvent], None] | None = None,
         **options: Any,
     ) -> SyncSubscription:
-        """Consume as a member of a group. See ``Client.subscribe``."""
+        """Consume topics as a member of a group. See ``Client.subscribe``."""
         join = partial(self._client.subscribe, topics, group, **options)
         return self._run(_open(lambda hear: SyncSubscription(self, join(on_event=hear)), on_event))
 
@@ -215,16 +215,16 @@ class SyncClient(
 
     @like_method(Client.subscriber)
     def subscriber(self, *topics: Any, **options: Any) -> Subscribe:
-        """See ``Client.subscriber``. Plain functions are called in threads."""
+        """Return a decorator that adds a handler; plain ones run in threads. See ``Client.subscriber``."""
         return self._client.subscriber(*topics, **options)
 
     def include(self, handler: Handler[Any, Any]) -> None:
-        """See ``Client.include``."""
+        """Add a handler to this client. See ``Client.include``."""
         self._client.include(handler)
 
     @like_method(Client.run)
     def run(self, *, grace: float = 30.0, signals: bool = True, **options: Any) -> None:
-        """See ``Client.run``; returns when ``stop`` was called, from anywhere."""
+        """Run the handlers until a signal, or ``stop`` from any thread. See ``Client.run``."""
         caught = signals and threading.current_thread() is threading.main_thread()
         before = {number: signal.getsignal(number) for number in SIGNALS} if caught else {}
         for number in before:
@@ -236,45 +236,45 @@ class SyncClient(
                 signal.signal(number, handler)
 
     def stop(self, grace: float = 30.0) -> None:
-        """See ``Client.stop``."""
+        """Stop the handlers. See ``Client.stop``."""
         self._loop.call(self._client.stop, grace)
 
     # -- topics and the cluster -------------------------------------------------------
 
     @like_method(Client.create_topic)
     def create_topic(self, name: str, **options: Any) -> TopicInfo:
-        """See ``Client.create_topic``."""
+        """Create a topic. See ``Client.create_topic``."""
         return self._run(self._client.create_topic(name, **options))
 
     def topic(self, name: str, *, timeout: float | None = None) -> TopicInfo:
-        """See ``Client.topic``."""
+        """Describe a topic. See ``Client.topic``."""
         return self._run(self._client.topic(name, timeout=timeout))
 
     def topics(self, *, timeout: float | None = None) -> list[TopicInfo]:
-        """See ``Client.topics``."""
+        """List the topics. See ``Client.topics``."""
         return self._run(self._client.topics(timeout=timeout))
 
     @like_method(Client.update_topic)
     def update_topic(self, name: str, **options: Any) -> TopicInfo:
-        """See ``Client.update_topic``."""
+        """Change a topic's settings. See ``Client.update_topic``."""
         return self._run(self._client.update_topic(name, **options))
 
     def delete_topic(self, name: str, *, timeout: float | None = None) -> None:
-        """See ``Client.delete_topic``."""
+        """Delete a topic. See ``Client.delete_topic``."""
         self._run(self._client.delete_topic(name, timeout=timeout))
 
     def status(self, *, timeout: float | None = None) -> ClusterInfo:
-        """See ``Client.status``."""
+        """Return the cluster's status. See ``Client.status``."""
         return self._run(self._client.status(timeout=timeout))
 
     def statuses(self, *, timeout: float = 2.0) -> dict[str, ClusterInfo | HoldfastError]:
-        """See ``Client.statuses``."""
+        """Return the status as each broker sees it. See ``Client.statuses``."""
         return self._run(self._client.statuses(timeout=timeout))
 
     def digest(
         self, topic: str = "", *, min_applied_index: int = 0, timeout: float | None = None
     ) -> list[PartitionDigest]:
-        """See ``Client.digest``."""
+        """Return the checksums of partitions. See ``Client.digest``."""
         return self._run(self._client.digest(topic, min_applied_index=min_applied_index, timeout=timeout))
 
     # -- the thread ----------------------------------------------------------------------
@@ -292,7 +292,7 @@ class SyncClient(
 
 
 class SyncSubscription(SyncConsumer[Subscription]):
-    """Records of a group as an iterator; leave with ``close()`` or ``with``."""
+    """Yields the records of a group; leave with ``close()`` or ``with``."""
 
     def __init__(self, client: SyncClient, subscription: Subscription) -> None:
         super().__init__(subscription, client._loop, client._run)
@@ -302,7 +302,7 @@ class SyncSubscription(SyncConsumer[Subscription]):
         return await self._membership.take(_FETCH)
 
     def hear(self, event: SubscriptionEvent) -> None:
-        """On the loop's thread: what is delivered again, here or elsewhere, is not begun."""
+        """Drop the buffered records that will be delivered again. Called on the loop's thread."""
         if isinstance(event, Disconnected):
             self._fetched.withdraw(lambda _: True)
         elif isinstance(event, Assigned):
@@ -314,11 +314,11 @@ class SyncSubscription(SyncConsumer[Subscription]):
         return NOTHING
 
     def committed(self, timeout: float | None = None) -> dict[tuple[str, int], int]:
-        """See ``Subscription.committed``."""
+        """Wait until the acks are durable, and return the offsets. See ``Subscription.committed``."""
         return self._client._run(self._membership.committed(timeout))
 
     def close(self) -> None:
-        """See ``Subscription.close``."""
+        """Leave the group. See ``Subscription.close``."""
         if not self._client._inner.closed:
             super().close()
 
@@ -341,7 +341,7 @@ async def _next(batches: AsyncGenerator[Batch, None]) -> Batch | None:
 
 @like_function(connect)
 def connect_sync(endpoints: str | Sequence[str] | None = None, **options: Any) -> SyncClient:
-    """A client that needs no event loop: ``with holdfast.connect_sync("host:7450") as bus``.
+    """Make a client that needs no event loop: ``with holdfast.connect_sync("host:7450") as bus``.
 
     Arguments are those of ``connect``.
 

@@ -1,1 +1,1 @@
-"""Handlers: functions that are called with the records of a group. This package's modules are private."""
+"""Runs handlers: functions that are called with the records of a group. The modules here are private."""

@@ -1,4 +1,4 @@
-"""A circuit breaker: a handler that only fails is left in peace for a while.
+"""Implements the circuit breaker, which pauses a handler that keeps failing.
 
 No clock: callers hand in ``now``, monotonic seconds.
 """
@@ -18,7 +18,7 @@ MAX_REST = 300.0
 
 @dataclass(frozen=True, slots=True)
 class Breaker:
-    """When a handler is left in peace, and for how long.
+    """Sets when a failing handler is paused, and for how long.
 
     Attributes:
         failures: so many failed records without a success between them open the breaker. Rejected
@@ -44,7 +44,7 @@ class Breaker:
 
 
 class State(Enum):
-    """Of a circuit: records flow, none does, or one on trial."""
+    """Names the states of a circuit: records flow, none does, or one is on trial."""
 
     CLOSED = "closed"
     OPEN = "open"
@@ -52,7 +52,7 @@ class State(Enum):
 
 
 class Circuit:
-    """A breaker at work."""
+    """Tracks the state of one circuit breaker."""
 
     def __init__(self, settings: Breaker) -> None:
         self._settings = settings
@@ -62,7 +62,7 @@ class Circuit:
         self.state = State.CLOSED
 
     def failed(self, now: float) -> bool:
-        """A record failed; True when that opened the breaker.
+        """Count a failed record; return True if that opened the breaker.
 
         While it is open only records begun before can end: they say nothing new.
         """
@@ -79,7 +79,7 @@ class Circuit:
         return True
 
     def succeeded(self) -> bool:
-        """A record was handled; True when that closed the breaker."""
+        """Count a handled record; return True if that closed the breaker."""
         self._failed.clear()
         if self.state is not State.HALF_OPEN:
             return False
@@ -88,7 +88,7 @@ class Circuit:
         return True
 
     def tick(self, now: float) -> bool:
-        """Time has passed; True when one record may be tried now."""
+        """Half-open the breaker once its rest is over; return True if it did so now."""
         if self.state is not State.OPEN or now < self._until:
             return False
         self.state = State.HALF_OPEN
@@ -96,7 +96,7 @@ class Circuit:
 
     @property
     def rest(self) -> float:
-        """Seconds of the present rest, or of the next one."""
+        """Return the seconds of the current rest, or of the next one."""
         return self._rest
 
     def _open(self, now: float) -> None:

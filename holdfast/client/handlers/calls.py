@@ -1,4 +1,4 @@
-"""Calls of a user's functions beside the handler itself: hooks, and what prunes."""
+"""Calls the user's functions other than the handler: hooks and ``prune``."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _THREADS = 4
 
 
 class SideCall:
-    """One that is under way.
+    """Tracks one running call of a hook or of ``prune``.
 
     Attributes:
         task: which it runs in.
@@ -37,7 +37,7 @@ class Calls:
         name: the handler's, for logs.
 
     Attributes:
-        under_way: what is, in the order it was begun.
+        under_way: the running calls, oldest first.
     """
 
     def __init__(self, name: str, timers: Timers) -> None:
@@ -54,7 +54,8 @@ class Calls:
         seconds: float | None,
         given_up: asyncio.Future[None] | None = None,
     ) -> None:
-        """
+        """Call a function with one argument, and wait for it up to ``seconds``.
+
         Args:
             given_up: done once it is to come to an end: a coroutine is cancelled. A thread cannot be, and
                 whoever asked has to know what came of it.
@@ -90,7 +91,7 @@ class Calls:
         task.result()
 
     def end(self) -> None:
-        """Cancel what is under way, and wait for nothing."""
+        """Cancel the running calls without waiting for them."""
         for call in self.under_way:
             call.task.cancel()
         self._threads.close()
@@ -129,7 +130,7 @@ class Calls:
 
 
 def set_result(future: asyncio.Future[Any], result: object = None) -> None:
-    """Unless it has one."""
+    """Set the result of a future, unless it is done."""
     if not future.done():
         future.set_result(result)
 
@@ -140,6 +141,6 @@ def _fail(future: asyncio.Future[Any], error: BaseException) -> None:
 
 
 def _heard(task: asyncio.Task[None]) -> None:
-    """Perhaps nobody waits for it any more: what it raises is nobody's then."""
+    """Retrieve a task's exception, so that asyncio does not log it if nobody awaits the task."""
     if not task.cancelled():
         task.exception()

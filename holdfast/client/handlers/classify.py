@@ -1,4 +1,4 @@
-"""From what a handler raised to what the broker is told."""
+"""Maps a handler's exception to the outcome that is reported to the broker."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _LOOKED_AT = 2_000
 
 
 class Outcome(Enum):
-    """What becomes of a record."""
+    """Names the ways to settle a record."""
 
     #: Handled.
     ACK = "ack"
@@ -39,7 +39,7 @@ class Outcome(Enum):
 
 
 class Verdict(NamedTuple):
-    """An outcome and what goes with it.
+    """Holds an outcome with its error text and delay.
 
     Attributes:
         error: for people; brokers keep 200 bytes of it with the record.
@@ -61,9 +61,9 @@ OwnRule: TypeAlias = "Callable[[BaseException], Verdict | Outcome | None]"
 def classify(
     error: BaseException, fatal: tuple[type[BaseException], ...] = (), own: OwnRule | None = None
 ) -> Verdict:
-    """What a handler that raised this wants to become of its record.
+    """Return the verdict for a record whose handler raised ``error``.
 
-    What it says in so many words counts first, then the user's own rule, then whether the same call may
+    An explicit verdict counts first, then the user's own rule, then whether the same call may
     succeed later, then ``fatal``; everything else is tried again. A group of exceptions is tried
     again unless each of them is not to be.
     """
@@ -86,7 +86,7 @@ def classify(
 
 
 def explicit(error: BaseException) -> Verdict | None:
-    """What a handler has said in so many words."""
+    """Return the verdict that an exception such as ``RejectRecord`` asks for; None for other exceptions."""
     if isinstance(error, RejectRecord):
         return Verdict(Outcome.REJECT, cut(str(error) or "rejected"))
     if isinstance(error, PayloadError):
@@ -101,7 +101,7 @@ def explicit(error: BaseException) -> Verdict | None:
 
 
 def describe(error: BaseException) -> str:
-    """An exception in one line, as long as brokers keep."""
+    """Describe an exception in one line, no longer than brokers keep."""
     if isinstance(error, asyncio.CancelledError):
         return "cancelled"
     try:
@@ -113,13 +113,13 @@ def describe(error: BaseException) -> str:
 
 
 def cut(text: str) -> str:
-    """The text in one line and at most 200 bytes of UTF-8."""
+    """Shorten a text to one line of at most 200 bytes of UTF-8."""
     line = " ".join(text[:_LOOKED_AT].split())
     return line.encode("utf-8", "replace")[:MAX_ERROR_BYTES].decode("utf-8", "ignore")
 
 
 def _ruled(error: BaseException, own: OwnRule) -> Verdict | None:
-    """What the user's rule says; a rule that fails says nothing but that the record is tried again."""
+    """Apply the user's rule to an exception; if the rule fails, the record is retried."""
     try:
         ruled = own(error)
         if ruled is None:

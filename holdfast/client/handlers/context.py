@@ -1,4 +1,4 @@
-"""What a handler can ask for beside its record."""
+"""Defines the context that a handler can take beside its record."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from holdfast.client.types import Record
 
 
 class Work(Protocol):
-    """A record at work, as the runner sees it."""
+    """Describes a record that is being handled, as the runner sees it."""
 
     @property
     def record(self) -> Record: ...
@@ -22,12 +22,12 @@ class Work(Protocol):
 
     @property
     def batch(self) -> Sequence[Work]:
-        """All that are at work together, this one first."""
+        """Return all jobs of the same call, this one first."""
         ...
 
 
 class Context:
-    """How a handler's call stands. Ask for it with a parameter annotated ``Context``, or named so.
+    """Shows the state of a handler's call. Ask for it with a parameter annotated ``Context``, or named so.
 
     May be used from any thread.
 
@@ -44,17 +44,17 @@ class Context:
 
     @property
     def record(self) -> Record:
-        """The record as it was delivered; of a batch the first."""
+        """Return the record as it was delivered, or the first record of a batch."""
         return self._work.record
 
     @property
     def attempt(self) -> int:
-        """1 at the first delivery, one more for each failure since. In a batch of several it is 1."""
+        """Return the attempt: 1 at first, one more for each failure. In a batch of several it is 1."""
         return self._work.record.attempt
 
     @property
     def given_up(self) -> bool:
-        """Nobody waits for this call any more: its time is over, or the runner stops.
+        """Tell whether the runner has given up on this call, because it timed out or the runner stops.
 
         A thread cannot be cancelled: one that works for long looks here now and then, and returns.
         """
@@ -62,7 +62,7 @@ class Context:
 
     @property
     def lost(self) -> bool:
-        """The record was taken away: another member may have it, and what this call says does not count.
+        """Tell whether the record was taken away: another member may have it, and this outcome is ignored.
 
         Of a batch: one of its records was.
         """

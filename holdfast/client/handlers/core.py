@@ -1,4 +1,4 @@
-"""The handler runner without its loop: records in, decisions out. No I/O, no clock.
+"""Decides for the handler runner: records in, decisions out. No I/O, no clock.
 
 A record waits behind the others of its *queue* (its partition, or its key), then
 for a free *slot*, of which there are ``concurrency``. When its call has ended,
@@ -52,7 +52,7 @@ class _Phase(Enum):
 
 
 class RunnerCore:
-    """What becomes of the records of one handler.
+    """Decides when the records of one handler are begun and how they are settled.
 
     All methods return what is to be done, in that order. ``now`` is monotonic seconds.
 
@@ -92,32 +92,32 @@ class RunnerCore:
 
     @property
     def policy(self) -> Policy:
-        """What becomes of records that fail."""
+        """Return the group's policy for failed records."""
         return self._verdicts.policy
 
     @property
     def room(self) -> int:
-        """Records that may come."""
+        """Return the number of further records that fit here."""
         return self._capacity - self._queues.waiting - self._working
 
     @property
     def busy(self) -> int:
-        """Slots taken: calls at work, and those given up that have not ended."""
+        """Return the number of slots taken by running calls, abandoned ones included."""
         return len(self._running) + len(self._ending) + self._abandoned
 
     @property
     def at_work(self) -> tuple[Job, ...]:
-        """Calls that somebody waits for."""
+        """Return the running calls that are not abandoned."""
         return (*self._running, *self._ending)
 
     @property
     def waiting(self) -> int:
-        """Records that are here and not begun."""
+        """Return the number of records that are here and not begun."""
         return self._queues.waiting
 
     @property
     def watched(self) -> bool:
-        """Something will be due: ``tick`` is to be called now and then."""
+        """Tell whether a deadline is pending, so that ``tick`` must be called regularly."""
         timed = self._options.timeout is not None and bool(self._running)
         going = self._ownership is not None and self._ownership.ends
         return (
@@ -130,7 +130,7 @@ class RunnerCore:
 
     @property
     def batch_due(self) -> float | None:
-        """When ``tick`` is to begin a batch that waits for company; None: none that could begin waits."""
+        """Return when ``tick`` must begin an incomplete batch; None if no such batch could begin."""
         waits = self._batch is not None and self._options.max_wait > 0 and self._queues.ready
         if not waits or self.busy >= self._options.concurrency or not self._may_begin():
             return None
@@ -138,13 +138,13 @@ class RunnerCore:
 
     @property
     def left(self) -> bool:
-        """Everything has been told and nothing more will be begun."""
+        """Tell whether the runner has finished: all outcomes are reported, and no call will begin."""
         return self._phase is _Phase.LEFT
 
     # -- what happens ----------------------------------------------------------------
 
     def deliver(self, records: Iterable[Record], now: float) -> list[Decision]:
-        """Records have come."""
+        """Queue delivered records, and begin those for which slots are free."""
         out: list[Decision] = []
         once = self._options.semantics == "exactly_once"
         for record in records:
@@ -177,7 +177,7 @@ class RunnerCore:
         now: float,
         apart: Mapping[Job, BaseException] = _NONE,
     ) -> list[Decision]:
-        """A call has returned, or raised.
+        """Settle the records of a call that returned or raised, or retry its batch in halves.
 
         Args:
             apart: records of its batch that it was not called with, and why not. Those behind one in its
@@ -202,7 +202,7 @@ class RunnerCore:
         return out
 
     def tick(self, now: float) -> list[Decision]:
-        """Time has passed."""
+        """Act on the deadlines that have passed: of calls, batches, hand-overs, the breaker and a stop."""
         out: list[Decision] = []
         while self._running and (job := next(iter(self._running))).due is not None and job.due <= now:
             self._cancel(job, Why.TIMEOUT, now, out)
@@ -221,7 +221,7 @@ class RunnerCore:
         return out
 
     def lost(self, topic: str, partition: int, offset: int) -> list[Decision]:
-        """A record is not this member's any more. Its call goes on; what it says does not count."""
+        """Drop a record that was taken from this member. A running call goes on; its outcome is ignored."""
 
         def meant(job: Job) -> bool:
             record = job.record
@@ -236,7 +236,7 @@ class RunnerCore:
         return out
 
     def assigned(self, fences: Mapping[Partition, int]) -> list[Decision]:
-        """These partitions are this member's, each since the generation that is its fence."""
+        """Take a new assignment: this member's partitions, each with its fence."""
         out: list[Decision] = []
         if self._ownership is None:
             return out
@@ -249,7 +249,7 @@ class RunnerCore:
         return out
 
     def opened(self, partitions: Iterable[Partition], now: float) -> list[Decision]:
-        """Their hook has been called: what has come of them may be begun."""
+        """Begin the waiting records of partitions whose ``on_assigned`` has returned."""
         out: list[Decision] = []
         if self._ownership is not None:
             self._ownership.opened(partitions)
@@ -258,7 +258,7 @@ class RunnerCore:
         return out
 
     def revoke(self, topic: str, partition: int, now: float = 0.0, within: float = 0.0) -> list[Decision]:
-        """A partition is to go to another member: what waits of it is given back, what runs ends.
+        """Start handing a partition over: release its waiting records, and let its running calls finish.
 
         Args:
             within: seconds after which it goes all the same.
@@ -270,7 +270,7 @@ class RunnerCore:
         return out
 
     def parted(self, partition: Partition) -> bool:
-        """Its hook has been called, for it is to go: whether it may."""
+        """Note that a partition's ``on_revoked`` has ended; return whether the partition may move."""
         return self._ownership is None or self._ownership.parted(partition)
 
     def _revoke(self, topic: str, partition: int) -> list[Decision]:
@@ -284,9 +284,9 @@ class RunnerCore:
         return out
 
     def stop(self, now: float, grace: float) -> list[Decision]:
-        """Begin nothing more; what runs has ``grace`` seconds, then it is cancelled.
+        """Stop beginning calls, and cancel those that still run after ``grace`` seconds.
 
-        May be called again, for less.
+        May be called again, to shorten the grace.
         """
         out: list[Decision] = []
         if self._phase is _Phase.RUNNING:
@@ -297,7 +297,7 @@ class RunnerCore:
         return [*out, *self.tick(now)]
 
     def abort(self, now: float) -> list[Decision]:
-        """Leave at once: what runs is cancelled, and given back without waiting for it."""
+        """Cancel the running calls, give their records back without waiting, and leave the group."""
         out = self.stop(now, 0.0)
         for job in list(self._ending):
             self._abandon(job, now, out, quietly=True)
@@ -307,7 +307,7 @@ class RunnerCore:
     # -- queues and slots ---------------------------------------------------------------
 
     def _foreign(self, record: Record) -> bool:
-        """It was redriven for another group: this one has had it."""
+        """Tell whether a record was redriven for another group; this group has had it already."""
         meant = [value for name, value in record.headers if name == REDRIVE_GROUP]
         return bool(meant) and self._options.group.encode() not in meant
 
@@ -320,11 +320,11 @@ class RunnerCore:
         return record.topic, record.partition, record.offset
 
     def _whole(self, topic: str, partition: int) -> QueueId | None:
-        """The queue that is a whole partition."""
+        """Return the id of a partition's only queue; None unless the group is ordered by partition."""
         return (topic, partition) if self._options.ordering == "partition" else None
 
     def _fill(self, now: float, out: list[Decision]) -> None:
-        """Begin what there are slots for."""
+        """Begin waiting records while slots are free."""
         while self._queues.ready and self.busy < self._options.concurrency and self._may_begin():
             job = self._queues.take() if self._batch is None else self._next_batch(self._batch, now)
             if job is None:
@@ -346,7 +346,7 @@ class RunnerCore:
             yield from job.batch
 
     def _busy_places(self) -> set[Partition]:
-        """Partitions of which something is at work, or waits and cannot be given back."""
+        """Return the partitions with running calls, or with waiting records that cannot be released."""
         jobs = [*self._records_at_work(), *(self._queues if self._keeps else ())]
         return {(job.record.topic, job.record.partition) for job in jobs}
 
@@ -356,7 +356,7 @@ class RunnerCore:
         return self._flow_control.begins
 
     def _admits(self) -> bool:
-        """Whether a record that comes may wait here."""
+        """Tell whether a newly delivered record may be queued."""
         if self._keeps:
             return self._phase is not _Phase.LEFT
         return self._flow_control.flows or (self._flow_control.tries and not self._queues.waiting)
@@ -364,11 +364,11 @@ class RunnerCore:
     # -- outcomes ------------------------------------------------------------------------
 
     def halves(self, job: Job, error: BaseException) -> bool:
-        """Whether a batch that raised this is tried again in halves: not when nothing more is begun."""
+        """Tell whether a batch that raised ``error`` is retried in halves; never while delivery is paused."""
         return self._flow_control.flows and self._verdicts.unsure(job, error)
 
     def _halve(self, job: Job, out: list[Decision]) -> None:
-        """Have what is left of a batch begun again, in parts. No attempt is charged."""
+        """Queue the remaining records of a failed batch again, in halves. No attempt is charged."""
         job.told = True
         self._working -= len(job.batch)
         stay = [each for each in job.batch if not (each.lost or each.leaving)]
@@ -392,7 +392,7 @@ class RunnerCore:
         out: list[Decision],
         apart: Mapping[Job, BaseException] = _NONE,
     ) -> None:
-        """The one outcome of each record of a call; their queues go on."""
+        """Report one outcome for each record of a call, and free their queues."""
         job.told = True
         trial = self._flow_control.ended(job)
         if job.company or apart:
@@ -416,7 +416,7 @@ class RunnerCore:
         return said
 
     def _break(self, queue_id: QueueId, out: list[Decision]) -> None:
-        """A queue's record was not handled: the broker begins again there, and what is behind it is void."""
+        """Release the records queued behind an unhandled one: the broker delivers again from there."""
         out += [Settle(other.record, LET_GO) for other in self._queues.drop_behind(queue_id)]
 
     def _tell_batch(
@@ -456,7 +456,7 @@ class RunnerCore:
         return self._threaded
 
     def _cancel(self, job: Job, why: Why, now: float, out: list[Decision]) -> None:
-        """Its time is over: cancel it; a thread can only be left alone."""
+        """Cancel a call whose time is over; abandon it if it runs in a thread."""
         del self._running[job]
         self._ending[job] = None
         job.why = why
@@ -466,10 +466,10 @@ class RunnerCore:
             self._abandon(job, now, out)
 
     def _abandon(self, job: Job, now: float, out: list[Decision], *, quietly: bool = False) -> None:
-        """Tell the broker without waiting for the call any longer. Its slot stays taken until it ends.
+        """Settle a call's records without waiting for it any longer. Its slot stays taken until it ends.
 
         Args:
-            quietly: nobody asked for how long it takes.
+            quietly: log no warning.
         """
         del self._ending[job]
         self._abandoned += 1
@@ -495,7 +495,7 @@ class RunnerCore:
     # -- the flow of records -----------------------------------------------------------
 
     def _steer(self, out: list[Decision], *, again: bool = False) -> None:
-        """Let the broker send what can be used: nothing while stopping, resting, or with no slot to hope for.
+        """Pause delivery while stopping, resting or with all slots abandoned; otherwise resume it.
 
         Args:
             again: one more record, when that is what may come.
@@ -506,7 +506,7 @@ class RunnerCore:
             self._drop_waiting(out)
 
     def _drop_waiting(self, out: list[Decision]) -> None:
-        """Hand back what is not begun."""
+        """Release the records that are not begun."""
         for job in self._queues.drop():
             out.append(Settle(job.record, self._verdicts.possible(job.record, LET_GO, out)))
 

@@ -1,4 +1,4 @@
-"""What a handler raises to say what is to become of its record."""
+"""Defines the exceptions that choose the outcome of a handler's record."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ MAX_DELAY = 7 * 86_400.0
 
 
 class RejectRecord(Exception):
-    """Never try this record again: it goes to the dead-letter topic with this reason."""
+    """Sends the record to the dead-letter topic with this reason, without another attempt."""
 
 
 class ParkRecord(Exception):
-    """Set this record aside; no attempt is charged.
+    """Sets the record aside; no attempt is charged.
 
     In an ordered group what comes behind it waits with it.
 
@@ -33,7 +33,7 @@ class ParkRecord(Exception):
 
 
 class RetryLater(Exception):
-    """Try this record again; an attempt is charged.
+    """Has the record retried; an attempt is charged.
 
     Args:
         delay: seconds until then; None: as the group's retry policy says.
@@ -49,23 +49,23 @@ class RetryLater(Exception):
 
 
 class PayloadError(Exception):
-    """A record's value is not what the handler takes. Its message holds nothing of the value."""
+    """Reports a value that does not decode into the handler's type. The message never quotes it."""
 
 
 class GivenBack(Exception):
-    """The records are nobody's fault: they are given back, and no attempt is charged."""
+    """Releases records that are not at fault; no attempt is charged."""
 
 
 class CommitFailed(GivenBack):
-    """Brokers did not answer to the transaction in time; it may have been done."""
+    """Reports that brokers did not answer a transaction in time; it may have been committed."""
 
 
 class RecordTaken(GivenBack):
-    """The record is another member's, or settled: what was to be committed with it was refused."""
+    """Reports a transaction that was refused because its record is settled or another member's."""
 
 
 def check_delay(delay: float | None, field: str = "delay") -> float | None:
-    """The delay, when it is one.
+    """Validate a delay and return it.
 
     Raises:
         InvalidArgumentError: it is not within 0 seconds and seven days.

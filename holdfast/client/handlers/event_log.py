@@ -1,4 +1,4 @@
-"""What a group tells its members, for the log of a program that runs handlers."""
+"""Logs the events of a group for a program that runs handlers."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _SILENCE_SECONDS = 60.0
 
 
 def why_still(group: str, event: Paused) -> str | None:
-    """Why a partition stands still, and what to do; None: it does not, or because the member asked for it."""
+    """Explain why a partition is paused and what to do; None if it is not, or the member asked for it."""
     why = _REASONS.get(event.reason)
     if not event.paused or why is None:
         return None
@@ -37,7 +37,7 @@ def why_still(group: str, event: Paused) -> str | None:
 
 
 class EventLog:
-    """The news of one group, each said once.
+    """Logs the events of one group without repeating them.
 
     Args:
         time: in seconds, never going back.
@@ -54,7 +54,7 @@ class EventLog:
         self._stopped: dict[tuple[str, int], float] = {}
 
     def hear(self, event: SubscriptionEvent) -> None:
-        """Say it if it is new."""
+        """Log an event, unless it repeats a recent one."""
         if isinstance(event, Paused):
             self._pause(event)
         elif isinstance(event, Disconnected):

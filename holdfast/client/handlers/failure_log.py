@@ -1,4 +1,4 @@
-"""What the log says of calls that did not go well: what happened, and what becomes of the record.
+"""Logs failed calls: what happened, and what becomes of the record.
 
 Each line has its record as fields, and is written in the context of the call: tracing then knows its span.
 """
@@ -20,7 +20,7 @@ from holdfast.plain_text import plain
 
 
 class FailureLog:
-    """Of one handler.
+    """Logs the failures of one handler.
 
     Args:
         name: the handler's.
@@ -33,7 +33,7 @@ class FailureLog:
         self._policy = policy
 
     def warn(self, text: str, records: Sequence[Record], call: Job | None) -> None:
-        """Say what the core has found.
+        """Log a warning of the runner's core.
 
         Args:
             call: in which it happened.
@@ -41,7 +41,7 @@ class FailureLog:
         self._say(logging.WARNING, call, records, "%s", text)
 
     def halved(self, job: Job, error: BaseException) -> None:
-        """A batch failed and is tried again in parts."""
+        """Log that a batch failed and is retried in halves."""
         text = (
             "a batch of %d records, %s, failed, and is tried again in halves until the record "
             "at fault is alone: %s"
@@ -50,10 +50,10 @@ class FailureLog:
         self._say(logging.WARNING, job, _records(job), text, len(job.batch), job.place, why)
 
     def unfit(self, call: Job, job: Job, error: BaseException, decisions: Iterable[Decision]) -> None:
-        """A record's value is not what the handler takes.
+        """Log that a record's value does not decode into the handler's type.
 
         Args:
-            call: of its batch.
+            call: the first job of its batch.
         """
         verdict = _verdict(job, decisions)
         fate = self._fate(job.record, verdict)
@@ -63,7 +63,7 @@ class FailureLog:
     def failed(
         self, job: Job, error: BaseException, decisions: Sequence[Decision], apart: Container[Job] = ()
     ) -> None:
-        """A call raised.
+        """Log the exception of a call and the outcome of its record.
 
         Args:
             apart: records of its batch that it was not called with.
@@ -96,7 +96,7 @@ class FailureLog:
             say("%s failed, and %s", place, fate, traceback=error)
 
     def ended_late(self, job: Job) -> None:
-        """A call that nobody waited for any more has ended."""
+        """Log that an abandoned call has ended."""
         text = "the call for %s, which was given up, has ended: its place is free again"
         self._say(logging.WARNING, job, _records(job), text, job.place)
 
@@ -131,7 +131,7 @@ class FailureLog:
             call.within.run(line)
 
     def _fields(self, records: Sequence[Record]) -> dict[str, object]:
-        """What a search looks for: of several records the facts of the first, and the places of all."""
+        """Return the structured log fields: the details of the first record, and the places of all."""
         fields: dict[str, object] = {"handler": self._name, "group": self._options.group}
         if records:
             first = records[0]
@@ -143,7 +143,7 @@ class FailureLog:
         return fields
 
     def _fate(self, record: Record, verdict: Verdict | None) -> str:
-        """What becomes of a record, after "it"."""
+        """Describe a record's outcome, in words that follow "it"."""
         policy = self._policy
         outcome = Outcome.RELEASE if verdict is None else verdict.outcome
         delay = None if verdict is None else verdict.delay
@@ -168,7 +168,7 @@ def _until(delay: float | None, group: str, record: Record) -> str:
 
 
 def _verdict(job: Job, decisions: Iterable[Decision]) -> Verdict | None:
-    """What the broker is told of the record; None: nothing."""
+    """Find the verdict for a job's record among the decisions; None if there is none."""
     told = [d.verdict for d in decisions if isinstance(d, Settle) and d.record is job.record]
     return told[0] if told else None
 
@@ -178,7 +178,7 @@ def _records(job: Job) -> list[Record]:
 
 
 def _one_line(fact: object) -> object:
-    """Errors of others may have several lines, and characters that command a terminal."""
+    """Make a text or an error one printable line: it may hold newlines and terminal control codes."""
     if isinstance(fact, str | BaseException):
         text = str(fact)
         return text if text.isprintable() else plain(" ".join(text.split()))

@@ -1,4 +1,4 @@
-"""What may come to a handler, and be begun, as its breaker has it. No I/O, no clock."""
+"""Limits the records that a handler receives and begins, by its breaker. No I/O, no clock."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _ONE = 1
 
 
 class FlowControl:
-    """The breaker of one handler, and what brokers were last told they may send.
+    """Tracks the breaker of one handler, and the limit last sent to brokers.
 
     Args:
         breaker: None: whatever fails, records come.
@@ -26,43 +26,43 @@ class FlowControl:
 
     @property
     def flows(self) -> bool:
-        """All may come that there is room for."""
+        """Tell whether brokers may send as many records as there is room for."""
         return self._limit is None
 
     @property
     def shut(self) -> bool:
-        """Nothing may come."""
+        """Tell whether delivery is paused."""
         return self._limit == _NOTHING
 
     @property
     def tries(self) -> bool:
-        """One record may come, and none is on trial."""
+        """Tell whether one trial record may come and no trial is running."""
         return self._limit == _ONE and self._trial is None
 
     @property
     def resting(self) -> bool:
-        """The breaker is open: ``tick`` will half-open it."""
+        """Tell whether the breaker is open; ``tick`` will half-open it."""
         return self._circuit is not None and self._circuit.state is State.OPEN
 
     @property
     def begins(self) -> bool:
-        """What is here may be begun."""
+        """Tell whether waiting records may be begun."""
         return self._trial is None or self._circuit is None or self._circuit.state is State.CLOSED
 
     def begun(self, job: Job) -> None:
-        """A call was begun: half-open, it is the trial."""
+        """Note the start of a call; it is the trial if the breaker is half-open."""
         if self._circuit is not None and self._circuit.state is State.HALF_OPEN:
             self._trial = job
 
     def ended(self, job: Job) -> bool:
-        """A call is over; True when it was the trial."""
+        """Note the end of a call; return True if it was the trial."""
         if job is not self._trial:
             return False
         self._trial = None
         return True
 
     def judge(self, outcome: Outcome, now: float, out: list[Decision], *, trial: bool) -> bool:
-        """Let the breaker know what became of a call; True when that opened or closed it.
+        """Pass a call's outcome to the breaker; return True if that opened or closed it.
 
         Calls begun before it opened say nothing of how things are now.
         """
@@ -80,14 +80,14 @@ class FlowControl:
         return False
 
     def tick(self, now: float, out: list[Decision]) -> bool:
-        """Time has passed; True when one record may be tried now."""
+        """Half-open the breaker once its rest is over; return True if it did so now."""
         if self._circuit is None or not self._circuit.tick(now):
             return False
         out.append(Warn("the breaker half-opens: one record is tried"))
         return True
 
     def steer(self, out: list[Decision], *, shut: bool, again: bool) -> None:
-        """Tell brokers what they may send, when that is news.
+        """Pause or resume delivery if the limit has changed.
 
         Args:
             shut: nothing, whatever the breaker says.

@@ -1,4 +1,4 @@
-"""What a handler does when partitions come and go: ``on_assigned`` and ``on_revoked``.
+"""Calls a handler's ``on_assigned`` and ``on_revoked`` when partitions come and go.
 
 A partition that moves waits for this member's word (``LetGo``). Without it a broker moves at once what
 nothing is leased of, and ``on_revoked`` would come after the next owner's ``on_assigned``.
@@ -32,7 +32,7 @@ LEAST = 1.0
 
 
 class Hooks:
-    """Calls them, in turn for each partition: one that comes back is not begun before it was let go.
+    """Calls each partition's hooks in order: a partition that comes back is not begun before it was let go.
 
     Args:
         assigned: must have succeeded before anything of a partition is handled; None: nothing has to.
@@ -82,7 +82,7 @@ class Hooks:
         self._leaving = False
 
     def assigned(self, partitions: Sequence[Partition]) -> None:
-        """These have come: call the hook, then open them."""
+        """Call ``on_assigned`` for new partitions, then open them."""
         if self._leaving:
             return
         coming = set(partitions)
@@ -92,7 +92,7 @@ class Hooks:
         task.add_done_callback(self._assigning.pop)
 
     def revoked(self, partition: Partition, until: float | None) -> None:
-        """This one goes: call the hook, then let it go.
+        """Call ``on_revoked`` for a partition, then let it go.
 
         Args:
             until: when it goes all the same, in monotonic seconds; None: it is gone.
@@ -107,7 +107,7 @@ class Hooks:
         self._let_go(partition)
 
     async def leave(self, within: float) -> None:
-        """All that are here go, and nothing comes any more."""
+        """Call ``on_revoked`` for all partitions, and accept no new ones."""
         self._leaving = True
         for task in [task for task in self._assigning if task not in self._asking]:
             task.cancel()
@@ -122,7 +122,7 @@ class Hooks:
             await asyncio.wait(tasks)
 
     def end(self) -> None:
-        """Call nothing more, and wait for nothing."""
+        """Cancel the pending hooks without waiting, and call no further ones."""
         self._leaving = True
         for task in dict.fromkeys((*self._last.values(), *self._assigning)):
             task.cancel()
@@ -202,7 +202,7 @@ class Hooks:
             logger.warning(text, self._name, _text(here), exc_info=error)
 
     async def _wait(self, tasks: set[asyncio.Task[None]], until: float) -> None:
-        """Until they have ended, or it is that time."""
+        """Wait for tasks to end, up to the time ``until``."""
         if not tasks:
             return
         over = asyncio.get_running_loop().create_future()

@@ -30,7 +30,7 @@ SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
 def pass_on(event: SubscriptionEvent, runner: Runner) -> None:
-    """What a membership tells, as far as it matters to the runner on it."""
+    """Pass a member's event on to its runner, if it matters there."""
     if isinstance(event, Lost):
         runner.lost(event.topic, event.partition, event.offset)
     elif isinstance(event, Assigned):
@@ -44,7 +44,7 @@ def pass_on(event: SubscriptionEvent, runner: Runner) -> None:
 
 @asynccontextmanager
 async def settling(transaction: Transaction, records: Sequence[Record]) -> AsyncIterator[Transaction]:
-    """A handler's transaction: it settles these records, or the call has failed.
+    """Run a handler's transaction, which must settle these records or fail the call.
 
     Raises:
         FailedPreconditionError: the handler gave it up, or caught the error of its commit, and went on.
@@ -59,7 +59,7 @@ async def settling(transaction: Transaction, records: Sequence[Record]) -> Async
 
 
 async def failure_of(runner: Runner) -> BaseException | None:
-    """Run it to its end. A handler's SystemExit, raised in this task, would end the loop before them all."""
+    """Run a runner and return its error: raising a handler's SystemExit here would end the whole loop."""
     try:
         await runner.run()
     except asyncio.CancelledError:
@@ -70,7 +70,7 @@ async def failure_of(runner: Runner) -> BaseException | None:
 
 
 def member_ids(member_id: str | None, groups: Iterable[str]) -> Iterator[str | None]:
-    """Under which id each handler joins its group, given the groups: those of one are several members."""
+    """Yield a member id for each handler, given their groups; handlers of one group get different ids."""
     members: Counter[str] = Counter()
     for group in groups:
         members[group] += 1
@@ -78,7 +78,7 @@ def member_ids(member_id: str | None, groups: Iterable[str]) -> Iterator[str | N
 
 
 class HandlerHost:
-    """The handlers of one client. What it is given are the client's methods of these names.
+    """Runs the handlers of one client. The arguments are the client's methods of the same names.
 
     Args:
         join: makes a member of a handler's group.
@@ -145,7 +145,8 @@ class HandlerHost:
                 each()
 
     def check(self) -> None:
-        """
+        """Check that the handlers can be run.
+
         Raises:
             FailedPreconditionError: there are no handlers, or they run already.
         """
@@ -160,7 +161,7 @@ class HandlerHost:
             )
 
     def stop(self, grace: float) -> None:
-        """Begin nothing more; what runs has ``grace`` seconds to end. Of several calls the least counts.
+        """Stop the handlers; running calls have ``grace`` seconds. If repeated, the earliest end counts.
 
         Any thread may call it, that of a handler, say.
         """
@@ -176,7 +177,7 @@ class HandlerHost:
             runner.stop(grace)
 
     def interrupt(self, grace: float) -> None:
-        """Ctrl-C, or SIGTERM: the first one stops in order, another one ends all at once."""
+        """Handle Ctrl-C or SIGTERM: stop gracefully on the first signal, and at once on the second."""
         if not self._signalled:
             self._signalled = True
             self.stop(grace)
@@ -236,7 +237,7 @@ class HandlerHost:
         return settling(self._begin(), records)
 
     async def _make_dead_letter_topic(self, options: Options) -> None:
-        """Of as many partitions as the first topic it gets records of, when it is not there."""
+        """Create a missing dead-letter topic, with as many partitions as the first source topic."""
         name = options.dead_letter
         if name is None or not options.create_dead_letter:
             return
@@ -255,7 +256,7 @@ class HandlerHost:
             logger.info("made the dead-letter topic %s of group %s", name, options.group)
 
     async def _source(self, topics: Sequence[str]) -> tuple[int, int]:
-        """Partitions, and the largest record, of the first topic that is there; 0: the broker's default."""
+        """Return the partitions and record size limit of the first existing topic; 0: the default."""
         for name in topics:
             if "*" not in name and "?" not in name:
                 try:

@@ -1,4 +1,4 @@
-"""What a handler is called with, and the call itself: one record or a batch, in a transaction or not."""
+"""Builds a handler's arguments and calls it: with one record or a batch, in a transaction or not."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class Invoking:
         self._loop = asyncio.get_running_loop()
 
     async def call(self, job: Job, apart: Apart) -> None:
-        """Call a coroutine function.
+        """Call a handler that is a coroutine function.
 
         Args:
             apart: takes up the records it is not called with.
@@ -94,10 +94,10 @@ class Invoking:
             raise
 
     def call_plain(self, job: Job, apart: Apart) -> None:
-        """Call a function, in the thread that asks.
+        """Call a plain handler in the current thread.
 
         Raises:
-            PayloadError: as there.
+            PayloadError: as for ``call``.
             TypeError: it returned what has yet to be done.
             BaseException: what it raised.
         """
@@ -112,7 +112,7 @@ class Invoking:
             raise TypeError(f"{self._handler.name} returned an awaitable: declare it with async def")
 
     async def _done(self, returned: object) -> None:
-        """What a handler returns may be the work itself: ``return save(order)``, without its ``await``.
+        """Await a handler's result if it is awaitable, as in ``return save(order)`` without ``await``.
 
         Raises:
             TypeError: it cannot be waited for.
@@ -126,7 +126,7 @@ class Invoking:
             raise TypeError(f"{self._handler.name} returned a generator: nothing of it has been done")
 
     def _values(self, job: Job, apart: Apart) -> tuple[Values | None, list[Record]]:
-        """What the handler is called with, None: it is not; and the records that are done once it has been.
+        """Return the handler's arguments (None: skip the call), and the records that the call completes.
 
         Raises:
             PayloadError: the only record's value is not what the handler takes.

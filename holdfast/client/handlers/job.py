@@ -1,4 +1,4 @@
-"""One record at a handler, and what is to be done about it."""
+"""Defines the job, one record at a handler, and the decisions of the runner's core."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ Partition: TypeAlias = tuple[str, int]
 
 
 class Why(Enum):
-    """For what a call is ended before its time."""
+    """Names the reasons for cancelling a call."""
 
     TIMEOUT = "timeout"
     STOPPED = "stopped"
 
 
 class Job:
-    """A record from its delivery until the broker has been told of it; at work, the first of its batch.
+    """Tracks a record from its delivery until it is settled. The first job of a batch stands for the call.
 
     Args:
         most: records it may be called with, itself included.
@@ -71,12 +71,12 @@ class Job:
 
     @property
     def batch(self) -> tuple[Job, ...]:
-        """Of the first of a batch: all of them."""
+        """Return this job and the others of the batch that it leads."""
         return (self, *self.company)
 
     @property
     def given_up(self) -> bool:
-        """Nobody waits for its call."""
+        """Tell whether the job's call was cancelled."""
         return self.why is not None
 
     def __repr__(self) -> str:
@@ -84,49 +84,49 @@ class Job:
 
     @property
     def place(self) -> str:
-        """Where it stands, for people; of a batch, its first record and how many they are."""
+        """Return the record's place for logs; of a batch, the first record's and the number of others."""
         record = self.record
         more = f" and {len(self.company)} more" if self.company else ""
         return f"{record.topic}[{record.partition}]@{record.offset}{more}"
 
 
 class Begin(NamedTuple):
-    """Call the handler."""
+    """Tells the runner to call the handler."""
 
     job: Job
 
 
 class Cancel(NamedTuple):
-    """End the call: cancel its task; a thread is only told."""
+    """Tells the runner to cancel a call's task; a thread only sees ``given_up``."""
 
     job: Job
 
 
 class Settle(NamedTuple):
-    """Tell the broker what became of a record."""
+    """Tells the runner to report a record's outcome to the broker."""
 
     record: Record
     verdict: Verdict
 
 
 class Pause(NamedTuple):
-    """Be handed nothing more."""
+    """Tells the runner to pause delivery."""
 
 
 class Resume(NamedTuple):
-    """Be handed records again: so many, or as many as there is room for."""
+    """Tells the runner to resume delivery: of ``limit`` records, or as many as there is room for."""
 
     limit: int | None
 
 
 class Assign(NamedTuple):
-    """These partitions have come: nothing of them is begun before their hook says so."""
+    """Announces new partitions; their records wait until ``on_assigned`` has returned."""
 
     partitions: tuple[Partition, ...]
 
 
 class Revoke(NamedTuple):
-    """Nothing of this partition is at work any more, or it is gone: let it go."""
+    """Tells the runner to let go of a partition that is idle, overdue or already gone."""
 
     partition: Partition
     #: When it goes all the same, in monotonic seconds; None: it is gone.
@@ -134,11 +134,11 @@ class Revoke(NamedTuple):
 
 
 class Leave(NamedTuple):
-    """All is told: leave the group."""
+    """Tells the runner to leave the group; all outcomes are reported."""
 
 
 class Warn(NamedTuple):
-    """For the log.
+    """Holds a warning for the log.
 
     Attributes:
         records: that it is about.

@@ -44,7 +44,7 @@ class LoopWatch:
         self._named: dict[str, float] = {}
 
     def start(self) -> None:
-        """Begin to watch."""
+        """Start the watching thread."""
         threading.Thread(target=self._watch, name="holdfast-loop-watch", daemon=True).start()
 
     def close(self) -> None:
@@ -95,7 +95,7 @@ class LoopWatch:
         return "a part of this program that is no handler"
 
     def _answer(self) -> None:
-        """The loop turns."""
+        """Note that the loop responds, and log the length of a block that was warned of."""
         if self._blamed:
             seconds = self._loop.time() - self._asked
             logger.warning("%s blocked the event loop for about %.1f s in all", self._blamed, seconds)

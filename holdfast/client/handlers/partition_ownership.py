@@ -1,4 +1,4 @@
-"""Which partitions are this member's, and when their hooks are called. No I/O, no clock."""
+"""Tracks which partitions a member owns, and decides when their hooks are called. No I/O, no clock."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from holdfast.client.handlers.queues import JobQueues
 
 
 class PartitionOwnership:
-    """The partitions of one member.
+    """Tracks the partitions of one member.
 
     What comes of a partition is not begun before its hook has been called. One that is to go is let go
     when nothing of it is at work. One that was let go, and stayed after all, comes anew with its next record.
@@ -37,11 +37,11 @@ class PartitionOwnership:
 
     @property
     def ends(self) -> bool:
-        """Something is to go."""
+        """Tell whether a partition waits to be handed over."""
         return bool(self._going)
 
     def assigned(self, fences: Mapping[Partition, int], out: list[Decision]) -> list[Partition]:
-        """These are this member's, each since the generation that is its fence.
+        """Take a new assignment: this member's partitions, each with its fence.
 
         Returns:
             Those that were taken away without a word. What still runs of them does not count, and what waits
@@ -56,7 +56,7 @@ class PartitionOwnership:
         return gone
 
     def met(self, place: Partition, out: list[Decision]) -> bool:
-        """A record of it has come; False: it is not this member's, and nothing of it is to be begun."""
+        """Note that a record of a partition has come; return False if the partition is not this member's."""
         if place not in self._mine:
             if place not in self._fences:
                 return False
@@ -66,12 +66,12 @@ class PartitionOwnership:
         return True
 
     def parted(self, place: Partition) -> bool:
-        """Its hook has been called: whether it may go; False: more of it has come, and is handled first."""
+        """Note that ``on_revoked`` has ended; return False if more records came and must be handled first."""
         self._parting.pop(place, None)
         return place not in self._mine
 
     def opened(self, places: Iterable[Partition]) -> None:
-        """Their hook has been called."""
+        """Open the queues of partitions for which no ``on_assigned`` is pending any more."""
         for place in places:
             self._awaited[place] -= 1
             if not self._awaited[place]:
@@ -79,12 +79,12 @@ class PartitionOwnership:
                 self._queues.open(*place)
 
     def revoked(self, place: Partition, until: float) -> None:
-        """It is to go, and goes at that time whatever is at work."""
+        """Mark a partition for hand-over, at ``until`` at the latest."""
         if place in self._mine:
             self._going[place] = until
 
     def part(self, busy: Callable[[], Collection[Partition]], now: float, out: list[Decision]) -> None:
-        """Let go of what is to go and rests, or has to.
+        """Let go of the revoked partitions that are idle or overdue.
 
         Args:
             busy: partitions of which something is at work.

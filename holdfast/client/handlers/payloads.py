@@ -1,4 +1,4 @@
-"""From a record's value to what a handler takes.
+"""Decodes a record's value into the type that a handler takes.
 
 JSON, decoded by msgspec into structs, dataclasses, typed dictionaries and what
 they hold; by pydantic where a type is pydantic's. ``bytes`` and ``str`` pass
@@ -25,7 +25,7 @@ _TOLD_ERRORS = 3
 
 
 def decoder_for(kind: Any) -> Decoder:
-    """A decoder of values into this type.
+    """Return a decoder of values into this type.
 
     Raises:
         InvalidArgumentError: nothing can be decoded into it.
@@ -54,7 +54,7 @@ def decoder_for(kind: Any) -> Decoder:
 
 
 def needs_pydantic(kind: Any) -> bool:
-    """Whether values of this type are decoded by pydantic, and not by msgspec."""
+    """Tell whether values of this type are decoded by pydantic, and not by msgspec."""
     if any(map(is_pydantic, _parts(kind))):
         return True
     try:
@@ -64,7 +64,7 @@ def needs_pydantic(kind: Any) -> bool:
 
 
 def guarded(decode: Callable[[bytes], Any]) -> Decoder:
-    """A decoder whose every failure is a PayloadError: a value that does not parse never will."""
+    """Wrap a decoder so that it fails with PayloadError: a value that does not parse never will."""
 
     def decoded(value: bytes) -> Any:
         try:
@@ -114,14 +114,14 @@ def _pydantic_decoder(kind: Any) -> Decoder:
 
 
 def _bare(kind: Any) -> Any:
-    """The type itself: without a name that NewType gave it, and without notes."""
+    """Strip ``NewType`` and ``Annotated`` from a type."""
     if isinstance(kind, NewType):
         return _bare(kind.__supertype__)
     return _bare(kind.__origin__) if get_origin(kind) is Annotated else kind
 
 
 def is_pydantic(kind: Any) -> bool:
-    """Whether pydantic defines what this type, or what annotates one, means."""
+    """Tell whether a type or an annotation is pydantic's."""
     if hasattr(kind, "__pydantic_validator__") or hasattr(kind, "__get_pydantic_core_schema__"):
         return True
     return any(
@@ -131,7 +131,7 @@ def is_pydantic(kind: Any) -> bool:
 
 
 def _parts(kind: Any) -> Iterator[Any]:
-    """A type and those it is written with: of ``list[Order] | None`` all four."""
+    """Yield a type and, recursively, its arguments: four types for ``list[Order] | None``."""
     yield kind
     for part in get_args(kind):
         yield from _parts(part)
@@ -142,7 +142,7 @@ def _customs_of(kind: Any) -> set[Any]:
 
 
 def _customs(info: Any, seen: set[int] | None = None) -> Iterator[msgspec.inspect.CustomType]:
-    """The types within a type that msgspec does not know, or would only half honour: pydantic's."""
+    """Yield the nested types that msgspec does not know, or would only half honour: pydantic's."""
     seen = set() if seen is None else seen
     if isinstance(info, msgspec.inspect.CustomType):
         yield info

@@ -21,7 +21,7 @@ _FIRST = 60.0
 
 
 class Pruning:
-    """Calls it every so many seconds while the handler runs, one call at a time.
+    """Calls ``prune`` at intervals while the handler runs, one call at a time.
 
     Args:
         prune: None: nothing is called.
@@ -52,12 +52,12 @@ class Pruning:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """From now on, until ``end``."""
+        """Schedule calls of ``prune`` until ``end``."""
         if self._prune is not None:
             self._timer = self._timers.call_later(min(self._every, _FIRST), self._due)
 
     def end(self) -> None:
-        """Call it no more; one that is under way is cancelled."""
+        """Stop calling ``prune``, and cancel a running call."""
         if self._timer is not None:
             self._timer.cancel()
         if self._task is not None:

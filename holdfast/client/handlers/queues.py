@@ -1,4 +1,4 @@
-"""Records that are here and not begun: in order within a queue, one of each queue at a time.
+"""Queues the records that are not begun: in order within a queue, one of each queue at a time.
 
 A batch is of several queues, one record of each, or of one queue that is a whole partition.
 """
@@ -13,7 +13,7 @@ from holdfast.client.handlers.job import Job, Partition, QueueId
 
 
 class JobQueues:
-    """What waits. A queue is busy from when its first record is ready until ``free`` is called for it.
+    """Holds the waiting jobs. A queue is busy from when its first record is ready until ``free`` is called.
 
     Attributes:
         by_partition: a queue is a whole partition: what is called together is of one queue.
@@ -31,18 +31,18 @@ class JobQueues:
         self.waiting = 0
 
     def close(self, topic: str, partition: int) -> None:
-        """Begin with nothing that comes of this partition until it is opened."""
+        """Hold back new records of a partition until it is opened."""
         self._closed.setdefault((topic, partition), [])
 
     def open(self, topic: str, partition: int) -> None:
-        """Begin with what has come of this partition."""
+        """Queue the records that were held back for a partition."""
         come = self._closed.pop((topic, partition), [])
         self.waiting -= len(come)
         for job in come:
             self.add(job)
 
     def add(self, job: Job) -> None:
-        """A record has come."""
+        """Add a job to its queue, or hold it back if its partition is closed."""
         self.waiting += 1
         if self._closed:
             come = self._closed.get((job.record.topic, job.record.partition))
@@ -59,23 +59,23 @@ class JobQueues:
         behind.append(job)
 
     def __iter__(self) -> Iterator[Job]:
-        """What waits, in no order that counts."""
+        """Yield the waiting jobs, in no particular order."""
         yield from self._ready
         for behind in (*self._busy.values(), *self._closed.values()):
             yield from behind or ()
 
     @property
     def ready(self) -> bool:
-        """A record could be begun."""
+        """Tell whether a record could be begun."""
         return bool(self._ready)
 
     def take(self) -> Job:
-        """The next record to begin; its queue stays busy."""
+        """Take the next job to begin; its queue stays busy."""
         self.waiting -= 1
         return self._ready.popleft()
 
     def take_batch(self, size: int, wait: float, now: float) -> Job | None:
-        """The next records to begin together, as the first of them; None: all may wait for company.
+        """Take the next batch and return its first job; None if all batches may still wait to fill.
 
         A batch that is as large as it may be waits for nothing, nor does one that was part of another.
 
@@ -101,11 +101,11 @@ class JobQueues:
 
     @property
     def oldest(self) -> float:
-        """Since when the record has waited that waits longest for company; there must be one."""
+        """Return the arrival time of the oldest ready job; there must be one."""
         return min(job.since for job in self._ready) if self.by_partition else self._ready[0].since
 
     def put_back(self, jobs: Sequence[Job]) -> None:
-        """Begin with these next. They were taken; the queue of each is still busy with nothing else."""
+        """Put taken jobs back at the front. Their queues must still be busy, and with no other job."""
         self.waiting += len(jobs)
         firsts = []
         for queue_id, some in groupby(jobs, key=lambda job: job.queue_id):
@@ -116,7 +116,7 @@ class JobQueues:
         self._ready.extendleft(reversed(firsts))
 
     def free(self, queue_id: QueueId) -> None:
-        """The queue's first record is done with: the one behind it is ready."""
+        """Free a queue whose first job is done, which makes the next one ready."""
         behind = self._busy[queue_id]
         if behind:
             self._ready.append(behind.popleft())
@@ -124,14 +124,14 @@ class JobQueues:
             del self._busy[queue_id]
 
     def drop_behind(self, queue_id: QueueId) -> Iterable[Job]:
-        """Take out what waits behind the first of a busy queue."""
+        """Remove and return the jobs behind the first of a busy queue."""
         behind = self._busy[queue_id] or ()
         self._busy[queue_id] = None
         self.waiting -= len(behind)
         return behind
 
     def drop(self) -> list[Job]:
-        """Take out everything; queues with a record at work stay busy."""
+        """Remove and return all waiting jobs; queues with a running call stay busy."""
         gone = list(self._ready)
         for job in self._ready:
             gone += self._busy.pop(job.queue_id) or ()
@@ -146,7 +146,7 @@ class JobQueues:
         return gone
 
     def remove(self, meant: Callable[[Job], bool], queue_id: QueueId | None) -> list[Job]:
-        """Take out such records: of one queue, None: wherever they are."""
+        """Remove and return the matching jobs; ``queue_id`` names their queue, None: any."""
         if not self.waiting:
             return []
         gone: list[Job] = []

@@ -1,4 +1,4 @@
-"""The runner's loop: tasks and threads around the core, on a connection to a group."""
+"""Carries out the core's decisions with tasks and threads, over a connection to a group."""
 
 from __future__ import annotations
 
@@ -179,11 +179,11 @@ class Runner:
             raise self._failure
 
     def stop(self, grace: float = 30.0) -> None:
-        """Begin nothing more; let what runs end, for ``grace`` seconds, then cancel it. ``run`` returns."""
+        """Stop beginning calls, and cancel those still running after ``grace`` seconds. ``run`` returns."""
         self._do(self._core.stop(self._timers.time(), grace))
 
     def abort(self) -> None:
-        """Leave at once: what runs is cancelled and given back. ``run`` returns."""
+        """Cancel the running calls, give their records back and leave at once. ``run`` returns."""
         if self._leaving is not None and not self._at_once:
             self._leaving.reschedule(self._loop.time() + _LAST_WAIT)
         self._at_once = True
@@ -192,7 +192,7 @@ class Runner:
         self._do(self._core.abort(self._timers.time()))
 
     async def _leave(self) -> None:
-        """Leave the group, once what was said is durable; at once when that is wanted."""
+        """Leave the group once the outcomes are durable; after ``abort``, wait only briefly."""
         try:
             async with asyncio.timeout(_LAST_WAIT if self._at_once else None) as self._leaving:
                 await self._connection.close()
@@ -205,20 +205,20 @@ class Runner:
             self._leaving = None
 
     def welcomed(self) -> None:
-        """The connection says: it is a member of the group."""
+        """Adopt the group's retry and dead-letter policy after joining."""
         if self._connection.definition is not None:
             self._core.policy.learn(self._connection.definition)
 
     def lost(self, topic: str, partition: int, offset: int) -> None:
-        """The connection says: this record is not ours any more."""
+        """Drop a record that was taken from this member."""
         self._do(self._core.lost(topic, partition, offset))
 
     def assigned(self, fences: Mapping[Partition, int]) -> None:
-        """The connection says: these partitions are ours, each since the generation that is its fence."""
+        """Take a new assignment: this member's partitions, each with its fence."""
         self._do(self._core.assigned(fences))
 
     def revoke(self, topic: str, partition: int, within: float = 0.0) -> None:
-        """The connection says: this partition goes to another member, ``within`` so many seconds."""
+        """Hand a partition over to another member, ``within`` so many seconds."""
         if self.handler.options.settled_before:
             # Nobody else is given what has come: it is handled first.
             self._deliver(list(iter(self._connection.take_one, None)))
@@ -233,7 +233,7 @@ class Runner:
 
     @property
     def ack_timeout(self) -> float:
-        """Seconds of silence after which brokers take the records back."""
+        """Return the seconds of silence after which brokers take the records back."""
         definition = self._connection.definition
         if definition is None:
             return self.handler.options.ack_timeout or _ACK_TIMEOUT
@@ -241,7 +241,7 @@ class Runner:
 
     @property
     def busy(self) -> int:
-        """Calls under way."""
+        """Return the number of running calls."""
         return self._core.busy
 
     # -- records in ---------------------------------------------------------------------
@@ -269,7 +269,8 @@ class Runner:
     # -- decisions out --------------------------------------------------------------------
 
     def _do(self, decisions: list[Decision], ended: Job | None = None) -> None:
-        """
+        """Carry out the core's decisions, and set the timer for its next deadline.
+
         Args:
             ended: the call whose end led to them.
         """
@@ -388,7 +389,7 @@ class Runner:
             logger.debug("%s ended after its loop was closed", self.handler.name)
 
     async def _work(self) -> None:
-        """One of the workers: calls one after another, each in this task.
+        """Run calls one after another in this worker's task.
 
         A task for each record would cost as much as many handlers do.
         """
@@ -428,7 +429,7 @@ class Runner:
             raise asyncio.CancelledError
 
     async def _rest(self, me: asyncio.Task[Any]) -> None:
-        """Wait for something to do."""
+        """Wait for the next job."""
         waiter = self._loop.create_future()
         self._idle.append(waiter)
         try:
@@ -439,7 +440,7 @@ class Runner:
                 raise
 
     def _torn_down(self, me: asyncio.Task[Any]) -> bool:
-        """Whether a cancellation means the runner, or only the call this task was in."""
+        """Tell whether the runner itself is being cancelled; clear a cancellation meant for one call."""
         if not me.cancelling():
             return False
         if self._closing or (self._main is not None and self._main.cancelling()):
@@ -454,7 +455,7 @@ class Runner:
         return task
 
     def _stopped(self, task: asyncio.Task[None]) -> None:
-        """The records must not wait for a task that failed through a fault of ours."""
+        """Fail the runner if one of its own tasks crashed, so that no record waits for that task."""
         if not task.cancelled() and (failure := task.exception()) is not None:
             logger.error("%s: its runner stopped unexpectedly", self.handler.name, exc_info=failure)
             self._fail(InternalError(f"the runner stopped unexpectedly: {failure!r}"))

@@ -1,4 +1,4 @@
-"""A handler's parameters, read once: which is the payload, the record, the context, the transaction."""
+"""Reads a handler's parameters, once: which is the payload, the record, the context, the transaction."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
 
 
 class Values(NamedTuple):
-    """What a handler can be given; PAYLOAD, RECORD, CONTEXT and TRANSACTION are its places.
+    """Holds the possible arguments of a handler, indexed by PAYLOAD, RECORD, CONTEXT and TRANSACTION.
 
     Attributes:
         payload: of a batch, a list of them.
@@ -53,7 +53,7 @@ class Values(NamedTuple):
 
 
 class Signature(NamedTuple):
-    """How a handler is called.
+    """Describes how a handler is called.
 
     Attributes:
         positional: places in ``Values``, one per positional argument.
@@ -69,11 +69,11 @@ class Signature(NamedTuple):
     is_async: bool
 
     def takes(self, what: int) -> bool:
-        """Whether the handler has a parameter for this."""
+        """Tell whether the handler has a parameter for this index of ``Values``."""
         return what in self.positional or what in self.keyword.values()
 
     def call(self, function: Callable[..., Any], values: Values) -> Any:
-        """Call the handler with what it takes."""
+        """Call the handler with the arguments that it takes."""
         positional = [values[place] for place in self.positional]
         if not self.keyword:
             return function(*positional)
@@ -81,7 +81,7 @@ class Signature(NamedTuple):
 
 
 def read(function: Callable[..., Any], *, payload_given: bool = False, batch: bool = False) -> Signature:
-    """How to call this function.
+    """Read a function's parameters, and return how to call it as a handler.
 
     A parameter annotated ``Record``, ``Context`` or ``Transaction`` is given that; without an annotation
     its name decides (``record``, ``context`` or ``ctx``, ``transaction`` or ``tx``). The one that is left is
@@ -142,7 +142,7 @@ def read(function: Callable[..., Any], *, payload_given: bool = False, batch: bo
 
 
 def _place(function: object, parameter: inspect.Parameter, hint: Any, *, batch: bool) -> int | None:
-    """What the parameter is given; None: its default."""
+    """Return the index in ``Values`` of a parameter's argument; None if it keeps its default."""
     if parameter.kind in _VARIADIC:
         raise _wrong(function, f"*{parameter.name} would be given nothing: name what the handler takes")
     several = _is_list(hint) and typing.get_args(hint)[:1] == (Record,)
@@ -176,7 +176,7 @@ def _is_list(hint: Any) -> bool:
 
 
 def _item(function: object, name: str, hint: Any) -> Any:
-    """The type of one payload, from that of a list of them."""
+    """Return the type of one payload, given that of a list of them."""
     if hint in (list, typing.Any):
         return bytes
     if not _is_list(hint):
@@ -206,7 +206,7 @@ def _plan(
 
 
 def _hints(function: Callable[..., Any]) -> dict[str, Any]:
-    """Annotations as types; those that cannot be found stay as they are written."""
+    """Resolve a function's annotations; those that cannot be resolved stay as written."""
     inner = inspect.unwrap(function)
     found: dict[str, Any] = {}
     for name, written in getattr(inner, "__annotations__", {}).items():

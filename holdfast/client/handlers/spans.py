@@ -1,4 +1,4 @@
-"""A span for each call of a handler, in the trace of the publish that it handles."""
+"""Makes a span for each call of a handler, in the trace of the publish that it handles."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _UNSAMPLED = re.compile(rb"00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0
 
 
 class Spans:
-    """Made when a runner starts: a program that has set up neither tracing nor metrics by then pays nothing.
+    """Traces and measures calls. Costs nothing if neither is set up by the time the runner starts.
 
     The call with one record is a child of the span that published it, and so is each later attempt, also of a
     redriven record. That of a batch has links to all that published its records. A record whose trace is not
@@ -53,7 +53,7 @@ class Spans:
         self._last: tuple[bytes, trace.Span] = b"", trace.INVALID_SPAN
 
     def around(self, job: Job) -> AbstractContextManager[None]:
-        """The span of a call; current within it."""
+        """Return a context manager that makes a call's span current and measures the call."""
         span = _NOTHING if self._tracer is None else self._span(self._tracer, job)
         return (
             span if self._metrics is None else _Measured(self._metrics, self._group, job.record.topic, span)
@@ -175,6 +175,6 @@ class _Measured(AbstractContextManager[None]):
 
 
 def _redrives(record: Record) -> int:
-    """How often a record has been redriven."""
+    """Return how often a record has been redriven."""
     text = record.header(REDRIVE_COUNT) if record.headers else None
     return int(text) if text is not None and text.isdigit() and len(text) < 10 else 0

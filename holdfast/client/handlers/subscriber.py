@@ -1,4 +1,4 @@
-"""What a handler is: a function, the group whose records it is called with, and how."""
+"""Defines a handler: a function, the group whose records it is called with, and its options."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ _MAX_WAIT = 300.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """How a handler is called; every field is a keyword of the decorator.
+    """Holds the options of a handler; every field is a keyword of the decorator.
 
     Attributes:
         topics: names, or patterns of ``*`` and ``?``.
@@ -182,7 +182,7 @@ class Options:
         _require(self.dead_letter not in self.topics, "dead_letter", "is one of the topics the handler reads")
 
     def _check_tenants(self) -> None:
-        """Of a partition in order nothing can pass the record before it."""
+        """Check the tenant options. Fairness reorders records, which ordering by partition forbids."""
         if self.fair_by:
             _require(self.ordering != "partition", "fair_by", "needs ordering key or none")
             _require(not self.settled_before, "fair_by", "needs another semantics than at_most_once")
@@ -192,7 +192,7 @@ class Options:
         _require(self.tenant_concurrency is None, "tenant_concurrency", text)
 
     def _check_at_most_once(self) -> None:
-        """Records are settled before they come: there is nothing to hand back, nor for a key to wait for."""
+        """Refuse the options that need unsettled records: at most once, they are settled before delivery."""
         text = "needs another semantics than at_most_once"
         _require(self.ordering != "key", "ordering", f"by key {text}")
         _require(self.retry is None, "retry", text)
@@ -201,17 +201,17 @@ class Options:
 
     @property
     def settled_before(self) -> bool:
-        """Records are settled before they come here."""
+        """Tell whether records are settled before they are delivered."""
         return self.semantics == "at_most_once"
 
     @property
     def lets_go(self) -> bool:
-        """A partition that moves waits for this member: for its hook, or for records nobody else is given."""
+        """Tell whether a moving partition waits for this member: for its hook, or at-most-once records."""
         return self.on_revoked is not None or (self.settled_before and self.ordering == "partition")
 
     @property
     def capacity(self) -> int:
-        """Records held here at most, those at work included."""
+        """Return the most records held here, those being handled included."""
         if self.prefetch is not None:
             return self.prefetch
         in_bulk = self.ordering == "partition" and not self.settled_before
@@ -219,16 +219,16 @@ class Options:
 
     @property
     def at_once(self) -> int:
-        """Records at work at once, at most."""
+        """Return the most records that are handled at once."""
         return self.concurrency * (self.batch or 1)
 
     @property
     def at_risk(self) -> int:
-        """Records that may be to blame when this process dies, as brokers are told."""
+        """Return how many records may be to blame when this process dies, as reported to brokers."""
         return min(self.at_once, _MAX_CONCURRENCY)
 
     def definition(self) -> bus_pb2.GroupDefinition:
-        """The group as brokers are asked for it: what is not said here is left as it is there.
+        """Build the group definition to send to brokers; unset options stay as the group has them.
 
         Raises:
             InvalidArgumentError: ``start`` is no place to start at.
@@ -254,7 +254,7 @@ class Options:
 
 
 class Handler(Generic[P, R]):
-    """A function and how it is called with records. Made by ``subscriber``; can be called as before.
+    """Wraps a function with its options. Made by ``subscriber``; can be called like the function.
 
     Attributes:
         function: what was decorated.
@@ -309,7 +309,7 @@ class Handler(Generic[P, R]):
 
 @dataclass(frozen=True, slots=True)
 class Subscribe:
-    """The decorator; see ``subscriber``."""
+    """Turns the decorated function into a handler; see ``subscriber``."""
 
     options: Options = field(repr=False)
     on_made: Callable[[Handler[Any, Any]], None] | None = None
@@ -321,7 +321,7 @@ class Subscribe:
         return handler
 
     def then(self, call: Callable[[Handler[Any, Any]], object]) -> Subscribe:
-        """Have this called with the handler, too, once it is made."""
+        """Return a decorator that also passes the new handler to ``call``."""
         before = self.on_made
 
         def made(handler: Handler[Any, Any]) -> None:
@@ -364,7 +364,7 @@ def subscriber(
     tenant_concurrency: int | None = None,
     on_made: Callable[[Handler[Any, Any]], None] | None = None,
 ) -> Subscribe:
-    """A decorator: calls the function with the records of a group. Arguments are those of ``Options``.
+    """Return a decorator that makes a function a handler of a group. Arguments are those of ``Options``.
 
     ::
 

@@ -1,4 +1,4 @@
-"""Threads for handlers that are not coroutines."""
+"""Provides threads for handlers that are not coroutines."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from queue import SimpleQueue
 
 
 class Threads:
-    """Up to ``limit`` threads, started as they are needed.
+    """Runs calls in up to ``limit`` threads, started as they are needed.
 
     Daemons, unlike those of an executor: a handler that hangs must not keep a process alive that has left
     its groups. Not to be used by several threads.
@@ -25,7 +25,7 @@ class Threads:
         self._started = 0
 
     def submit(self, call: Callable[[], None]) -> None:
-        """Call in a thread. The call must not raise; it waits when all threads are busy."""
+        """Run a call in a thread. The call must not raise; it is queued while all threads are busy."""
         self._calls.put(call)
         if not self._idle.acquire(blocking=False) and self._started < self._limit:
             self._started += 1

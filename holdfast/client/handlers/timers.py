@@ -1,4 +1,4 @@
-"""Time as the runner needs it."""
+"""Defines the clock and the timers that the runner needs."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from typing import Protocol
 
 
 class Timer(Protocol):
-    """What is to be called later."""
+    """Stands for a scheduled callback."""
 
     def cancel(self) -> None:
-        """Do not."""
+        """Cancel the callback."""
 
 
 class Timers(Protocol):
-    """Time, in monotonic seconds; an event loop is one."""
+    """Provides monotonic time and scheduled callbacks, as an event loop does."""
 
     def time(self) -> float:
-        """Now."""
+        """Return the current time, in monotonic seconds."""
 
     def call_later(self, delay: float, callback: Callable[[], object], /) -> Timer:
-        """Call it once, in so many seconds."""
+        """Schedule a callback to run once, after ``delay`` seconds."""

@@ -1,4 +1,4 @@
-"""What is to become of a record whose call has ended, as its handler's options and its group have it.
+"""Decides the outcome of a record whose call has ended, by its handler's options and its group.
 
 A call that was cancelled is judged by who cancelled it, not by what it raised: drivers of databases make
 errors of their own of a cancellation. When the program ends, or the record was taken away, the record is
@@ -24,7 +24,7 @@ from holdfast.v1 import bus_pb2
 
 
 class Policy:
-    """What a group does with records that fail.
+    """Holds a group's rules for failed records.
 
     What its handler leaves to the group is known once it has joined.
 
@@ -38,13 +38,13 @@ class Policy:
         self.dead_letter = options.dead_letter
 
     def learn(self, definition: bus_pb2.GroupDefinition) -> None:
-        """The group is defined so."""
+        """Adopt the attempts and the dead-letter topic of the group's definition."""
         self.attempts = definition.retry.max_attempts
         self.dead_letter = definition.dead_letter_topic or None
 
 
 class Verdicts:
-    """The verdicts of one handler."""
+    """Decides the verdicts of one handler's calls."""
 
     def __init__(self, options: Options) -> None:
         self._options = options
@@ -53,7 +53,7 @@ class Verdicts:
         self._said: set[Partition] = set()
 
     def of(self, job: Job, error: BaseException | None, *, stopping: bool) -> Verdict:
-        """What a call that ended so makes of its record.
+        """Return the verdict for a call that returned, or raised ``error``.
 
         A call that was cancelled raises whatever its cancellation makes it raise: that is the record's
         doing only if it says so.
@@ -74,11 +74,11 @@ class Verdicts:
         return classify(error, self._options.fatal, self._options.classify)
 
     def timed_out(self) -> Verdict:
-        """Of a call that took longer than it may."""
+        """Return the verdict for a call that timed out."""
         return Verdict(Outcome.RETRY, f"timeout: not done within {self._options.timeout:g} s")
 
     def unsure(self, job: Job, error: BaseException) -> bool:
-        """A batch has failed, and which of its records is at fault is not known.
+        """Tell whether a batch failed without showing which record is at fault.
 
         What may be handled at most once is not called again, and all of it has failed.
         """
@@ -89,7 +89,7 @@ class Verdicts:
         return not (isinstance(error, HoldfastError) and error.retriable)
 
     def possible(self, record: Record, verdict: Verdict, out: list[Decision]) -> Verdict:
-        """The verdict, as far as this group has it."""
+        """Adapt a verdict to the group: ack if at most once; park a reject without a dead-letter topic."""
         place = f"{record.topic}[{record.partition}]@{record.offset}"
         if self._options.settled_before and verdict.outcome is not Outcome.ACK:
             out.append(gone(place, verdict, record))
@@ -110,7 +110,7 @@ class Verdicts:
 
 
 def gone(place: str, verdict: Verdict, *records: Record) -> Warn:
-    """What was settled before it came was not handled."""
+    """Return the warning that at-most-once records were not handled and are lost."""
     verb = "are" if len(records) > 1 else "is"
     text = f"{place} {verb} lost, as at_most_once has it: {verdict.error or 'not handled'}"
     return Warn(text, records)
