@@ -1,1 +1,1 @@
-"""Part of Holdfast; see the folder's DESIGN.md."""
+"""Decides which records consumers are sent, and when they count as processed; see DESIGN.md."""

@@ -1,4 +1,4 @@
-"""What delivery reports to telemetry: facts, emitted where they happen."""
+"""Defines the events that delivery reports to telemetry; each is emitted where it happens."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from holdfast.trace_context import TraceContext
 
 
 class DeadRecord(NamedTuple):
-    """A record that became a dead letter.
+    """Identifies a record that became a dead letter.
 
     Attributes:
         context: of its trace, if that is sampled.
@@ -24,19 +24,19 @@ class DeadRecord(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class GroupRebalanced:
-    """A group's partitions were shared out anew."""
+    """Reports that a group's partitions were reassigned."""
 
     group: str
     generation: int
     members: int
     partitions: int
     moved: int  # partitions taken from a member that is still there
-    timed_out: int = 0  # of them: it had not ended what it worked on in time
+    timed_out: int = 0  # those of them whose owner had not finished its records in time
 
 
 @dataclass(frozen=True, slots=True)
 class DeliveryPaused:
-    """A partition reached its bound of unacknowledged records."""
+    """Reports that a partition reached its limit of unacknowledged records."""
 
     group: str
     topic: str
@@ -47,7 +47,7 @@ class DeliveryPaused:
 
 @dataclass(frozen=True, slots=True)
 class DeliveryResumed:
-    """The acknowledged prefix moved: a paused partition goes on."""
+    """Reports that a paused partition resumed because its committed offset moved."""
 
     group: str
     topic: str
@@ -56,7 +56,7 @@ class DeliveryResumed:
 
 @dataclass(frozen=True, slots=True)
 class OffsetsTrimmed:
-    """Retention removed records a group had not acknowledged; it goes on at the start."""
+    """Reports that retention removed unacknowledged records; the group goes on at the first one left."""
 
     group: str
     topic: str
@@ -67,7 +67,7 @@ class OffsetsTrimmed:
 
 @dataclass(frozen=True, slots=True)
 class OffsetsCommitted:
-    """Acks became durable on a majority."""
+    """Reports that acks became durable on a majority."""
 
     group: str
     partitions: int
@@ -76,7 +76,7 @@ class OffsetsCommitted:
 
 @dataclass(frozen=True, slots=True)
 class RecordsHeard:
-    """What members of a defined group said of records: they are done with, or given back untouched."""
+    """Reports how many records the members of a defined group acknowledged or released."""
 
     group: str
     acked: int
@@ -85,7 +85,7 @@ class RecordsHeard:
 
 @dataclass(frozen=True, slots=True)
 class RecordsCharged:
-    """The log has it that records of a defined group failed, or are parked.
+    """Reports that failed attempts or parks of a defined group's records became durable.
 
     ``cause`` is one of nack, expired, lost, rejected, parked.
     """
@@ -97,7 +97,7 @@ class RecordsCharged:
 
 @dataclass(frozen=True, slots=True)
 class RecordsDied:
-    """Records of a group became dead letters, in this topic."""
+    """Reports that records of a group became dead letters in ``topic``."""
 
     group: str
     records: int
@@ -107,7 +107,7 @@ class RecordsDied:
 
 @dataclass(frozen=True, slots=True)
 class GroupDisproved:
-    """The log kept refusing what a leader made of a group, which is read anew; ``reason`` is the error's."""
+    """Reports that a group is reloaded because the log kept refusing its operations for ``reason``."""
 
     group: str
     reason: str
@@ -115,7 +115,7 @@ class GroupDisproved:
 
 @dataclass(frozen=True, slots=True)
 class AcksRefused:
-    """An ack was refused; ``reason`` is the error's."""
+    """Reports that an ack was refused; ``reason`` is the error's."""
 
     group: str
     reason: str
@@ -123,7 +123,7 @@ class AcksRefused:
 
 @dataclass(frozen=True, slots=True)
 class RecordsDelivered:
-    """A message left for a consumer (``group`` set) or a replay (``group`` empty)."""
+    """Reports a message sent to a consumer (``group`` set) or a replay (``group`` empty)."""
 
     group: str
     topic: str
@@ -133,7 +133,7 @@ class RecordsDelivered:
 
 @dataclass(frozen=True, slots=True)
 class SessionEnded:
-    """A consumer's session is over; ``reason`` is empty after an orderly end."""
+    """Reports the end of a consumer's session; ``reason`` is empty after an orderly end."""
 
     group: str
     consumer: str
@@ -142,7 +142,7 @@ class SessionEnded:
 
 @dataclass(frozen=True, slots=True)
 class BatchDamaged:
-    """A stored batch failed its CRC on the read path and was not served."""
+    """Reports that a stored batch failed its CRC on the read path and was not served."""
 
     topic: str
     partition: int

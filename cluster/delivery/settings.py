@@ -1,4 +1,4 @@
-"""Bounds of delivery; every one has a default that suits a small cluster."""
+"""Defines the limits of delivery; each has a default that suits a small cluster."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class DeliverySettings:
-    """How much a broker holds and sends on behalf of readers and consumers."""
+    """Limits how much a broker holds and sends on behalf of readers and consumers."""
 
     #: Records of a partition handed out beyond its gap-free acked prefix; at the
     #: bound that partition's delivery pauses until the prefix moves.
@@ -45,8 +45,8 @@ class DeliverySettings:
     #: Index rows looked at in one read transaction, so that a reader that skips
     #: a long stretch lets others run.
     max_rows_per_read: int = 4_096
-    #: How long acks wait for company before they are proposed, in seconds: those of members of protocol 0,
-    #: and what somebody waits for (at most once, records are sent when they are settled).
+    #: How long acks are batched before they are proposed, in seconds: those of members of protocol 0, and
+    #: those that somebody waits for (at most once, records are sent when they are settled).
     commit_delay: float = 0.005
     #: The same for all else that members of defined groups settle: nobody waits for it but ``settled()``.
     #: Twice the delay halves the entries, which cost three brokers more than what is in them: with 64
@@ -70,13 +70,13 @@ class DeliverySettings:
     repair_wait: float = 2.0
     #: Decoded batches kept for members that are handed single records of them.
     batch_cache_bytes: int = 32 << 20
-    #: Until a member has been told how often to say something, the broker does so this often, in seconds.
+    #: The broker's heartbeat interval until a member has been told the group's, in seconds.
     first_heartbeat: float = 1.0
     #: Concurrent Replay calls on this node.
     max_replays: int = 1_000
     #: Bound of one proposal or barrier made on behalf of a session, in seconds.
     call_timeout: float = 5.0
-    #: How long what a member was handed stays with it after its stream has ended, in seconds.
+    #: How long a member keeps its leases after its stream has ended, in seconds.
     rejoin: float = 1.5
-    #: How long a member may take to end what runs in a partition that moves, in seconds.
+    #: How long a member may take to finish its records of a partition that moves, in seconds.
     handover: float = 30.0

@@ -1,1 +1,1 @@
-"""Records that failed for good: made, read, redriven."""
+"""Builds, lists and redrives dead letters: records that failed for good."""

@@ -1,8 +1,7 @@
-"""Dead letters: records a group gave up, as records of a dead-letter topic.
+"""Builds and parses dead letters: records that a group gave up on, kept in a dead-letter topic.
 
-A dead letter is the record as it was, key, value, time and headers, and behind
-its headers what became of it (``holdfast.headers``). Nothing else is kept of
-it: whoever reads the topic reads everything there is to know.
+A dead letter is the original record (key, value, time and headers) with added headers that describe the
+failure (``holdfast.headers``). Nothing is stored elsewhere: the topic has all there is to know.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from holdfast.records import DEFAULT_LIMITS, BatchLimits, DecodedBatch, encode_b
 from holdfast.storage.retries import MAX_ERRORS, cut
 from holdfast.v1 import log_pb2
 
-#: The last to be left out of a dead letter for want of room.
+#: These headers are dropped last when a dead letter is too large.
 _KEPT = (names.TRACEPARENT, names.TRACESTATE)
 
 _MAX_NUMBER = (1 << 63) - 1
@@ -28,12 +27,12 @@ Header = tuple[str, bytes]
 
 
 def group_of(topic: str) -> str:
-    """The hidden group of a dead-letter topic: what it has not settled is listed."""
+    """Return the name of a dead-letter topic's hidden group, whose unsettled records are the listed ones."""
     return HIDDEN_PREFIX + topic
 
 
 class Plain(msgspec.Struct, frozen=True, gc=False):
-    """A record by itself."""
+    """Holds a single record, outside any batch."""
 
     key: bytes  # empty: none
     value: bytes
@@ -42,12 +41,12 @@ class Plain(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def size(self) -> int:
-        """Bytes, as limits count them."""
+        """Return the record's size in bytes, as limits count it."""
         return len(self.key) + len(self.value) + _size(self.headers)
 
 
 class Death(msgspec.Struct, frozen=True, kw_only=True):
-    """Where a record was given up, and why; times in microseconds since the Unix epoch."""
+    """Describes where and why a record was given up; times are microseconds since the Unix epoch."""
 
     group: str
     topic: str
@@ -61,7 +60,7 @@ class Death(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Letter(msgspec.Struct, frozen=True):
-    """A dead letter read back. A record that is none has an empty group."""
+    """Holds a parsed dead letter. For an ordinary record, ``death.group`` is empty."""
 
     death: Death
     redrives: int  # how often the record had been redriven before
@@ -71,11 +70,11 @@ class Letter(msgspec.Struct, frozen=True):
 def make(
     record: Plain, death: Death, *, limits: BatchLimits = DEFAULT_LIMITS, max_record_bytes: int = 0
 ) -> Plain:
-    """The dead letter of a record.
+    """Build the dead letter of a record.
 
-    What does not fit is left out, and said: headers beyond their number; then errors, oldest
-    first, and headers from the last one on, until the bytes fit. Never the value: a record
-    whose value alone is too large for the topic is stored all the same.
+    Parts that do not fit are dropped, and a header counts them: first headers beyond the allowed number; then
+    errors, oldest first, and headers from the last one on, until the bytes fit. The value is never cut: a
+    record whose value alone is too large for the topic is stored all the same.
 
     Args:
         limits: what readers may expect of any record.
@@ -110,7 +109,7 @@ def make(
 
 
 def read(record: Plain) -> Letter:
-    """The dead letter a record is. What is malformed in it, by another's hand, is left out."""
+    """Parse a record as a dead letter, ignoring malformed headers that another producer may have written."""
     found: dict[str, str] = {}
     own: list[Header] = []
     for name, value in record.headers:
@@ -134,15 +133,15 @@ def read(record: Plain) -> Letter:
 
 
 def redrives_of(headers: Iterable[Header]) -> int:
-    """How often the record with these headers has been redriven."""
+    """Return how often the record with these headers has been redriven."""
     return _number(_last(headers, names.REDRIVE_COUNT), (1 << 32) - 1)
 
 
 def redriven(letter: Letter, *, for_group: bool) -> Plain:
-    """The record as it is published again.
+    """Build the record that a redrive publishes.
 
-    It says where it was published first, however often it has died since: that is what it is known by
-    to those who keep account of what they have handled.
+    Its headers name the place where it was first published, however often it has failed since: consumers that
+    deduplicate identify it by that place.
 
     Args:
         for_group: only that group is to handle it.
@@ -166,18 +165,18 @@ def redriven(letter: Letter, *, for_group: bool) -> Plain:
 
 
 def partition_of(record: Plain, origin: int, partitions: int) -> int:
-    """Where a record goes in a topic of so many partitions: by its key, or where it was."""
+    """Choose a record's partition in the target topic: by its key, or else by its original partition."""
     return partition_for(record.key, partitions) if record.key else origin % partitions
 
 
 def column(batch: DecodedBatch, at: int) -> Plain:
-    """One record of a batch."""
+    """Return the record at index ``at`` of a batch."""
     found = batch.headers[at] if batch.has_headers else ()
     return Plain(batch.keys[at], batch.values[at], batch.timestamps_us[at], tuple(found or ()))
 
 
 def append_op(topic_id: int, placed: Sequence[tuple[int, Plain]]) -> tuple[log_pb2.AppendOp, list[bytes]]:
-    """An operation that appends records to partitions, and its batches, one per partition.
+    """Build an operation that appends records to partitions, and its batches, one per partition.
 
     Records of one partition keep their order.
     """
@@ -207,7 +206,7 @@ def append_op(topic_id: int, placed: Sequence[tuple[int, Plain]]) -> tuple[log_p
 
 
 def _fixed(death: Death, redrives: int) -> list[Header]:
-    """What is never left out; some 700 bytes at most, mostly names."""
+    """Return the headers that are never dropped: some 700 bytes at most, mostly names."""
     facts: tuple[tuple[str, Any], ...] = (
         (names.DEAD_GROUP, death.group),
         (names.DEAD_TOPIC, death.topic),
@@ -223,7 +222,7 @@ def _fixed(death: Death, redrives: int) -> list[Header]:
 
 
 def _drop(own: list[Header]) -> None:
-    """Leave out the last header that is not ours and not the trace; when there is no such, the last."""
+    """Drop the last header that is neither a redrive nor a trace header; failing that, the very last."""
     for at in range(len(own) - 1, -1, -1):
         name = own[at][0]
         if name not in _KEPT and not name.startswith(names.REDRIVE):

@@ -1,4 +1,4 @@
-"""A record that has had its last attempt, as an append to the group's dead-letter topic."""
+"""Turns a record that has had its last attempt into an append to the group's dead-letter topic."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from holdfast.trace_context import sampled_context
 
 
 class DeadLetterMaker:
-    """Makes dead letters of what the log holds and of what rows say; see ``context.DeadLetters``.
+    """Builds dead letters from stored records and their retry rows; implements ``context.DeadLetters``.
 
     Args:
         cache: decoded batches of this node.
@@ -36,7 +36,7 @@ class DeadLetterMaker:
         attempts: int,
         stamp_us: int,
     ) -> DeadLetter | None:
-        """The dead letter of a record; None: the record was trimmed.
+        """Build the dead letter of a record; return None if retention has removed the record.
 
         Raises:
             UnknownTopicError: the dead-letter topic is gone.

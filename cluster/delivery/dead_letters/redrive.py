@@ -1,6 +1,6 @@
-"""Listing dead letters, and the steps that take them off the list.
+"""Lists dead letters, and builds the transactions that redrive or discard them.
 
-What is listed is what the hidden group of the topic has not settled; redriving and
+A dead letter is listed until the topic's hidden group has settled it; redriving and
 discarding settle it, by transactions. No clock, no I/O but a reader.
 
 A redriven record is published to its topic again, and marked for the group that gave it up. To bring it
@@ -27,9 +27,9 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
 
-#: Redriven so often, a record is not redriven again without force.
+#: After this many redrives, a record is redriven only by force.
 MAX_REDRIVES = 3
-#: How long the answer of a step is known, in milliseconds: longer than a step is tried for.
+#: How long the result of a step is kept, in milliseconds: longer than a step is retried.
 KEEP_MS = 60_000
 
 #: Index rows looked at for one page.
@@ -37,7 +37,7 @@ _MAX_ROWS = 1_024
 
 
 class Found(msgspec.Struct, frozen=True):
-    """A dead letter and where it lies."""
+    """Holds a dead letter and its position in the dead-letter topic."""
 
     partition: int
     offset: int
@@ -47,7 +47,7 @@ class Found(msgspec.Struct, frozen=True):
 
 @dataclass(slots=True)
 class Page:
-    """Some dead letters of a partition, and where the next page begins."""
+    """Holds one page of a partition's dead letters, and the offset of the next page."""
 
     next_offset: int
     found: list[Found] = field(default_factory=list)
@@ -57,7 +57,7 @@ class Page:
 def read_page(
     reader: Reader, ref: PartitionRef, offset: int, end: int, max_records: int, max_bytes: int
 ) -> Page | None:
-    """The dead letters listed from ``offset`` on, before ``end``; None when the topic is gone.
+    """Read a page of the dead letters listed from ``offset`` up to ``end``; None if the topic is gone.
 
     A page may be empty and not the last.
 
@@ -88,7 +88,7 @@ def read_page(
 
 
 class Filter(msgspec.Struct, frozen=True):
-    """Which dead letters are meant: those that fit everything that is set."""
+    """Selects the dead letters that match every field that is set."""
 
     group: str = ""
     origin_topic: str = ""
@@ -127,7 +127,7 @@ class Filter(msgspec.Struct, frozen=True):
 
 
 class GroupFacts(msgspec.Struct, frozen=True):
-    """What the loop guard knows of a group."""
+    """Holds the facts about a group that are needed to detect a redrive loop."""
 
     generation: int = 0  # 0: there is no such group
     definition: Definition | None = None
@@ -144,12 +144,12 @@ class GroupFacts(msgspec.Struct, frozen=True):
 
 
 class Redrive(msgspec.Struct, frozen=True):
-    """Where dead letters go.
+    """Decides where dead letters are redriven to, and builds the transactions.
 
     Attributes:
         dead: the dead-letter topic.
         to: the topic all go to; empty: each one's origin.
-        force: redrive what has come back before.
+        force: also redrive records that failed again after a redrive.
     """
 
     dead: TopicRow
@@ -160,7 +160,7 @@ class Redrive(msgspec.Struct, frozen=True):
         return self.to or letter.death.topic
 
     def refusal(self, found: Found, target: TopicRow | None, facts: GroupFacts) -> HoldfastError | None:
-        """Why a dead letter stays where it is; None: it may go."""
+        """Return the error that forbids redriving a dead letter, or None if it may be redriven."""
         letter = found.letter
         name = self.target(letter)
         place = {"topic": self.dead.name, "partition": str(found.partition), "offset": str(found.offset)}
@@ -201,7 +201,7 @@ class Redrive(msgspec.Struct, frozen=True):
         targets: Mapping[str, TopicRow],
         facts: Mapping[str, GroupFacts],
     ) -> tuple[log_pb2.Op, list[bytes]]:
-        """One transaction: the records go to their targets and off the list."""
+        """Build one transaction that publishes the records to their targets and takes them off the list."""
         op = settle_step(self.dead, chosen, self.to)
         batches: list[bytes] = []
         by_target: dict[str, list[Found]] = {}
@@ -224,10 +224,10 @@ class Redrive(msgspec.Struct, frozen=True):
 
 
 def settle_step(dead: TopicRow, chosen: Iterable[Found], to: str | None = None) -> log_pb2.Op:
-    """A transaction that takes dead letters off the list, and does nothing else so far.
+    """Build a transaction that takes dead letters off the list; the caller may add appends.
 
-    Its id follows from what it takes and where that goes: a step that is tried again is the same
-    transaction, and no two that differ have one id.
+    Its id is a hash of the offsets and the target: a retried step is the same transaction, and different
+    steps have different ids.
 
     Args:
         to: where they go, see ``Redrive``; None: nowhere.
@@ -247,7 +247,7 @@ def settle_step(dead: TopicRow, chosen: Iterable[Found], to: str | None = None) 
 
 
 def runs_of(offsets: Sequence[int]) -> tuple[int, list[int]]:
-    """Offsets, ascending and at least one, as base and runs: gap, length, gap, length, ..."""
+    """Encode ascending offsets, at least one, as a base and runs: gap, length, gap, length, ..."""
     base = first = offsets[0]
     runs: list[int] = []
     end = base  # of the run before
@@ -260,7 +260,7 @@ def runs_of(offsets: Sequence[int]) -> tuple[int, list[int]]:
 
 
 def still_listed(reader: Reader, dead: TopicRow, chosen: Iterable[Found]) -> list[Found]:
-    """Those that nobody has taken off the list."""
+    """Return those of the chosen dead letters that are still listed."""
     group = dead_letters.group_of(dead.name)
     listed: dict[int, tuple[int, _Settled]] = {}
     left = []
@@ -276,7 +276,7 @@ def still_listed(reader: Reader, dead: TopicRow, chosen: Iterable[Found]) -> lis
 
 
 class _Settled:
-    """Which offsets of a flow are settled above its floor."""
+    """Looks up which offsets of a flow are settled above its floor."""
 
     def __init__(self, reader: Reader, flow: bytes) -> None:
         self._reader = reader
@@ -291,7 +291,7 @@ class _Settled:
 
 
 def _add(page: Page, item: Slice, partition: int, settled: _Settled) -> None:
-    """Add what of a slice is listed."""
+    """Add the unsettled records of a slice to the page."""
     wanted = [offset for offset in range(item.first, item.last + 1) if offset not in settled]
     if not wanted:
         return

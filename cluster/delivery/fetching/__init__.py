@@ -1,1 +1,1 @@
-"""Which records a member is sent next."""
+"""Chooses the records that a member is sent next."""

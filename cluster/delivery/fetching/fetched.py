@@ -1,4 +1,4 @@
-"""What goes to a member in one message: stored batches as they are, and batches cut from them."""
+"""Packs the records of one delivery: stored batches as they are, and new batches cut from them."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.records import encode_batch
 from holdfast.storage.partitions import IndexRow
 
-#: A part of a batch larger than this, in bytes, that is less than half of it is cut out.
+#: If less than half of a batch larger than this many bytes is wanted, that part is cut out.
 LARGE_BATCH = 16 << 10
 #: Shorter runs, such as a record that is retried, do not pay for encoding their whole batch.
 _LONG_RUN = 8
 
 
 class Picked(NamedTuple):
-    """A ``SparseBatch``: some records of a partition, as a batch of exactly these."""
+    """Holds selected records of a partition, encoded as a batch of their own (a ``SparseBatch``)."""
 
     flow: Flow
     offsets: list[int]  # ascending
@@ -31,25 +31,25 @@ class Picked(NamedTuple):
     batch: bytes  # a serialised RecordBatch
 
     def runs(self) -> tuple[int, list[int]]:
-        """``base`` and ``runs`` of the message."""
+        """Return the offsets as the message's ``base`` and ``runs``."""
         return runs_of(ranges_from(self.offsets))
 
 
 @dataclass(slots=True)
 class Fetched:
-    """One delivery. A flow has stored batches in it or a cut one, never both.
+    """Holds one delivery: for each flow either stored batches or a cut batch, never both.
 
-    Without records it says: nothing was found yet, there is more to look through, or
-    something was come to that is due; let others run, then ask again.
+    An empty delivery means that there is more to scan, or that the cursor reached a retry that is due. The
+    caller lets other tasks run, then fetches again.
     """
 
-    #: Of all records in it; 0: they are leased to nobody.
+    #: The lease number of all its records; 0: they are not leased.
     lease: int = 0
     whole: list[tuple[Flow, list[Slice]]] = field(default_factory=list)
     sparse: list[Picked] = field(default_factory=list)
     records: int = 0
     bytes: int = 0
-    #: ``at_most_once``: settled by this hand-out. To be proposed; nothing is sent before that is durable.
+    #: ``at_most_once``: the ranges that this delivery settles. It is sent only once they are durable.
     spent: list[tuple[Flow, Range]] = field(default_factory=list)
 
     def add_whole(self, flow: Flow, slices: list[Slice]) -> None:
@@ -69,7 +69,7 @@ Pick = tuple[int, Columns]  # an offset, and the batch that holds it
 
 
 def cut(flow: Flow, picks: list[Pick]) -> Picked:
-    """A batch of these records of a flow; sorts them by offset."""
+    """Encode the picked records of a flow as one batch; sorts ``picks`` by offset."""
     picks.sort(key=_OFFSET)
     offsets = list(map(_OFFSET, picks))
     first = picks[0][1]
@@ -94,7 +94,7 @@ def cut(flow: Flow, picks: list[Pick]) -> Picked:
 
 
 def _of_one(columns: Columns, offsets: list[int]) -> bytes:
-    """Records of one stored batch, the common case, column by column."""
+    """Encode records that come from one stored batch, the common case, column by column."""
     first, end = offsets[0] - columns.base, offsets[-1] + 1 - columns.base
     taken: Callable[[Any], Any]
     if end - first == len(offsets):
@@ -124,7 +124,7 @@ def _of_several(picks: list[Pick]) -> bytes:
 
 
 def as_slices(picks: list[Pick], stored: Mapping[Columns, bytes]) -> list[Slice]:
-    """The same as stored batches, one for each run of records: for clients that know nothing else."""
+    """Return the picks as slices of stored batches, one per run, for clients without sparse batches."""
     picks.sort(key=_OFFSET)
     slices: list[Slice] = []
     for offset, columns in picks:
@@ -137,5 +137,5 @@ def as_slices(picks: list[Pick], stored: Mapping[Columns, bytes]) -> list[Slice]
 
 
 def is_small_part(row: IndexRow, records: int) -> bool:
-    """Tell whether so many records are worth cutting out, for most of their batch is not wanted."""
+    """Tell whether ``records`` is so small a part of a large batch that it is worth cutting out."""
     return row.length > LARGE_BATCH and 2 * records < row.count

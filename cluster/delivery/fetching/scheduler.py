@@ -1,7 +1,7 @@
-"""What a member is sent next: nothing else decides it.
+"""Decides which records a member is sent next.
 
-Of each of its flows, by turns: what failed and is due, then what became free,
-then what has not been read. Records that a member died of travel alone.
+The member's flows take turns. In each, due retries go first, then records that were released or whose key
+became free, then unread records. A suspect, a record that may have killed a member, is sent alone.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from holdfast.cluster.group_definition import Ordering
 from holdfast.storage import partitions
 from holdfast.storage.port import Reader
 
-#: Decoding a batch takes as long as so many claims, and one more for each so many bytes of it in memory.
+#: The cost of decoding a batch, in claims: a fixed part, and one more per this many bytes in memory.
 _BATCH_CLAIMS = 5
 _BYTES_PER_CLAIM = 8 << 10
 
 
 @dataclass(slots=True)
 class Effort:
-    """What the claims of one hello may still cost: nobody here knows whether its member was given them.
+    """Bounds the work spent on the claims of one hello, which the leader has no way to verify.
 
     Attributes:
         claims: records that may be looked at, some 10 us for each. Those left out are handed out again.
@@ -45,13 +45,13 @@ def next_delivery(
     now: float,
     stamp_us: int,
 ) -> Fetched | None:
-    """Choose what ``holder`` is sent next, and hand it out.
+    """Choose the next records for ``holder``, and lease them to it.
 
-    It takes the credits, and keeps ``lease``, ``turn``, ``alone`` and ``linger_until`` of the holder,
-    ``aside`` of the group, ``pause`` and ``at_end`` of the flows.
+    Spends the holder's credits, and updates ``lease``, ``turn``, ``alone`` and ``linger_until`` of the
+    holder, ``aside`` of the group, and ``pause`` and ``at_end`` of the flows.
 
-    A member that is given nothing may be waited for by others: when a suspect comes up, every member
-    of the group has to be asked anew, and so when one leaves.
+    Other members may depend on one that is given nothing. So the caller has to fetch again for every member
+    when a suspect comes up, and when a member leaves.
 
     Args:
         room: bytes of a message; a first record or batch goes whatever its size.
@@ -90,15 +90,15 @@ def take_up(
     ahead: int | None = None,
     effort: Effort | None = None,
 ) -> list[Range]:
-    """``holder`` is back on another stream and still works on these; which of them stay its own.
+    """Lease to a reconnected member the records that it claims to work on; return those it keeps.
 
-    See ``Flow.hold``. What lies beyond the log is not looked at. Whether a claim is within ``max_unacked``
-    is not asked: an earlier leader's floor went ahead of the log with every ack it heard, and what it
-    handed out with it.
+    ``Flow.hold`` decides. Claims beyond the end of the log are ignored. They are not checked against
+    ``max_unacked``: an earlier leader moved its floor with every ack, ahead of the log, and delivered records
+    accordingly.
 
     Args:
-        ahead: how far from the floor records can be settled. Of a group that was sought since, a member may
-            still have others: their acks would be refused, and with them all that goes along.
+        ahead: how far from the floor records can be settled. After a seek of the group, a member may
+            still have others: their acks would be refused, and with them the whole operation.
         effort: shared by all partitions of a hello; None: this is the only one.
 
     Raises:
@@ -132,7 +132,10 @@ def take_up(
 
 
 def _stands_aside(group: Delivering, holder: Holder, flows: Sequence[Flow], stamp_us: int) -> bool:
-    """The member takes a suspect next, and nothing until it is idle."""
+    """Tell whether the member is reserved for a suspect, reserving it if one waits and no other is.
+
+    A reserved member is sent nothing until it has no records in flight.
+    """
     waits = any(flow.next_suspect(holder, stamp_us) is not None for flow in flows if len(flow.retrying))
     if group.definition.ordering == Ordering.PARTITION:
         return waits  # nobody else could take it

@@ -1,4 +1,4 @@
-"""One fetch of a member: reads what it may be given, leases it to the member, and packs it."""
+"""Runs one fetch for a member: reads the records that it may have, leases them, and packs them."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ from holdfast.storage import partitions
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
-#: Records looked at in one call without handing any out; then others run first.
+#: How many records one call may pass over before it lets other tasks run.
 MOST_LOOKED_AT = 16_384
-#: Finding the tenant of a record takes as long as so many looks.
+#: Finding a record's tenant costs as much as passing over this many records.
 _TENANT_LOOKS = 4
-#: Runs given back that are shorter than this go out together, cut.
+#: Released runs shorter than this are sent together, in a cut batch.
 _SHORT_RUN = 64
 
 
 class Delivering(Protocol):
-    """What dispatch has to know of a group."""
+    """Describes the parts of a group that the scheduler uses."""
 
-    #: The member that takes suspects, one after the other, and nothing else; dispatch keeps it.
+    #: The member that is reserved for suspects, one at a time; the scheduler sets it.
     aside: Holder | None
 
     @property
@@ -44,22 +44,22 @@ class Delivering(Protocol):
     def settings(self) -> DeliverySettings: ...
 
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
-        """The flows it may be sent records of now, idle ones left out or not; in an order that lasts."""
+        """Return the flows that may serve a member now, in a stable order; idle ones are optional."""
         ...
 
     def tell(self, effect: Effect) -> None:
-        """Take note; it is called in the middle of a hand-out, and must not change flows or members."""
+        """Queue an effect for later. It comes during a fetch, so flows and members must not change."""
         ...
 
 
 class Selection:
-    """One call of ``next_delivery``.
+    """Selects the records for one call of ``next_delivery``.
 
-    Whatever reads, and so may fail, comes before what it reads is leased.
+    Records are read before they are leased, because reading may fail.
 
     Args:
         room: bytes of the message.
-        lingered: until when a batch was to wait for credits, when one was.
+        lingered: the deadline of a batch that already waits for credits; None: none waits.
     """
 
     def __init__(
@@ -83,7 +83,7 @@ class Selection:
         self._lingered = lingered
         self._looked_at = 0
         self._came_to_due = False  # the cursor came to a record that failed and is due
-        self._end = 0  # of the flow at hand: its log's
+        self._end = 0  # the log end of the current flow
         self._lease = holder.lease + 1
         self._fetched = Fetched()
         #: Stored batches of picks, for a client that takes no others.
@@ -92,7 +92,7 @@ class Selection:
     # -- the whole ----------------------------------------------------------
 
     def suspect(self, flows: Sequence[Flow]) -> Fetched | None:
-        """One record that a member died of, and nothing else."""
+        """Lease one suspect to the member, as a delivery of its own."""
         for flow in flows:
             if not self._look_at(flow):
                 continue
@@ -104,7 +104,7 @@ class Selection:
         return None
 
     def from_all(self, flows: Sequence[Flow]) -> Fetched | None:
-        """What there is, of one flow after the other, up to credits and bytes."""
+        """Lease records from each flow in turn, until credits or bytes run out."""
         holder = self._holder
         turn = holder.turn % len(flows)
         for at in (*range(turn, len(flows)), *range(turn)):
@@ -117,13 +117,13 @@ class Selection:
             except DamagedRowError:
                 if not self._fetched.records:
                     raise
-                break  # what is whole goes first; the damaged one is next
+                break  # send the intact records first; the next fetch raises
             holder.turn = at + 1
         return self._done()
 
     @property
     def _left(self) -> int:
-        """Bytes left of the message."""
+        """Return how many bytes of the message are left."""
         return self._room - self._fetched.bytes
 
     def _done(self) -> Fetched | None:
@@ -141,7 +141,7 @@ class Selection:
     # -- one flow -----------------------------------------------------------
 
     def _look_at(self, flow: Flow) -> bool:
-        """Move the flow past what retention removed; False when there is nothing to hand out of it."""
+        """Move the flow past records that retention removed; return False if it is idle or deleted."""
         if flow.idle:
             return False
         state = partitions.read_state(self._reader, *flow.key)
@@ -162,8 +162,8 @@ class Selection:
             suspect = flow.next_suspect(self._holder, self._stamp_us) if failed else None
             if not self._picks(flow) and isinstance(flow, UnorderedFlow):
                 self._run(flow, flow.front())
-            # Under a new leader a record that failed has its turn once the cursor has come to it. That is
-            # after what is due was picked: the member asks again, for nothing else may have it ask.
+            # Under a new leader a failed record becomes eligible only when the cursor reaches it, which is
+            # after due records were picked. Have the member fetch again: nothing else may wake it.
             if failed:
                 self._came_to_due |= flow.retrying.next_due(self._stamp_us) is not None or (
                     suspect is None and flow.next_suspect(self._holder, self._stamp_us) is not None
@@ -183,7 +183,7 @@ class Selection:
     # -- picks --------------------------------------------------------------
 
     def _pick_one(self, flow: Flow, offset: int) -> None:
-        """A record that failed, by itself."""
+        """Lease a single failed record, and add it to the delivery."""
         columns = self._columns(flow, offset)
         if isinstance(flow, FairFlow):
             flow.limits.set_time(self._now)
@@ -192,7 +192,7 @@ class Selection:
         self._send(flow, [(offset, columns)])
 
     def _picks(self, flow: KeyedFlow | UnorderedFlow) -> bool:
-        """Hand out what goes record by record; True when there was any."""
+        """Lease the records that are chosen one by one; return whether there were any."""
         picks: list[Pick] = []
         try:
             if isinstance(flow, FairFlow):
@@ -215,7 +215,7 @@ class Selection:
         return len(picks) < self._holder.credits and used < self._left
 
     def _pick_due(self, flow: Flow, picks: list[Pick]) -> int:
-        """What failed and is due; how many bytes that is."""
+        """Pick the failed records that are due, and return their size in bytes."""
         used = 0
         while self._fits(picks, used):
             offset = flow.retrying.next_due(self._stamp_us)
@@ -228,7 +228,7 @@ class Selection:
         return used
 
     def _pick_ready(self, flow: KeyedFlow, picks: list[Pick], used: int) -> int:
-        """The first records of queues that opened, and what was given back."""
+        """Pick released records and the heads of ready key queues; return the bytes used so far."""
         most = self._holder.credits - len(picks)
         found, size = flow.pick_ready(
             lambda offset: self._columns(flow, offset), self._holder, self._lease, most, self._left - used
@@ -237,7 +237,7 @@ class Selection:
         return used + size
 
     def _pick_returned(self, flow: UnorderedFlow, picks: list[Pick], used: int) -> None:
-        """Short runs that were given back; a long one, or a fresh one, goes by itself."""
+        """Pick short runs of released records; long or unread runs are left to ``_run``."""
         while flow.returned and self._fits(picks, used):
             run = flow.front()
             if run.fresh or run.stop is None or run.stop - run.first >= _SHORT_RUN:
@@ -249,7 +249,7 @@ class Selection:
             used += sum(columns.size_of(offset - columns.base) for offset, columns in found)
 
     def _pick_fresh(self, flow: KeyedFlow, picks: list[Pick], used: int) -> None:
-        """What has not been read, from the cursor on, as far as its queues are free."""
+        """Pick unread records from the cursor on, as far as their keys are free."""
         while self._fits(picks, used) and self._looked_at < MOST_LOOKED_AT:
             at, room = flow.cursor, flow.room
             flow.at_end = at >= self._end
@@ -264,7 +264,7 @@ class Selection:
             self._looked_at += flow.cursor - at - len(offsets)
 
     def _pick_in_turn(self, flow: FairFlow, picks: list[Pick]) -> None:
-        """What waits, a record of one tenant after the other; then what has not been read."""
+        """Pick waiting records, one per tenant in turn, and read on when they run out."""
         flow.limits.set_time(self._now)
         used = 0
         while self._fits(picks, used) and self._looked_at < MOST_LOOKED_AT:
@@ -289,7 +289,7 @@ class Selection:
             self._looked_at += _TENANT_LOOKS * (flow.cursor - at)
 
     def _columns(self, flow: Flow, offset: int) -> Columns:
-        """The batch that holds a record.
+        """Return the decoded batch that holds a record.
 
         Raises:
             DamagedRowError: it is damaged.
@@ -309,7 +309,7 @@ class Selection:
     # -- runs ---------------------------------------------------------------
 
     def _run(self, flow: OrderedFlow | UnorderedFlow, run: Run) -> None:
-        """Stored batches, from the run's first record on, untouched."""
+        """Lease records from the start of a run: as stored batches, or cut out of a large one."""
         holder = self._holder
         most = min(holder.credits, flow.room) if run.fresh else holder.credits
         if most <= 0:
@@ -366,7 +366,7 @@ class Selection:
         return False
 
     def _cut_out(self, flow: OrderedFlow | UnorderedFlow, first: int, end: int) -> None:
-        """A small part of a large batch, as a batch of its own."""
+        """Lease a small part of a large batch, and encode it as a batch of its own."""
         columns = self._columns(flow, first)
         self._take(flow, first, end)
         self._fetched.add_sparse(cut(flow, list(zip(range(first, end), repeat(columns)))))

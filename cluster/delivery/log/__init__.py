@@ -1,1 +1,1 @@
-"""What groups read: records, positions, their own rows."""
+"""Reads records, positions and the stored rows of groups."""

@@ -1,4 +1,4 @@
-"""How far the groups that a topic limits are behind in it: read in bounded steps, a function of rows."""
+"""Computes the backlog of each group for which a topic has a limit, from stored rows, in bounded steps."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from holdfast.storage.topics import TopicRow
 
 
 class Backlog(NamedTuple):
-    """One group in one topic; times are those of appends, in microseconds since the Unix epoch.
+    """Holds one group's backlog in one topic; times are append times, in microseconds since the Unix epoch.
 
     Attributes:
         reads: whether it reads the topic.
-        records: neither settled nor parked. Whoever parks a record waits for something else than consumers.
+        records: neither settled nor parked. A parked record does not wait for consumers.
         oldest_us: of the oldest of them; 0: there are none.
         newest_us: of the last record of the topic; 0: there never was any.
         done: records that do not wait any more; grows as the group settles.
@@ -46,7 +46,7 @@ class BacklogReading:
         self.found: list[Backlog] = []
 
     def step(self, reader: Reader, rows: int) -> bool:
-        """Read on for about so many rows; True: all is read, see ``found``.
+        """Read about ``rows`` more rows; return True when ``found`` is complete.
 
         Raises:
             DamagedRowError: a row that is needed is damaged.
@@ -84,7 +84,7 @@ class BacklogReading:
 
 
 def read_backlogs(reader: Reader, topic: TopicRow) -> list[Backlog]:
-    """Read them all at once, by group.
+    """Read all backlogs of a topic at once, one per group.
 
     Raises:
         DamagedRowError: a row that is needed is damaged.

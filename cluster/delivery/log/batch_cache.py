@@ -1,4 +1,4 @@
-"""Decoded batches of one node: what is picked record by record is decoded once, not once per record."""
+"""Caches a node's decoded batches, so that picking single records decodes each batch only once."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from holdfast.records import BatchCutter, DecodedBatch, Headers, decode_batch
 from holdfast.storage import partitions
 from holdfast.storage.port import Reader
 
-#: What a record takes beside its bytes: three objects, their places in lists, a hash.
+#: The memory that a record takes beside its bytes: three objects, their list slots, a hash.
 _RECORD_OVERHEAD = 200
-#: What a record's own frame takes in a message, about.
+#: The approximate bytes of a record's framing in a message.
 _FRAME = 16
 #: Records up to this average size are kept encoded as well. For larger ones that would save little time.
 _SMALL = 512
 
 
 class TenantColumn:
-    """Whose the records of a stored batch are; ``base`` up to, not including, ``end``.
+    """Holds the tenant of each record of a stored batch, from ``base`` up to, not including, ``end``.
 
     Args:
         fair_by: see ``Definition``.
@@ -41,11 +41,11 @@ class TenantColumn:
         self.tenants = list(map(tenant_of, names))
 
     def tenant_at(self, offset: int) -> int:
-        """The tenant of a record."""
+        """Return the tenant of a record."""
         return self.tenants[offset - self.base]
 
     def queue_id_at(self, offset: int) -> int:
-        """The queue of a record's key within its tenant; 0: it has no key."""
+        """Return the id of a record's key queue within its tenant; 0 if it has no key."""
         place = offset - self.base
         return (
             0 if self._keys is None else queue_id_within(self.tenants[place], queue_id_of(self._keys[place]))
@@ -53,7 +53,7 @@ class TenantColumn:
 
 
 class Columns:
-    """A stored batch, decoded. Its records are ``base`` up to, not including, ``end``."""
+    """Holds a decoded batch, whose records are ``base`` up to, not including, ``end``."""
 
     __slots__ = (
         "_cutter",
@@ -83,31 +83,31 @@ class Columns:
         self._tenants: TenantColumn | None = None
         content = sum(map(len, self.values)) + sum(map(len, self._keys or ()))
         self._is_small = content <= _SMALL * batch.count
-        #: Memory it takes, in bytes, about: values stand in the message that was decoded, and by themselves.
+        #: Its approximate memory, in bytes: values are held both in the decoded message and as objects.
         self.size = (3 if self._is_small else 2) * content + _RECORD_OVERHEAD * batch.count
         if (headers := batch.header_column) is not None:
             self.size += 3 * sum(map(len, headers.bodies)) + _RECORD_OVERHEAD * len(headers.bodies)
 
     @property
     def cutter(self) -> BatchCutter | None:
-        """Give what cuts runs out of a batch of small records; made once."""
+        """Return the batch's cutter, made on first use; None if its records are large."""
         if self._cutter is None and self._is_small:
             self._cutter = BatchCutter(self.batch)
         return self._cutter
 
     @property
     def keys(self) -> list[bytes] | None:
-        """One per record, ``b""`` for none; None: no record has one."""
+        """Return each record's key, ``b""`` for none; None if no record has one."""
         return self._keys
 
     @property
     def headers(self) -> list[Headers] | None:
-        """One sequence per record; None: no record has any."""
+        """Return each record's headers; None if no record has any."""
         return self.batch.headers if self.batch.has_headers else None
 
     @property
     def queue_ids(self) -> list[int]:
-        """The queue of each record, see ``keys.queue_id_of``; worked out once."""
+        """Return the id of each record's key queue, computed on first use."""
         if self._queue_ids is None:
             keys = self._keys
             self._queue_ids = [0] * len(self.values) if keys is None else queue_ids_of(keys)
@@ -115,7 +115,7 @@ class Columns:
 
     @property
     def sizes(self) -> list[int]:
-        """What each record takes in a message, in bytes, about; worked out once."""
+        """Return each record's approximate size in a message, in bytes, computed on first use."""
         if self._sizes is None:
             sizes = [len(value) + _FRAME for value in self.values]
             if self._keys is not None:
@@ -127,18 +127,18 @@ class Columns:
         return self._sizes
 
     def tenants(self, fair_by: str) -> TenantColumn:
-        """Whose the records are; worked out once as long as the same is asked for."""
+        """Return the records' tenants, cached for the latest ``fair_by``."""
         if self._tenants is None or self._tenants.fair_by != fair_by:
             self._tenants = TenantColumn(self.base, self.batch, fair_by)
         return self._tenants
 
     def size_of(self, index: int) -> int:
-        """What a record takes in a message, in bytes, about."""
+        """Return a record's approximate size in a message, in bytes."""
         return self.sizes[index]
 
 
 class BatchCache:
-    """The batches used last, within a bound.
+    """Keeps the most recently used batches, up to a size limit.
 
     Stored batches never change and topic ids never come again: an entry is
     never wrong. One that is larger than the bound is kept alone.
@@ -157,7 +157,7 @@ class BatchCache:
         return len(self._entries)
 
     def at(self, reader: Reader, topic_id: int, partition: int, offset: int) -> Columns:
-        """The batch that holds a record of the partition.
+        """Return the batch that holds a record, reading and decoding it if it is not cached.
 
         Raises:
             DamagedRowError: it is missing or damaged.
@@ -169,7 +169,7 @@ class BatchCache:
         return columns
 
     def cached(self, topic_id: int, partition: int, offset: int) -> Columns | None:
-        """Return the batch that holds a record, if it is here."""
+        """Return the batch that holds a record, or None if it is not cached."""
         bases = self._bases.get((topic_id, partition))
         if bases:
             place = bisect_right(bases, offset) - 1
@@ -195,7 +195,7 @@ class BatchCache:
 
 
 def read_tenants(reader: Reader, topic_id: int, partition: int, offset: int, fair_by: str) -> TenantColumn:
-    """Read whose records a batch holds, and keep nothing of it: for whoever looks far ahead.
+    """Read the tenants of a batch without caching it, for callers that look far ahead.
 
     Raises:
         DamagedRowError: it is missing or damaged.

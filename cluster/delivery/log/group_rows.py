@@ -1,4 +1,4 @@
-"""What a leader reads of a group when it opens it: its rows, its topics, where it begins in a partition."""
+"""Reads a group's stored rows, topics and start offsets when a leader opens the group."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ MAX_PARTITIONS = 16_384
 
 
 class FlowRows(msgspec.Struct):
-    """A group in one partition."""
+    """Holds a group's stored state in one partition."""
 
     floor: int
     fence: int = 0
@@ -33,7 +33,7 @@ class FlowRows(msgspec.Struct):
 
 
 class GroupRows(msgspec.Struct):
-    """A group.
+    """Holds a group's stored state.
 
     Attributes:
         definition: None: it has none, it only ever committed offsets.
@@ -51,7 +51,7 @@ class GroupRows(msgspec.Struct):
 
 
 def read_group(reader: Reader, name: str) -> GroupRows | None:
-    """All rows of a group, by prefix scans; None when there is no such group.
+    """Read all rows of a group, by prefix scans; return None if there is no such group.
 
     Raises:
         StorageError: one does not parse.
@@ -66,7 +66,7 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
     for topic_id, partition, flow in flows.scan(reader, name):
         place = places.get((topic_id, partition))
         if place is not None:
-            # Who has left owns nothing, whatever the row still says.
+            # A member that has left owns nothing, whatever the row still says.
             place.fence, place.owner = flow.fence, flow.owner if flow.owner in living else ""
     for topic_id, partition, chunk, value in acks.scan_group(reader, name):
         place = places.get((topic_id, partition))
@@ -74,7 +74,7 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
             place.chunks.append((chunk, value))
     for topic_id, partition, offset, retry in retries.scan_group(reader, name):
         place = places.get((topic_id, partition))
-        # What lies below the floor is left of a bounded step, and means nothing.
+        # Rows below the floor are stale: they are deleted a few at a time.
         if place is not None and offset >= place.floor:
             place.retries.append((offset, retry))
     return GroupRows(
@@ -89,7 +89,7 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
 
 
 def read_topics(reader: Reader, definition: Definition) -> dict[int, TopicRow]:
-    """The topics a group reads now, by id: those that are there, see ``missing_topics``.
+    """Return the existing topics that a group reads, by id; ``missing_topics`` lists the others.
 
     Raises:
         UnknownTopicError: all are named, and none is there.
@@ -114,17 +114,17 @@ def read_topics(reader: Reader, definition: Definition) -> dict[int, TopicRow]:
 
 
 def missing_topics(reader: Reader, definition: Definition) -> tuple[str, ...]:
-    """The named topics that are not there; one that is made again is read from its first record."""
+    """Return the named topics that do not exist; one that is recreated is read from its first record."""
     return tuple(name for name in definition.topics if topics.find(reader, name) is None)
 
 
 def no_topic(name: str) -> UnknownTopicError:
-    """What is told of a topic that is not there."""
+    """Build the error for a topic that does not exist."""
     return UnknownTopicError(f"no topic {name!r}; create it first", metadata={"topic": name})
 
 
 def start_of(reader: Reader, definition: Definition, topic: TopicRow, partition: int, *, late: bool) -> int:
-    """Where a group begins in a partition it has no position in.
+    """Return the offset at which a group starts in a partition where it has no position.
 
     Args:
         late: the group met the topic after its beginning: it reads it from the first record.

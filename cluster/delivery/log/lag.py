@@ -1,8 +1,7 @@
-"""How far a group is behind: a function of rows, so every node says it exactly, as of what it has applied.
+"""Computes a group's lag from stored rows, so that it is exact on every node, as of its applied index.
 
-What a group has not settled counts, from its floor or the first record that
-retention has kept, whichever is later; so do partitions it reads and has not
-begun with, from where it will begin.
+Unsettled records count, from the group's floor or the first record that retention has kept, whichever is
+later. Partitions that the group has not started count from where it will start.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ _PARKED = (State.PARKED, State.PARKED_FOR_GOOD)
 
 
 class FlowLag(NamedTuple):
-    """One group in one partition; times in microseconds since the Unix epoch."""
+    """Holds one group's lag in one partition; times are microseconds since the Unix epoch."""
 
     topic: str
     key: Key
@@ -40,12 +39,12 @@ class FlowLag(NamedTuple):
     end: int
     retrying: int  # records that wait for another attempt or are parked
     parked: int  # of them
-    looked: int  # rows that it took to say so
+    looked: int  # rows read to compute this
     oldest_live_us: int  # as oldest_append_us, parked records aside
 
 
 class LagReader:
-    """Lags of groups as of one snapshot; what it learns of topics it keeps for the next group."""
+    """Reads the lag of groups from one snapshot, and caches topics from one group to the next."""
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
@@ -56,10 +55,10 @@ class LagReader:
     def group(
         self, name: str, after: Key | None = None, *, only: TopicRow | None = None
     ) -> Iterator[FlowLag]:
-        """A group's partitions behind ``after``, by topic id and partition.
+        """Yield a group's lag in each partition after ``after``, ordered by topic id and partition.
 
-        A group that was defined is behind in what its definition reads; one that
-        only ever committed offsets, where it did so.
+        A defined group has lag in the topics of its definition; any other group where it has committed
+        offsets.
 
         Args:
             only: leave out all other topics.
@@ -90,13 +89,13 @@ class LagReader:
                 continue
             floor = floors[key]
             if floor is None:
-                # It has none only of what a definition reads.
+                # Only a partition that comes from the definition can lack a floor.
                 assert definition is not None
                 floor = start_of(self._reader, definition, topic, key[1], late=late)
             yield self._flow(name, topic, key, state, floor)
 
     def dead_letters(self, topic: TopicRow) -> Iterator[FlowLag]:
-        """The partitions of a dead-letter topic; what is neither redriven nor discarded counts."""
+        """Yield the lag of each partition of a dead-letter topic: records neither redriven nor discarded."""
         group = HIDDEN_PREFIX + topic.name
         floors = {each.partition: each.offset for each in groups.offsets(self._reader, group, topic.id)}
         for partition in range(topic.partitions):
@@ -105,7 +104,7 @@ class LagReader:
                 yield self._flow(group, topic, (topic.id, partition), state, floors.get(partition, 0))
 
     def _reads(self, definition: Definition, only: TopicRow | None) -> list[TopicRow]:
-        """The topics that are there of those a definition reads."""
+        """Return the existing topics that a definition reads."""
         if only is not None:
             return [only] if definition.reads(only.name) else []
         if not definition.patterns:
@@ -147,7 +146,7 @@ class LagReader:
         retrying = 0
         parked: set[int] = set()
         if row.retrying:
-            # Rows below the floor mean nothing: they go a few at a time.
+            # Rows below the floor are stale: they are deleted a few at a time.
             for offset, retry in retries.scan(reader, flow, first):
                 retrying += 1
                 if retry.state in _PARKED:
@@ -170,7 +169,7 @@ class LagReader:
         )
 
     def _oldest_live(self, flow: bytes, key: Key, first: int, parked: set[int]) -> int:
-        """The append time of the first record that is neither settled nor parked; there has to be one."""
+        """Return the append time of the first record that is neither settled nor parked; one must exist."""
         open_at = _first_open(self._reader, flow, first)
         while open_at in parked:
             open_at = _first_open(self._reader, flow, open_at + 1)
@@ -182,7 +181,7 @@ class LagReader:
 
 @lru_cache(maxsize=4_096)
 def _about(stored_definition: bytes) -> tuple[Definition | None, bool]:
-    """What a group reads by its definition, None without one, and whether it meets further topics late.
+    """Return a group's explicit definition or None, and whether it reads new topics from their start.
 
     Metrics ask for the lag of many groups again and again, whose definitions hardly ever change.
     """
@@ -192,7 +191,7 @@ def _about(stored_definition: bytes) -> tuple[Definition | None, bool]:
 
 
 def _count(reader: Reader, flow: bytes, first: int, end: int) -> tuple[int, int]:
-    """How many records of a range are settled, and how many rows say so."""
+    """Count the settled records of a range; return that and the number of rows read."""
     total = rows = 0
     for chunk, value in acks.scan(reader, flow, first // bits.CHUNK_BITS, -(-end // bits.CHUNK_BITS)):
         base = chunk * bits.CHUNK_BITS
@@ -203,7 +202,7 @@ def _count(reader: Reader, flow: bytes, first: int, end: int) -> tuple[int, int]
 
 
 def _first_open(reader: Reader, flow: bytes, first: int) -> int:
-    """The first record from ``first`` on that is not settled."""
+    """Return the first unsettled offset at or after ``first``."""
     chunk, bit = divmod(first, bits.CHUNK_BITS)
     while True:
         ones = bits.trailing_ones(acks.read(reader, flow, chunk) >> bit)

@@ -1,4 +1,4 @@
-"""Offsets as they travel: from a base, gap and length by turns, and as ranges.
+"""Converts offsets between ranges and their wire form: a base, then alternating gaps and lengths.
 
 A range is ``(first, end)``, the end not in it.
 """
@@ -16,7 +16,7 @@ _END = (1 << 63) - 1
 
 
 def ranges_of(base: int, runs: Sequence[int]) -> list[Range]:
-    """The ranges that ``OffsetRuns`` with these fields means, ascending; neighbours may touch.
+    """Decode the fields of ``OffsetRuns`` into ascending ranges; neighbours may touch.
 
     Raises:
         InvalidArgumentError: a gap without a length, or offsets that no partition has.
@@ -38,7 +38,7 @@ def ranges_of(base: int, runs: Sequence[int]) -> list[Range]:
 
 
 def runs_of(ranges: Iterable[Range]) -> tuple[int, list[int]]:
-    """Base and runs of ascending ranges that do not overlap."""
+    """Encode ascending ranges that do not overlap as a base and runs."""
     base = at = -1
     runs: list[int] = []
     for first, end in ranges:
@@ -53,7 +53,7 @@ def runs_of(ranges: Iterable[Range]) -> tuple[int, list[int]]:
 
 
 def ranges_from(offsets: Sequence[int]) -> list[Range]:
-    """Ascending, distinct offsets as ranges."""
+    """Merge ascending, distinct offsets into ranges."""
     if offsets and offsets[-1] - offsets[0] + 1 == len(offsets):
         return [(offsets[0], offsets[-1] + 1)]
     found: list[Range] = []
@@ -70,5 +70,5 @@ def ranges_from(offsets: Sequence[int]) -> list[Range]:
 
 
 def count(ranges: Iterable[Range]) -> int:
-    """How many offsets they hold."""
+    """Count the offsets in the ranges."""
     return sum(end - first for first, end in ranges)

@@ -1,4 +1,4 @@
-"""From a ``Position`` of a request to an offset of a partition."""
+"""Resolves a request's ``Position`` to an offset of a partition."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def resolve(
     *,
     beyond_end: bool = False,
 ) -> int:
-    """The offset a position means in this partition, now.
+    """Return the offset that a position stands for in this partition now.
 
     Args:
         position: one with a kind; partitions its ``offsets`` do not name are at
@@ -52,7 +52,7 @@ def resolve(
 
 
 def first_record_at(reader: Reader, ref: PartitionRef, offset: int, time_us: int) -> int:
-    """The first record from ``offset`` on with an event time >= ``time_us``, within its batch.
+    """Find the first offset from ``offset`` on, within its batch, with an event time >= ``time_us``.
 
     ``offset`` is what a time was resolved to: the start of the first batch that
     can hold such a record. Unchanged when the batch cannot be read; whoever

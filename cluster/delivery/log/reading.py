@@ -1,4 +1,4 @@
-"""Reading cursors: stored batches of a partition, in bounded steps.
+"""Reads the stored batches of a partition, in bounded steps.
 
 Each step runs inside one short read transaction of the caller's. Batches come
 out as stored, checked against their CRC: a damaged one is never passed on.
@@ -20,7 +20,7 @@ TimeBasis = Literal["record", "append"]
 
 @dataclass(frozen=True, slots=True)
 class PartitionRef:
-    """A partition, and the name its topic has."""
+    """Identifies a partition, with its topic's name."""
 
     topic: str
     topic_id: int
@@ -29,14 +29,14 @@ class PartitionRef:
 
 @dataclass(frozen=True, slots=True)
 class TimeWindow:
-    """``from_us <= time < to_us``; None is open. Microseconds since the Unix epoch."""
+    """Selects ``from_us <= time < to_us``, in microseconds since the Unix epoch; None is an open end."""
 
     basis: TimeBasis
     from_us: int | None
     to_us: int | None
 
     def overlaps(self, row: partitions.IndexRow) -> bool:
-        """False when no record of the batch can lie in the window."""
+        """Tell whether a record of the batch can lie in the window."""
         if self.basis == "append":
             low = high = row.append_time_us
         else:
@@ -44,7 +44,7 @@ class TimeWindow:
         return (self.to_us is None or low < self.to_us) and (self.from_us is None or high >= self.from_us)
 
     def is_past(self, row: partitions.IndexRow) -> bool:
-        """True when neither this batch nor any later one can lie in the window.
+        """Tell whether this batch and all later ones lie after the window.
 
         Only append time rises with the offset; a late event may come at any time.
         """
@@ -52,7 +52,7 @@ class TimeWindow:
 
 
 class Slice(msgspec.Struct, frozen=True, gc=False):
-    """A stored batch and the part of it that was asked for."""
+    """Holds a stored batch and the range of it that was asked for."""
 
     row: partitions.IndexRow
     first: int
@@ -66,7 +66,7 @@ class Slice(msgspec.Struct, frozen=True, gc=False):
 
 @dataclass(slots=True)
 class Step:
-    """What one step read."""
+    """Holds the result of one read step."""
 
     slices: list[Slice]
     next_offset: int  # where to go on
@@ -90,7 +90,7 @@ def read_step(
     max_rows: int,
     window: TimeWindow | None = None,
 ) -> Step | None:
-    """Read on from ``offset``; None when the partition does not exist (any more).
+    """Read the next batches from ``offset`` on; return None if the partition does not exist.
 
     A caller looks first whether ``start_offset`` has passed ``offset``: then
     records were removed before they were read, and there are no slices.
@@ -116,7 +116,7 @@ def read_step(
     expected = offset
     for row in partitions.index_scan(reader, ref.topic_id, ref.partition, offset):
         if row.base_offset > expected:
-            break  # a hole: told below
+            break  # a gap in the index: reported below
         expected = row.next_offset
         if row.base_offset >= limit or step.rows >= max_rows:
             return step

@@ -1,4 +1,4 @@
-"""Groups of plain members at the first feature level: what of them may not be stored yet.
+"""Keeps in memory the rows of plain groups that may not be stored at the first feature level.
 
 A broker of release 0.1 refuses plain members of a group that has a definition. As long as one may lead, such
 a group has none in the log: its definition, members and owners are in the leader's memory, laid over the
@@ -18,7 +18,7 @@ from holdfast.v1 import log_pb2
 
 
 class UnstoredRows:
-    """The rows that one group would have.
+    """Holds one group's definition, members and owners in place of stored rows.
 
     Attributes:
         definition: of the group.
@@ -29,13 +29,13 @@ class UnstoredRows:
         self.definition = definition
         self.generation = 0
         self._members: dict[str, MemberRow] = {}
-        self._owners: dict[PartitionKey, tuple[str, int]] = {}  # with the generation since which
+        self._owners: dict[PartitionKey, tuple[str, int]] = {}  # owner, and the generation it began in
         self._topics_seen: frozenset[int] = frozenset()
-        #: As the log has them: a seek sets them.
+        #: The stored fences, which a seek sets.
         self._fences: dict[PartitionKey, int] = {}
 
     def lay_over(self, stored: GroupRows | None, visible: int) -> GroupRows:
-        """Give the group's rows as they would be if all of them were stored.
+        """Return the group's rows as they would be if all of them were stored.
 
         Args:
             stored: the rows that are there, without a definition.
@@ -44,7 +44,7 @@ class UnstoredRows:
         if stored is None:
             stored = GroupRows(0, None, True, frozenset(), [], {})
         self._fences = {key: row.fence for key, row in stored.flows.items()}
-        # What was opened last may not be visible yet: then the rows are those of the generation before.
+        # The last change may not be visible yet: then the rows are those of the generation before.
         generation = self.generation if visible >= self.generation else self.generation - 1
         return GroupRows(
             max(generation, stored.generation),
@@ -56,11 +56,11 @@ class UnstoredRows:
         )
 
     def fence(self, key: PartitionKey) -> int:
-        """The fence under which the log takes what is settled in a partition."""
+        """Return the fence that the log expects on settles in a partition."""
         return self._fences.get(key, 0)
 
     def opening(self, op: log_pb2.ReshapeOp) -> bytes:
-        """Frame the part of a change that is stored: where partitions begin."""
+        """Encode the stored part of a change: the start offsets of new partitions."""
         offsets = [
             log_pb2.GroupOffset(topic_id=start.topic_id, partition=start.partition, offset=start.offset)
             for start in op.open
@@ -68,7 +68,7 @@ class UnstoredRows:
         return encode_op(log_pb2.Op(commit_offsets=log_pb2.CommitOffsetsOp(group=op.group, offsets=offsets)))
 
     def reshaped(self, op: log_pb2.ReshapeOp, index: int, time_us: int) -> None:
-        """Note a change whose stored part is in the log at ``index``."""
+        """Apply a change whose stored part is in the log at ``index``."""
         self.generation = index
         for member in op.leave:
             self._members.pop(member, None)

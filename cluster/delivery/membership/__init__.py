@@ -1,1 +1,1 @@
-"""Who belongs to a group, and who owns which partition."""
+"""Tracks the members of a group, and assigns partitions to them."""

@@ -1,4 +1,4 @@
-"""Sharing a group's partitions among its members: sticky, balanced, minimal moves."""
+"""Assigns partitions to members that read different topics: sticky, balanced, with few moves."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ def assign(
     partitions: Mapping[int, int],
     previous: Mapping[PartitionKey, str],
 ) -> dict[PartitionKey, str]:
-    """Who owns what.
+    """Assign an owner to each partition that some member reads.
 
     A partition stays with its owner unless the owner is gone or no longer reads
     the topic, or another member that reads it has at least two partitions fewer.
@@ -38,7 +38,7 @@ def assign(
                 owned[owner].add(key)
             else:
                 orphans.append(key)
-    # The choosiest first: what few members can take must not find them full.
+    # Partitions with the fewest readers go first, before those readers fill up with others.
     orphans.sort(key=lambda key: (len(readers[key[0]]), key))
     for key in orphans:
         owned[min(readers[key[0]], key=lambda name: (len(owned[name]), name))].add(key)
@@ -47,7 +47,7 @@ def assign(
 
 
 def _balance(owned: dict[str, set[PartitionKey]], readers: Mapping[int, list[str]]) -> None:
-    """Move one partition at a time from the fullest to the emptiest that may have it.
+    """Move one partition at a time from the fullest member to the emptiest one that reads it.
 
     Each move lowers the sum of squared loads, so it ends; with equal
     subscriptions it moves no more partitions than balance needs.

@@ -1,4 +1,4 @@
-"""The first message of a subscription, checked."""
+"""Validates the first message of a subscription, the hello."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from holdfast.errors import InvalidArgumentError, LimitExceededError, ProtocolVe
 from holdfast.storage.members import MAX_MEMBER_BYTES, cut_name
 from holdfast.v1 import bus_pb2
 
-#: Versions of the subscription spoken here: that of clients without leases, and this one.
+#: The supported protocol versions: 0 for clients without leases, and the current one.
 PROTOCOLS = (0, 2)
 
 #: Handlers one member may say it runs at once: that many records may be to blame when it dies.
 MAX_CONCURRENCY = 10_000
 
-#: Records a member may say it still works on, and partitions they may be of: so many a group may read.
+#: How many records a member may claim to still work on, and in how many partitions (a group's limit).
 MAX_HOLDING = 200_000
 MAX_HELD_PARTITIONS = 16_384
 
@@ -31,7 +31,7 @@ _MEMBER_ID = re.compile(rf"[A-Za-z0-9._-]{{1,{MAX_MEMBER_BYTES}}}")
 
 
 class Held(msgspec.Struct, frozen=True):
-    """Records of a partition that a member still works on: ranges ``(first, end)``."""
+    """Lists the records of a partition that a member still works on, as ranges ``(first, end)``."""
 
     topic: str
     partition: int
@@ -39,20 +39,20 @@ class Held(msgspec.Struct, frozen=True):
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True):
-    """What a member says of itself.
+    """Holds the validated first message of a member.
 
     Attributes:
         member: its id; empty: of a client without one, which gets that of its stream.
         topics: those it reads; empty: all that the group does.
-        definition: what it wants the group to be, as far as it cares; None: it takes any.
+        definition: the group settings that it asks for; None: it accepts any.
         grace_ms: of a static member; None: it is none.
         seat_ms: its partitions wait for it so long after its stream broke, at least; not after its goodbye.
         concurrency: handlers it runs at once.
-        lets_go: it says itself when a partition that is to move may go.
+        lets_go: a partition moves away only after it has confirmed the hand-over.
         prefetch_bytes: see ``Load``; 0: any number.
-        welcomed: it was in the group before its stream broke, and takes what that has become.
+        welcomed: it was in the group before its stream broke, and accepts changes made since.
         plain: it is neither timed nor charged with failures: its records stay with it while its stream lives.
-        caller: who joins, for those who write down who defined the group.
+        caller: the identity that joins, for the audit record if it defines the group.
     """
 
     group: str
@@ -74,18 +74,18 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     caller: object = None
 
     def reads(self, topic: str) -> bool:
-        """Tell whether it is given records of a topic that its group reads."""
+        """Tell whether the member takes records of one of its group's topics."""
         return self.definition is not None or not self.topics or topic in self.topics
 
 
 def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: int = MAX_TOPICS) -> Hello:
-    """Check the first message of a member.
+    """Validate the first message of a member, and return it as a ``Hello``.
 
     Args:
         max_topics: that a client of protocol 0 may name.
 
     Raises:
-        ProtocolVersionError: it speaks another one.
+        ProtocolVersionError: its protocol version is not supported.
         InvalidArgumentError: ``metadata["field"]`` says which field is at fault.
         LimitExceededError: more credits than a member may hold.
     """
@@ -166,7 +166,8 @@ def _check_first_protocol(start: bus_pb2.SubscribeStart, max_topics: int) -> Hel
 
 
 def _holding(start: bus_pb2.SubscribeStart) -> tuple[Held, ...]:
-    """
+    """Decode the records that the member claims to still work on.
+
     Raises:
         InvalidArgumentError: it is malformed, or more than any member can have.
     """

@@ -1,4 +1,4 @@
-"""Who wants in: whether the group is what they want it to be, and what it has to become if it is not.
+"""Queues joining members, and works out whether the group's definition fits them or has to change.
 
 A member that defines nothing takes a group as it is. It may name topics: a group that was made for such
 members reads all that they name, and each of them is given records of its own topics.
@@ -17,7 +17,7 @@ from holdfast.v1 import bus_pb2, log_pb2
 
 
 class JoinQueue:
-    """Streams that are not members yet, in the order in which they came.
+    """Holds the streams that are not members yet, in order of arrival.
 
     Args:
         max_unacked: of groups that nobody defines.
@@ -27,14 +27,14 @@ class JoinQueue:
         self.waiting: list[Session] = []
         self._max_unacked = max_unacked
         self._group = group
-        self._definer: Session | None = None  # whose definition is on its way
+        self._definer: Session | None = None  # whose definition is being proposed
 
     def add(self, session: Session) -> None:
-        """A stream begins."""
+        """Queue a new stream."""
         self.waiting.append(session)
 
     def remove(self, session: Session) -> bool:
-        """A stream ended; True when it waited here."""
+        """Remove a stream that ended; return whether it was queued."""
         if session not in self.waiting:
             return False
         self.waiting.remove(session)
@@ -45,7 +45,7 @@ class JoinQueue:
     def open(
         self, has: Definition | None, *, implicit: bool, empty: bool, missing: Collection[str] = ()
     ) -> tuple[list[Session], log_pb2.PutGroupOp | None]:
-        """Look at those who wait; who asks for what cannot be is told so.
+        """Admit queued streams in order, and end those whose request cannot be met.
 
         Args:
             has: the group's definition; None: it has none, or there is no such group.
@@ -54,7 +54,7 @@ class JoinQueue:
             missing: topics that it names and that are not there.
 
         Returns:
-            Those who may come in; and what is to be proposed first for the one behind them.
+            The admitted streams, and the definition to propose before the next one can be admitted.
         """
         welcome: list[Session] = []
         while self.waiting:
@@ -80,18 +80,18 @@ class JoinQueue:
 
     @property
     def definer(self) -> Session | None:
-        """The stream whose definition is on its way."""
+        """Return the stream whose definition is being proposed."""
         return self._definer
 
     def refused(self, error: HoldfastError) -> None:
-        """What was proposed for the first of them cannot be."""
+        """End the stream whose proposed definition was refused."""
         session, self._definer = self._definer, None
         if session is not None:
             self.waiting.remove(session)
             session.end(error)
 
     def close(self, error: HoldfastError) -> None:
-        """Nobody comes in."""
+        """End all queued streams with an error."""
         for session in self.waiting:
             session.end(error)
         self.waiting.clear()
@@ -99,7 +99,8 @@ class JoinQueue:
 
 
 def _check_topics(hello: Hello, missing: Collection[str]) -> None:
-    """
+    """Check that a new member without a definition names no missing topic.
+
     Raises:
         UnknownTopicError: a newcomer names a topic that has been deleted.
     """
@@ -110,7 +111,7 @@ def _check_topics(hello: Hello, missing: Collection[str]) -> None:
 
 
 def _with_topics(hello: Hello, has: Definition) -> log_pb2.PutGroupOp | None:
-    """What an implicit group has to become to read a member's topics, too; None: it does."""
+    """Build the operation that adds a member's topics to an implicit group; None if it has them all."""
     if all(map(has.reads, hello.topics)):
         return None
     definition = to_message(has)
@@ -119,10 +120,10 @@ def _with_topics(hello: Hello, has: Definition) -> log_pb2.PutGroupOp | None:
 
 
 def _wanted(hello: Hello, has: Definition | None, *, replaceable: bool) -> log_pb2.PutGroupOp | None:
-    """What the group has to become for this member; None: it is that.
+    """Build the operation that defines the group as a member asks; None if the group already fits.
 
     Raises:
-        HoldfastError: it cannot become that.
+        HoldfastError: the request is invalid, or conflicts with the group.
     """
     asked = hello.definition
     if asked is None and hello.topics:

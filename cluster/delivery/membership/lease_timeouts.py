@@ -1,4 +1,4 @@
-"""When the leases of streams end: one time per stream, looked at when it may have come.
+"""Times out the leases of silent streams, with one lazily checked deadline per stream.
 
 Heartbeats are messages of the stream, not pings of HTTP/2: they prove that the program's event loop runs,
 and the simulator sees them.
@@ -12,15 +12,15 @@ from itertools import count
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.group_definition import Definition
 
-#: A silent stream, which keeps what it has extended, is looked at again so many times in a timeout.
+#: A silent stream keeps the leases that it extended, so it is checked again this many times per timeout.
 _AGAIN = 8
 
 
 class LeaseTimeouts:
-    """The streams of one group, by the time at which their leases may be over.
+    """Orders the streams of one group by the earliest time at which their leases may expire.
 
-    A message of a stream renews all its leases by a float in the session: nothing
-    here is touched. An entry that comes up too early goes back with its true time.
+    A message renews all leases of its stream by setting ``Session.renewed``, without touching the heap. An
+    entry that comes up too early is pushed back with its true deadline.
     """
 
     def __init__(self) -> None:
@@ -28,19 +28,19 @@ class LeaseTimeouts:
         self._count = count()
 
     def add(self, session: Session, definition: Definition) -> None:
-        """A stream begins. A plain member's leases end with its stream alone."""
+        """Start timing a stream, unless it is a plain member's, whose leases last as long as it does."""
         if not session.hello.plain:
             self._push(session.renewed + definition.ack_timeout_ms / 1_000, session)
 
     def redefined(self, now: float, definition: Definition) -> None:
-        """The timeout is another: whoever is there has all of it to hear how often to speak from now on."""
+        """Restart all deadlines with the new timeout, so that members have time to adapt their heartbeats."""
         sessions = [session for _, _, session in self._heap]
         self._heap.clear()
         for session in sessions:
             self._push(now + definition.ack_timeout_ms / 1_000, session)
 
     def over(self, now: float, definition: Definition) -> list[Session]:
-        """The streams that have said nothing for the group's ack timeout."""
+        """Return the streams that have been silent for the group's ack timeout."""
         timeout = definition.ack_timeout_ms / 1_000
         found: list[Session] = []
         while self._heap and self._heap[0][0] <= now:
@@ -55,7 +55,7 @@ class LeaseTimeouts:
         return found
 
     def next_time(self) -> float | None:
-        """When ``over`` is to be asked next."""
+        """Return when to call ``over`` next; None if no stream is timed."""
         while self._heap and self._heap[0][2].holder.gone:
             heappop(self._heap)
         return self._heap[0][0] if self._heap else None

@@ -1,10 +1,10 @@
-"""Who belongs to a group: streams that are there, and seats kept for those that may come back.
+"""Tracks a group's members: connected streams, and seats kept for members that may reconnect.
 
-A *session* is a stream. A *seat* is a member's row in the state: its share of the partitions is
-its own as long as there is a seat. Whatever ended the stream (a kill, a cut connection, a change of
-leader), two times run from that moment: for ``rejoin`` seconds the records it was handed stay with
-it, for its grace its seat does. Back in time, nothing moves. What the group's rows should become is
-not kept but worked out: ``wanted`` compares seats with sessions.
+A *session* is a stream. A *seat* is a member's row in the replicated state: the member keeps its partitions
+as long as it has one. When a stream ends (a kill, a cut connection, a change of leader), two timers start:
+the member keeps its leases for ``rejoin`` seconds, and its seat for its grace period. If it is back in time,
+nothing moves. Pending changes of the rows are not stored: ``wanted`` derives them by comparing seats with
+sessions.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from holdfast.v1 import log_pb2
 
 @dataclass(eq=False, slots=True)
 class Seat:
-    """A member's place.
+    """Holds a member's place in the group, which outlives its stream.
 
     Attributes:
         session: its stream; None: it is away.
-        ghost: the stream that ended last, as long as what it was handed is kept for its return.
+        ghost: the stream that ended last, as long as its leases are kept for a reconnect.
         away_since: when the stream ended, or this leader began.
         waited: it has been away so long that nothing is kept for it but its seat.
         over: it left and is not static, or its grace is over: the seat goes with the next change.
@@ -41,10 +41,10 @@ class Seat:
 
 
 class Members:
-    """The members of one group on its leader.
+    """Tracks the members of one group on its leader.
 
     Args:
-        rejoin: how long what a stream was handed is kept after its end, in seconds.
+        rejoin: how long a stream's leases are kept after its end, in seconds.
     """
 
     def __init__(self, rejoin: float) -> None:
@@ -54,7 +54,7 @@ class Members:
         self._away: dict[str, Seat] = {}
 
     def load(self, rows: Iterable[tuple[str, MemberRow]], since: float) -> list[Session]:
-        """Take over the group's rows; whoever has no stream here is away since ``since``.
+        """Load the stored member rows; new seats without a stream count as away since ``since``.
 
         Returns:
             Streams that ended and whose seats are gone.
@@ -68,7 +68,7 @@ class Members:
         return [seat.ghost for seat in gone if seat.ghost is not None]
 
     def arrive(self, session: Session) -> tuple[Session | None, bool]:
-        """A stream begins.
+        """Register a member's new stream.
 
         Returns:
             The stream of the same member it takes the place of, still live or one
@@ -86,10 +86,10 @@ class Members:
         return earlier, True
 
     def depart(self, session: Session, now: float, *, orderly: bool) -> bool:
-        """A stream ended.
+        """Unregister a stream that ended, and mark its member as away.
 
         Returns:
-            True: what it was handed is kept for its return. False: it is not, for
+            True: its leases are kept for a reconnect. False: they are not, because
             it left, had no seat, or its member has another stream.
         """
         member = session.member
@@ -100,19 +100,19 @@ class Members:
         if seat is None:
             return False
         seat.session = None
-        if session.welcomed:  # or else it has not been back
+        if session.welcomed:  # otherwise the member never counted as back
             seat.away_since = now
-        # A static member that is stopped in order is being restarted: that is what it is static for.
+        # A static member keeps its seat after an orderly stop, which is taken for a restart.
         seat.waited, seat.over = orderly, orderly and not seat.fixed
         seat.ghost = None if orderly else session
         self._away[member] = seat
         return not orderly
 
     def tick(self, now: float) -> tuple[list[Session], bool]:
-        """Times that are over.
+        """Expire the rejoin and grace periods of members that are away.
 
         Returns:
-            Streams whose records are not kept any longer; and whether any time was over.
+            Streams whose records are not kept any longer; and whether any period expired.
         """
         lost: list[Session] = []
         some = False
@@ -127,7 +127,7 @@ class Members:
         return lost, some
 
     def next_time(self) -> float | None:
-        """When ``tick`` has something to do."""
+        """Return when to call ``tick`` next; None if no period is running."""
         if not self._away:
             return None
         times = [self._ends(seat) for seat in self._away.values() if not seat.over]
@@ -135,14 +135,14 @@ class Members:
         return min(times, default=None)
 
     def awaits(self, member: str) -> bool:
-        """It is away, and may come back to what it was handed."""
+        """Tell whether a member is away and may still reclaim its records."""
         seat = self._away.get(member)
         return seat is not None and not seat.waited
 
     def all_back(self, since: float) -> bool:
-        """Nobody that was away at ``since`` may still come back to what an earlier leader handed it.
+        """Tell whether every member that was away at ``since`` is back, or too late to reclaim records.
 
-        Who has a stream and could not be welcomed is not back: it will say again what it works on.
+        A member that has a stream but was not welcomed is not back: it will send its claims again.
         """
         return all(
             seat.waited or seat.away_since > since or (seat.session is not None and seat.session.welcomed)
@@ -151,13 +151,13 @@ class Members:
 
     @property
     def empty(self) -> bool:
-        """No stream and no seat: the group may be forgotten."""
+        """Tell whether the group has no stream and no seat, so that it may be unloaded."""
         return not self.sessions and not self.seats
 
     # -- the rows -----------------------------------------------------------
 
     def row_of(self, session: Session) -> log_pb2.MemberRow:
-        """What a member's row should be."""
+        """Build the row to store for a session's member."""
         hello = session.hello
         rejoin_ms = round(self._rejoin * 1_000)
         fixed = hello.grace_ms is not None
@@ -169,7 +169,7 @@ class Members:
         )
 
     def wanted(self) -> tuple[list[log_pb2.MemberRow], list[str]]:
-        """Rows to be put, and members whose rows are to go."""
+        """Return the member rows to write, and the members whose rows to delete."""
         joins = []
         for member, session in self.sessions.items():
             if session.ended is not None:
@@ -181,10 +181,10 @@ class Members:
         return joins, leaves
 
     def changed(self, joins: Iterable[log_pb2.MemberRow], leaves: Iterable[str], now: float) -> list[Session]:
-        """These rows were put, and those are gone.
+        """Update the seats after joins and leaves were stored.
 
         Returns:
-            Streams that ended and whose records were kept for a return that will not be.
+            Ended streams whose leases were kept for a member that has now left.
         """
         lost: list[Session] = []
         for member in leaves:

@@ -1,11 +1,11 @@
-"""From joins, leaves and hand-overs to entries: one ReshapeOp of a group in flight takes all that waits.
+"""Turns joins, leaves and hand-overs into log entries, one ReshapeOp of a group at a time.
 
-No timer gathers them: those that come while an operation is in flight go with the next one.
+No timer batches them: changes that come while an operation is in flight go with the next one.
 
-A partition that is to move from a member whose stream is there *drains* first: the member is told, is
-sent nothing more of it and ends what runs. It moves when nothing of it is leased any more, and a member
-that wants to be asked has let go of it, or when the time for that is over. What nobody owns moves at once,
-and so does what nothing is leased of and nobody wants to be asked for.
+A partition that is to move away from a connected member *drains* first: the member is told, is sent no more
+of its records, and finishes those it has. The partition moves when it has no leases left and its owner has
+confirmed (if it asked to, see ``Hello.lets_go``), or when the hand-over times out. A partition without an
+owner moves at once, and so does one that needs neither draining nor confirmation.
 """
 
 from __future__ import annotations
@@ -24,32 +24,32 @@ from holdfast.v1 import log_pb2
 
 
 class Owned(Protocol):
-    """What is looked at of a partition."""
+    """Describes the parts of a partition that a rebalance uses."""
 
     @property
     def owner(self) -> str: ...
 
     @property
     def held(self) -> bool:
-        """Records of it are with a member, or its owner has not let go of it."""
+        """Tell whether the partition has leased records, or its owner has yet to let go of it."""
         ...
 
 
 @dataclass(eq=False, slots=True)
 class Reshape:
-    """One operation in flight, and the same framed."""
+    """Holds the operation in flight, and its encoded form."""
 
     op: log_pb2.ReshapeOp
     framed: bytes
 
 
 class Rebalance:
-    """How one group's members and owners are to change.
+    """Plans the changes of one group's members and partition owners.
 
     Args:
         group: its name.
-        members: who is there.
-        within: how long a member may take to end what runs in a partition that moves, in seconds.
+        members: its sessions and seats.
+        within: how long a member may take to finish its records of a partition that moves, in seconds.
         reads: the ids of the topics that a member with a stream reads; None: all.
     """
 
@@ -63,7 +63,7 @@ class Rebalance:
         self.in_flight: Reshape | None = None
         #: Partitions whose owner is changed by the operation in flight.
         self.moving: frozenset[PartitionKey] = frozenset()
-        #: Members who are let go by the operation in flight: who comes back now comes anew.
+        #: Members that the operation in flight removes: one that reconnects now joins as a new member.
         self.leaving: frozenset[str] = frozenset()
         #: Partitions that are to move, and by when they do at the latest.
         self.draining: dict[PartitionKey, float] = {}
@@ -73,13 +73,13 @@ class Rebalance:
         self.within = within
         self._targets: dict[PartitionKey, str] = {}
         self._worked_out_for: object = None
-        #: Something that should move could not, when it was looked at last.
+        #: The last ``collect`` had to leave out a partition that should move.
         self.held_up = False
 
     def review(
         self, now: float, partitions: Sequence[PartitionKey], flows: Mapping[PartitionKey, Owned]
     ) -> tuple[list[PartitionKey], list[PartitionKey]]:
-        """Work out who should own what, and let go what has to move.
+        """Compute the target owner of each partition, and start draining those that have to move.
 
         Targets change when members or partitions do, not when a hand-over is done: so a
         member that was asked for one partition is not asked for another instead.
@@ -125,11 +125,11 @@ class Rebalance:
         opens: Iterable[log_pb2.FlowStart],
         topics_seen: Iterable[int],
     ) -> Reshape | None:
-        """Everything that may change now as one operation; None when there is nothing.
+        """Build one operation from all changes that are possible now; None if there are none.
 
         Args:
             generation: of the group's rows as they are known here.
-            concerned: whether what is settled in a partition is on its way under its present fence.
+            concerned: tells whether a settle of a partition is in flight under its present fence.
             opens: partitions without a position, and where they start.
             topics_seen: topics the group meets for the first time.
         """
@@ -167,7 +167,7 @@ class Rebalance:
         return self.in_flight
 
     def ended(self) -> log_pb2.ReshapeOp:
-        """The operation in flight is answered, one way or another."""
+        """Clear the operation in flight once it is answered, whatever the outcome, and return it."""
         it, self.in_flight = self.in_flight, None
         if it is None:
             raise ValueError("no operation is in flight")
@@ -175,16 +175,16 @@ class Rebalance:
         return it.op
 
     def changed(self, op: log_pb2.ReshapeOp) -> None:
-        """It was applied."""
+        """Stop draining the partitions that an applied operation has moved."""
         for owner in op.owners:
             self.draining.pop((owner.topic_id, owner.partition), None)
 
     def reset(self) -> None:
-        """The rows were read anew: nothing that was worked out holds."""
+        """Have the next ``review`` compute the targets again, after the rows were reloaded."""
         self._worked_out_for = None
 
     def next_time(self, now: float) -> float | None:
-        """When the next hand-over's time is over; what is over already waits for an answer."""
+        """Return the next hand-over deadline after ``now``; overdue ones wait for an answer of the log."""
         if not self.draining:
             return None
         return min((at for at in self.draining.values() if at > now), default=None)
@@ -203,7 +203,7 @@ class Rebalance:
                 wanted[member] = topics
             elif member in self.members.sessions:
                 wanted[member] = counts.keys()
-            else:  # it is away, and nobody knows more of it than what it owns
+            else:  # it is away, so its topics are known only from its partitions
                 wanted[member] = {key[0] for key, owner in owners.items() if owner == member}
         return assign(wanted, counts, {key: owner for key, owner in owners.items() if owner})
 
@@ -211,7 +211,7 @@ class Rebalance:
         if flow.owner not in members:
             return True
         if self.members.awaits(flow.owner):
-            return False  # what an earlier leader handed it is known only to itself
+            return False  # only the owner knows which records an earlier leader sent it
         session = self.members.sessions.get(flow.owner)
         if session is not None and not session.hello.protocol:
             return True  # it cannot be asked to let go
@@ -225,6 +225,6 @@ class Rebalance:
         return session is not None and session.ended is None
 
     def members_after(self) -> frozenset[str]:
-        """Give the members that the group will have after the next change."""
+        """Return the members that the group will have after the next change."""
         joins, leaves = self.members.wanted()
         return frozenset(self.members.seats.keys() - leaves | {row.id for row in joins})

@@ -1,4 +1,4 @@
-"""One stream of a member on the leader: what it may be sent, and what it is to be told."""
+"""Holds the leader's state of one member's stream, and its queue of control messages."""
 
 from __future__ import annotations
 
@@ -14,31 +14,31 @@ from holdfast.cluster.delivery.partition.load import Load
 from holdfast.errors import HoldfastError
 from holdfast.v1 import bus_pb2
 
-#: Messages that wait for a client which does not read; then its own are not read either.
+#: With this many messages queued for a client that does not read, its requests are not read either.
 MAX_WAITING = 1_024
 
 
 class Session:
-    """A stream.
+    """Tracks one stream of a member.
 
     ``notify`` is called when there may be something to send: it must only set a flag or an event.
 
     Attributes:
         id: of the stream, for Transact; never used twice.
-        in_turn: whoever drives it says when it waits, and appends wake no more such streams than there is
+        in_turn: its driver reports when it waits, and appends wake no more such streams than there is
             work for; see ``turns``.
-        holder: whom its records are leased to.
-        renewed: when it said something last; its leases stand on that.
-        silent: so long ago that they ended: it is given nothing until it speaks again.
-        blameless: it broke no handler of its own: nothing it was handed is charged at its end.
+        holder: the owner of its leases.
+        renewed: the time of its last message, from which its leases time out.
+        silent: its leases timed out: it is sent no records until its next message.
+        blameless: none of its records is charged an attempt when it ends.
         paused: it asked for no records.
-        leaving: it says goodbye: no more records, and the end once all it said is settled.
+        leaving: it is sent no more records, and ends once its acks and nacks are settled.
         unsettled: messages of it that are not settled yet.
         welcomed: it has been told that it is a member.
-        assignment_due: what it owns has changed since it was told.
-        earlier: the stream of the same member before, until it is known what of its records goes on here.
+        assignment_due: its partitions have changed since it was told.
+        earlier: the member's previous stream, until it is decided which of its leases carry over.
         committed: floors that became durable since it was told.
-        standing: partitions it was told stand still, and why, as it was last told.
+        standing: paused partitions and the reasons, as it was last told.
         confirmed: numbers of its Settles that became durable since it was told, nothing of them refused.
         ended: why the stream must end; None: it goes on.
     """
@@ -75,19 +75,19 @@ class Session:
 
     @property
     def willing(self) -> bool:
-        """It takes records."""
+        """Tell whether the member accepts records now."""
         return self.welcomed and not (
             self.silent or self.paused or self.leaving or self.ended or self.holder.gone
         )
 
     @property
     def clogged(self) -> bool:
-        """Its client does not read: read no more of what it says until it does."""
+        """Tell whether so many messages are queued that reading the client's requests must pause."""
         return len(self._told) + len(self.confirmed) >= MAX_WAITING
 
     @property
     def news(self) -> bool:
-        """Something became durable: worth telling, and not worth a message by itself at once."""
+        """Tell whether confirmations or committed offsets wait; they need no message of their own at once."""
         return bool(self.confirmed or self.committed)
 
     def tell(self, **kind: Any) -> None:
@@ -100,16 +100,16 @@ class Session:
         self.notify()
 
     def confirm(self, number: int) -> None:
-        """A Settle is durable, all of it."""
+        """Queue the confirmation that a whole Settle is durable."""
         self.confirmed.append(number)
         self.notify()
 
     def take(self) -> bus_pb2.SubscribeResponse | None:
-        """The next message to send."""
+        """Remove and return the next control message; None if none is queued."""
         return self._told.popleft() if self._told else None
 
     def end(self, error: HoldfastError) -> None:
-        """The stream must end with this error; the first one stays."""
+        """Mark the stream to end with an error; the first error wins."""
         if self.ended is None:
             self.ended = error
             self.notify()

@@ -1,4 +1,4 @@
-"""Sharing a group's partitions among members that all read all of them: no move too many.
+"""Assigns partitions to members that all read the same topics, with the fewest possible moves.
 
 ``assignment.py`` is for members that read different topics; it looks for one better move after
 the other, this works the shares out first.
@@ -31,7 +31,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 def share_out(
     members: Collection[str], partitions: Iterable[PartitionKey], previous: Mapping[PartitionKey, str]
 ) -> dict[PartitionKey, str]:
-    """Who owns what; empty without members.
+    """Assign an owner to each partition; the result is empty without members.
 
     Deterministic: the same arguments give the same result, in whatever order they come.
     16,384 partitions of 16 topics and 1,000 members take 6 ms when nobody owns any, 13 ms when one owns all.
@@ -62,9 +62,9 @@ def share_out(
 
 
 def _give_up(owned: list[PartitionKey], count: int) -> list[PartitionKey]:
-    """Take ``count`` partitions out of ``owned``: the last of the topic it has most of, again and again.
+    """Take ``count`` partitions out of ``owned``, each time the last of the topic that it has most of.
 
-    So that what is left is spread over the topics as far as it was.
+    This keeps the remaining partitions spread over the topics.
     """
     by_topic: dict[int, list[PartitionKey]] = defaultdict(list)
     for key in owned:  # ascending
@@ -81,7 +81,7 @@ def _give_up(owned: list[PartitionKey], count: int) -> list[PartitionKey]:
 
 
 def _deal(pool: list[PartitionKey], kept: dict[str, list[PartitionKey]], lacks: dict[str, int]) -> None:
-    """One to each in turn, by id, until all have their share: a topic's partitions go to many."""
+    """Deal the pool round robin until all members have their share, which spreads each topic widely."""
     at = 0
     while lacks:
         for name in list(lacks):

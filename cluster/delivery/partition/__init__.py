@@ -1,1 +1,1 @@
-"""One partition as a group consumes it: leases, order, retries."""
+"""Tracks a group's progress in one partition: leases, order, retries."""

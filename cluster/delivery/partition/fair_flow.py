@@ -1,4 +1,4 @@
-"""A partition whose tenants are served in turn, by key or in no order.
+"""Serves the tenants of a partition in turn, ordered by key or unordered.
 
 The cursor reads far ahead of what is handed out, and sorts records by tenant. So between floor and cursor
 there is one place more than in other flows, ``tenants``: records that nobody was given yet, and those that
@@ -26,8 +26,7 @@ from holdfast.cluster.group_definition import Definition, Ordering
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.retries import State
 
-#: Records that wait behind others of their keys. Beyond, a tenant waits until the key of its next record is
-#: free.
+#: How many records may wait in key queues. Beyond that, a tenant waits until its next record's key is free.
 MOST_DEFERRED = 50_000
 
 #: Gives the batch that holds a record; it may raise DamagedRowError.
@@ -38,7 +37,7 @@ _Next = tuple[int, Columns, int]
 
 
 class FairFlow(KeyedFlow):
-    """``fair_by``.
+    """Tracks a partition of a group with ``fair_by``.
 
     Args:
         limits: of each tenant, shared by all partitions of the group.
@@ -54,7 +53,7 @@ class FairFlow(KeyedFlow):
         self._by_key = definition.ordering == Ordering.KEY
         #: Failed records of each tenant, counted at most once a call.
         self._failed: Counter[int] | None = None
-        #: See ``_queues_ahead``; None: it has to be looked for anew.
+        #: The cached result of ``_queues_ahead``; None: it has to be computed again.
         self._ahead: dict[int, int] | None = None
         super().__init__(key, topic, definition)
         self.leases = TenantLeases(limits)
@@ -64,18 +63,18 @@ class FairFlow(KeyedFlow):
 
     @property
     def room(self) -> int:
-        """How many records may be read on. Those that failed hold up their own tenants only."""
+        """Return how many more records the cursor may read; failed ones hold up only their own tenants."""
         if self.tenants.full:
             return 0
         return max(0, self.max_unacked - (self.cursor - self.window.floor))
 
     @property
     def reads_on(self) -> bool:
-        """There may be tenants further on that nobody knows of yet."""
+        """Tell whether the cursor can read further, and so may find new tenants."""
         return not self.at_end and self.room > 0
 
     def read_on(self, column: TenantColumn, stop: int) -> None:
-        """Go on from the cursor through a batch, up to ``stop``, and sort its records by tenant."""
+        """Advance the cursor through a batch, up to ``stop``, and queue its records by tenant."""
         tenants, base, seen = column.tenants, column.base, self.seen
         offset = self.cursor
         ahead: dict[int, int] = {}
@@ -105,7 +104,7 @@ class FairFlow(KeyedFlow):
         self.seen = max(seen, offset)
 
     def _queues_ahead(self) -> dict[int, int]:
-        """The keys of records that were handed out before and come again, with the last one.
+        """Map each key queue that has failed or leased records ahead of the cursor to the last such offset.
 
         Earlier records of these keys go first, so they may not wait for their tenant's turn elsewhere.
         """
@@ -121,7 +120,7 @@ class FairFlow(KeyedFlow):
         return found
 
     def _queue_up(self, queue_id: int, offset: int) -> None:
-        """Have a record that nobody was given wait in the queue of its key."""
+        """Put a record that was never delivered into its key's queue."""
         free = queue_id not in self.key_queues.queues
         if free:
             self.key_queues.hold(queue_id)
@@ -137,10 +136,10 @@ class FairFlow(KeyedFlow):
     def pick_in_turn(
         self, find: Find, holder: Holder, lease: int, most: int, room: int, looks: int, stamp_us: int
     ) -> tuple[list[tuple[int, Columns]], int, int]:
-        """Hand out a record of one tenant after the other.
+        """Lease waiting records to ``holder``, one per tenant in turn.
 
         Args:
-            find: see ``Find``.
+            find: returns the batch that holds a record.
             most: records.
             room: bytes; the record that goes beyond it is the last.
             looks: how many records may be passed over because their keys are busy.
@@ -179,7 +178,7 @@ class FairFlow(KeyedFlow):
         return picked, used, looked
 
     def _sort(self, find: Find, stamp_us: int) -> None:
-        """Have what may go out again wait for its tenant's turn."""
+        """Move released records, ready key queues and due retries into their tenants' queues."""
         while self.returned:
             offset = self.returned[0]
             if offset not in self.window:
@@ -197,7 +196,7 @@ class FairFlow(KeyedFlow):
             self.retrying.take_due()
 
     def _again_of(self, tenant: Tenant, find: Find, stamp_us: int) -> _Next | None:
-        """The next record of a tenant that was handed out before."""
+        """Take a tenant's next released or due record, or else the head of one of its ready key queues."""
         while tenant.again:
             offset = tenant.again[0]
             row = self.retrying.get(offset)
@@ -232,7 +231,7 @@ class FairFlow(KeyedFlow):
         return None
 
     def _fresh_of(self, tenant: Tenant, find: Find, looks: int) -> tuple[_Next | None, int]:
-        """The next record of a tenant that nobody was given, and how many were passed over.
+        """Take a tenant's next undelivered record; return it and how many records were passed over.
 
         None: the tenant has had its turn, unless ``looks`` is used up.
         """
@@ -265,7 +264,7 @@ class FairFlow(KeyedFlow):
         return None, passed
 
     def _defer(self, tenant: Tenant, queue_id: int, offset: int) -> None:
-        """Have a record wait behind the one of its key that is out, or failed.
+        """Queue a record behind the leased or failed record of its key.
 
         It goes before one that failed and comes later in the partition: these were of two tenants before
         ``fair_by`` was changed.
@@ -280,7 +279,7 @@ class FairFlow(KeyedFlow):
                 self.tenants.add_queue(tenant.number, ready)
 
     def _fails_too_often(self, tenant: int) -> bool:
-        """A tenant has as many failed records as there is room left for those of others.
+        """Tell whether a tenant has at least as many failed records as ``max_retrying`` has room left.
 
         So one whose records all fail takes half of ``max_retrying``, two a third each: dynamic thresholds,
         as Choudhury and Hahne have them for shared buffers of packets.
@@ -296,13 +295,13 @@ class FairFlow(KeyedFlow):
         return self._failed[tenant] >= self.max_retrying - total
 
     def meet(self, columns: Columns, offset: int) -> int:
-        """See ``KeyedFlow``."""
+        """Note the tenant of a record that is about to be leased, and return its key queue id."""
         column = columns.tenants(self.fair_by)
         self.leases.met[offset] = column.tenant_at(offset)
         return column.queue_id_at(offset) if self._by_key else 0
 
     def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
-        """See ``Flow``. It counts for the limits of its tenant, and does not wait for them."""
+        """Lease a failed record again; it counts against its tenant's limits but does not wait for them."""
         tenant = self.leases.met.get(offset, NOBODY)
         super().hand_out(offset, holder, lease)
         self.limits.spend(tenant)
@@ -315,7 +314,7 @@ class FairFlow(KeyedFlow):
         stamp_us: int,
         before: Holder | None = None,
     ) -> list[Range]:
-        """See ``Flow``."""
+        """Lease claimed records to a reconnected member, then forget the tenants noted by ``meet``."""
         self._ahead = None
         try:
             return super().hold(holder, ranges, new, stamp_us, before)
@@ -325,33 +324,33 @@ class FairFlow(KeyedFlow):
     # -- see Flow ---------------------------------------------------------------
 
     def settle(self, holder: Holder, lease: int, ranges: Iterable[Range]) -> Outcome:
-        """See ``Flow``."""
+        """Settle records without the fast path of ``KeyedFlow``, which would skip the tenants' counts."""
         return Flow.settle(self, holder, lease, ranges)
 
     def fail(self, ended: Lease) -> None:
-        """See ``Flow``."""
+        """Note the tenant on a failed record's row, and put the record back into its key's queue."""
         row = self.retrying.get(ended.first)
         if row is not None:
             row.tenant = ended.tenant
         super().fail(ended)
 
     def result(self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0) -> None:
-        """See ``FlowRows``."""
+        """Update a record's retry row from the log, and drop the cached ``_queues_ahead`` if affected."""
         if offset >= self.cursor:
             self._ahead = None
         super().result(offset, attempts, state, due_us, queue_id)
 
     def _give_again(self, ended: Lease) -> None:
-        """See ``KeyedFlow``. Whose it is is known, so nothing has to be read before its turn."""
+        """Queue a released record without a key for its tenant, which the lease names: nothing is read."""
         self.tenants.add_again(ended.tenant, ended.first)
 
     @property
     def idle(self) -> bool:
-        """See ``Flow``."""
+        """Tell whether there is nothing to deliver, and no tenant waits for its turn or for retries."""
         return super().idle and not self.tenants.turns and not self.tenants.failing
 
     def standing(self) -> Pause | None:
-        """See ``Flow``. As long as a tenant waits for its limits only, the partition does not stand still."""
+        """Return why delivery is paused, or None; tenants that only wait for their limits are no pause."""
         if self.at_end or self.tenants.turns:
             return None
         if self.tenants.failing:

@@ -1,7 +1,7 @@
-"""What members say of one partition, and what becomes of what they hold.
+"""Applies members' acks, nacks and disconnects to the leases of one partition.
 
-What a call settles or charges it returns: the caller has it proposed, and tells
-the flow what became of it (``result``, ``settled_in_log``, ``unfail``, ``uncharge``).
+A call returns the records that it settles or charges. The caller proposes them to the log, and reports the
+outcome to the flow (``result``, ``settled_in_log``, ``unfail``, ``uncharge``).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from holdfast.errors import AlreadySettledError, NotDeliveredError
 from holdfast.storage.retries import State
 from holdfast.v1 import bus_pb2
 
-#: A record given back so often by one session is taken to have failed: it would go round for ever.
+#: A record that one session releases this often counts as failed; otherwise it would circle for ever.
 MOST_RELEASES = 100
 
 #: Stretches of one run that are refused one by one; further ones are refused as one.
@@ -27,14 +27,14 @@ MOST_REFUSED = 4
 
 
 class Flow(FlowRows):
-    """One partition of a group; see ``OrderedFlow``, ``KeyedFlow``, ``UnorderedFlow`` and ``open_flow``."""
+    """Tracks one partition of a group; ``open_flow`` picks the subclass for the group's ordering."""
 
-    # -- what members say ---------------------------------------------------
+    # -- acks and nacks -----------------------------------------------------
 
     def settle(self, holder: Holder, lease: int, ranges: Iterable[Range]) -> Outcome:
-        """Settle records that ``holder`` has under ``lease``; 0: whichever it has them under.
+        """Settle records that ``holder`` has under ``lease``; 0 matches any lease.
 
-        Once more is harmless. What is refused changes nothing.
+        Settling a record twice is harmless. Refused records stay unsettled.
         """
         settled: list[Range] = []
         refused: list[Refused] = []
@@ -53,7 +53,7 @@ class Flow(FlowRows):
         return Outcome(settled, refused)
 
     def settle_below(self, holder: Holder, below: int) -> Outcome:
-        """Settle everything ``holder`` has below an offset."""
+        """Settle all records that ``holder`` has below an offset."""
         settled: list[Range] = []
         refused: list[Refused] = []
         for it in self.leases.take(holder, 0, 0, below):
@@ -64,10 +64,10 @@ class Flow(FlowRows):
     def nack(
         self, holder: Holder, lease: int, offset: int, kind: bus_pb2.NackKind = bus_pb2.NACK_KIND_RETRY
     ) -> Nacked:
-        """A record failed, is parked, rejected, or given back as it was (released).
+        """End the lease of a record that its member failed, parked, rejected or released.
 
-        Its queue waits; of a partition in order everything behind the record is void.
-        A release of what ``holder`` does not have is harmless.
+        Its key's queue waits for it. In an ordered partition all leases behind it become void. Releasing a
+        record that ``holder`` no longer has is harmless.
         """
         releases = kind == bus_pb2.NACK_KIND_RELEASE
         ended = self.leases.take(holder, lease, offset, offset + 1)
@@ -84,7 +84,7 @@ class Flow(FlowRows):
         return Nacked(charge=self.charge_lease(it))
 
     def extend(self, holder: Holder, lease: int, ranges: Iterable[Range], until: float) -> list[Refused]:
-        """What ``holder`` has of these stays with it until then (monotonic seconds), heard of or not."""
+        """Extend the leases of ``holder`` on these ranges to ``until`` (monotonic), heartbeats or not."""
         refused: list[Refused] = []
         for first, end in ranges:
             held = self.leases.take(holder, lease, first, end)
@@ -95,11 +95,11 @@ class Flow(FlowRows):
         return refused
 
     def settle_late(self, offset: int) -> None:
-        """Settle a record, whoever has it; nobody here may know of its lease."""
+        """Settle a record regardless of its holder; this leader may not know its lease."""
         self.settled_in_log([(offset, offset + 1)])
         self.seen = max(self.seen, self.window.top)
 
-    # -- what becomes of members --------------------------------------------
+    # -- disconnects, reconnects --------------------------------------------
 
     def drop_member(
         self,
@@ -109,15 +109,15 @@ class Flow(FlowRows):
         now: float | None = None,
         through: int | None = None,
     ) -> list[Charged]:
-        """The leases of ``holder`` are over; see ``suspects_of`` for whom to charge.
+        """End the leases of ``holder``, and charge the suspects that ``suspects_of`` chose.
 
         Args:
             suspects: records charged; all others are handed out again free of charge.
-            now: leave it what it has extended beyond this time; None: nothing.
+            now: keep the leases that were extended beyond this time; None: keep none.
             through: only leases up to this one, see ``Ages.over``; None: all.
 
         Returns:
-            What is to be proposed.
+            The charges to propose.
         """
         failed: list[Lease] = []
         again: list[Lease] = []
@@ -144,7 +144,7 @@ class Flow(FlowRows):
             self.leases.restore(it)
         for it in again:
             self._forget_extension(it)
-        # What is kept may be void by this: of a partition in order, behind what failed or is given back.
+        # In an ordered partition this also voids kept leases behind a failed or released record.
         charged = [self.charge_lease(it) for it in failed]
         self._again(again)
         return charged
@@ -157,9 +157,9 @@ class Flow(FlowRows):
         stamp_us: int,
         before: Holder | None = None,
     ) -> list[Range]:
-        """``holder`` comes back and still works on these: what of them is its own, under lease 0.
+        """Lease claimed records to a reconnected member, under lease 0; return the ranges that it keeps.
 
-        That is what it held on its stream before, or else what nobody was given since.
+        It keeps the records of its previous stream, and those that nobody has been sent since.
 
         Args:
             ranges: below the end of the log; see ``scheduler.take_up``, which sees to that.
@@ -188,9 +188,9 @@ class Flow(FlowRows):
     # -- transactions -------------------------------------------------------
 
     def lend(self, holder: Holder, lease: int, ranges: Iterable[Range], to: Holder) -> list[Refused]:
-        """A transaction consumes these: until it is decided nothing else ends their leases.
+        """Move leases to a transaction that consumes their records; only its outcome can end them then.
 
-        All or nothing: when something is refused, nothing was lent, and what follows is not looked at.
+        All or nothing: at the first refusal no lease moves, and later ranges are not checked.
 
         Args:
             to: stands for the transaction, with ``holder`` as its lender; ``settle_lent`` or
@@ -214,7 +214,7 @@ class Flow(FlowRows):
         return refused
 
     def settle_lent(self, to: Holder) -> list[Range]:
-        """The transaction is applied: what it consumed is settled, and durable."""
+        """Settle the records of a transaction that was applied, and return their ranges."""
         settled: list[Range] = []
         for it, _ in self._end_transaction(to):
             self._settle_lease(it, settled, [])
@@ -222,10 +222,10 @@ class Flow(FlowRows):
         return settled
 
     def take_back(self, to: Holder, holder: Holder | None) -> None:
-        """The transaction will never be applied: ``holder`` has its records again; None: it is gone.
+        """Return the leases of a failed transaction to ``holder``, or release them if it is None.
 
-        But for those that are settled, and those that the member has said something of meanwhile: it goes on
-        with them no more.
+        Settled records are not returned. Nor are those that the member has acked or nacked meanwhile, because
+        it no longer works on them.
         """
         again: list[Lease] = []
         for it, renounced in self._end_transaction(to):
@@ -237,10 +237,10 @@ class Flow(FlowRows):
         self._again(again)
 
     def _renounce(self, holder: Holder, lease: int, first: int, end: int) -> bool:
-        """A member has said what became of records; True: a transaction of its own holds some of them.
+        """Mark records that a member acked or nacked while its transaction has them; True if there are any.
 
-        That has no effect on the transaction. But the member, which may not know what became of that,
-        takes itself to be rid of them.
+        The transaction is not affected. But the member, which may not know its outcome, considers itself rid
+        of these records.
         """
         found = False
         for to in self._transactions:
@@ -252,7 +252,7 @@ class Flow(FlowRows):
         return found
 
     def _end_transaction(self, to: Holder) -> list[tuple[Lease, bool]]:
-        """What it held, ascending, and whether the member has let go of it: of each as a whole, or not."""
+        """End a transaction's leases; return them ascending, each with whether the member renounced it."""
         if to in self._transactions:
             self._transactions.remove(to)
         held = [(it, it.first in self._let_go) for it in self.leases.drop(to)]
@@ -265,41 +265,41 @@ class Flow(FlowRows):
 
     @abstractmethod
     def suspected(self, holder: Holder) -> list[Lease]:
-        """What ``holder`` may have begun: the records that were first in their queues."""
+        """Return the leases that ``holder`` may have begun: those of records first in their queues."""
 
     @abstractmethod
     def next_suspect(self, holder: Holder, stamp_us: int) -> int | None:
-        """A record lost with a member that ``holder`` may be handed now."""
+        """Return the offset of a suspect that ``holder`` may be sent now, or None."""
 
     @abstractmethod
     def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
-        """A record that failed, and is due, goes out again."""
+        """Lease a failed record that is due to ``holder``."""
 
     @abstractmethod
     def _again(self, ended: list[Lease]) -> None:
-        """These leases, ascending, are over, and it is as if they had never been."""
+        """Make the records of ended leases, ascending, available again without counting an attempt."""
 
     @abstractmethod
     def fail(self, ended: Lease) -> None:
-        """The lease of a record is over, and its row is charged: its queue waits."""
+        """Make a record that was just charged block its queue until it is retried."""
 
     def open_queue(self, queue_id: int) -> None:
-        """A record left its queue."""
+        """Let a key queue go on after a record has left it; flows without key queues do nothing."""
 
     def _leave(self, offset: int, queue_id: int) -> None:
-        """See ``FlowRows``; without queues there is nothing to leave."""
+        """Remove a settled record from its key queue; flows without key queues do nothing."""
 
     def _may_hold(self, lease: Lease) -> bool:
-        """Nothing is in the way of a member that goes on with a record; its queue is taken."""
+        """Tell whether a reconnected member may keep a record, and if so hold its key queue."""
         return True
 
     def _may_resume(self, lease: Lease) -> bool:
-        """A member that had lent a record goes on with it."""
+        """Tell whether a member may have a record back from its failed transaction."""
         return True
 
     def _is_ghost(self, it: Lease) -> bool:
-        """What the lease is of is settled, or was handed out before a seek: it only holds its queue."""
-        if it.end == it.first + 1:  # by key all are: once for each record
+        """Tell whether a lease only holds its queue: its records are settled, or it predates a seek."""
+        if it.end == it.first + 1:  # fast path: ordered by key, every lease is of one record
             return it.first in self.window
         return self.window.next_open(it.first) >= it.end
 
@@ -310,7 +310,7 @@ class Flow(FlowRows):
     # -- helpers ------------------------------------------------------------
 
     def _settle_lease(self, it: Lease, settled: list[Range], refused: list[Refused]) -> None:
-        """A lease that ended with its records handled."""
+        """Settle the records of an acked lease, and add them to ``settled`` or ``refused``."""
         self._forget_extension(it)
         if self._releases:
             for offset in range(it.first, it.end):
@@ -329,7 +329,7 @@ class Flow(FlowRows):
             self.open_queue(it.queue_id)
 
     def charge_lease(self, it: Lease) -> Charged:
-        """End the lease of a record that failed."""
+        """Charge an attempt to the record of an ended lease, and return the charge to propose."""
         self.retrying.charge(it.first, it.queue_id)
         self._releases.pop(it.first, None)
         self._forget_extension(it)
@@ -342,23 +342,23 @@ class Flow(FlowRows):
                 self._extended.pop(offset, None)
 
     def _marked(self, it: Lease, suspects: Collection[int], now: float | None) -> list[int]:
-        """The records of a lease that are not simply handed out again, ascending."""
+        """Return the offsets of a lease that are suspects or still extended, ascending."""
         marked = set(_within(it, suspects))
         if now is not None:
             marked.update(offset for offset in _within(it, self._extended) if self._extended[offset] > now)
         return sorted(marked)
 
     def _goes_round(self, holder: Holder, offset: int) -> bool:
-        """Note a release; True when this session has given the record back too often."""
+        """Count a release, and tell whether this session has released the record too often."""
         by, times = self._releases.get(offset, (holder, 0))
         times = times + 1 if by is holder else 1
         self._releases[offset] = (holder, times)
         return times >= MOST_RELEASES
 
     def _refuse(self, ranges: Iterator[Range], end: int, lease: int, holder: Holder) -> list[Refused]:
-        """Why ``holder`` cannot have said this of these, which ascend up to ``end``.
+        """Build at most ``MOST_REFUSED`` refusals for ranges that ascend up to ``end``.
 
-        Of a long run of which every other record is settled, each would be an answer of its own.
+        Without the bound, a long run in which every other record is settled would get one per record.
         """
         refused = [self._refused(*each, lease, holder) for each in islice(ranges, MOST_REFUSED)]
         if len(refused) == MOST_REFUSED and next(ranges, None) is not None:
@@ -366,7 +366,7 @@ class Flow(FlowRows):
         return refused
 
     def _refused(self, first: int, end: int, lease: int, holder: Holder, *, once: bool = False) -> Refused:
-        """Why ``holder`` cannot have said this of ``first`` up to ``end``.
+        """Build the refusal for ``first`` up to ``end``: already settled, never delivered, or expired.
 
         Args:
             once: settled records are refused as well.
@@ -384,17 +384,17 @@ class Flow(FlowRows):
 
 
 def _within(it: Lease, offsets: Collection[int]) -> list[int]:
-    """Those of a lease. Whoever has thousands of leases has them of one record each."""
+    """Return the offsets that lie within a lease, scanning whichever of the two is smaller."""
     if it.end - it.first < len(offsets):
         return [offset for offset in range(it.first, it.end) if offset in offsets]
     return [offset for offset in offsets if it.first <= offset < it.end]
 
 
 def suspects_of(holder: Holder, flows: Iterable[Flow]) -> dict[PartitionKey, set[int]]:
-    """The records that may be to blame when ``holder`` dies or falls silent, per partition.
+    """Return the records that may be to blame when ``holder`` dies or falls silent, per partition.
 
-    Those it can have begun: the first ones in the order of their hand-out, as many as it
-    handles at once. Nobody knows that of a client of protocol 0: it is never charged.
+    These are the records it can have begun: the first in order of delivery, as many as it handles at once.
+    That number is unknown for a client of protocol 0, which is never charged.
     """
     if holder.whole_only:
         return {}

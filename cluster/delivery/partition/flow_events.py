@@ -1,4 +1,4 @@
-"""What dispatch found out besides what to send: for the group to act on, and to tell its members."""
+"""Defines the events that a fetch reports to its group, which acts on them and tells its members."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 class PauseReason(IntEnum):
-    """Why delivery of a partition stands still; the numbers of bus.proto."""
+    """Names the reasons why delivery of a partition pauses, numbered as in bus.proto."""
 
     MAX_UNACKED = bus_pb2.PAUSE_REASON_MAX_UNACKED
     RETRIES_FULL = bus_pb2.PAUSE_REASON_RETRIES_FULL
@@ -21,35 +21,35 @@ class PauseReason(IntEnum):
 
 
 class Pause(NamedTuple):
-    """Delivery of a partition stands still."""
+    """Describes why delivery of a partition is paused."""
 
     reason: PauseReason
     offset: int  # the record that holds it up
 
 
 class PauseChanged(NamedTuple):
-    """A flow stands still for another reason than before, or goes on."""
+    """Reports that a flow paused, resumed, or is paused for a new reason."""
 
     flow: Flow
     pause: Pause | None  # None: it goes on
 
 
 class Trimmed(NamedTuple):
-    """Retention removed records the group had not settled: its floor is to be proposed."""
+    """Reports that retention removed unsettled records, so the new floor has to be proposed."""
 
     flow: Flow
-    before: int  # the floor that was
-    floor: int  # the floor that is
+    before: int  # the old floor
+    floor: int  # the new floor
 
 
 class Vanished(NamedTuple):
-    """The partition is not there any more: its topic was deleted."""
+    """Reports that the partition's topic was deleted."""
 
     flow: Flow
 
 
 class Exhausted(NamedTuple):
-    """Records have had all their attempts, by what the group is now: they are to die without another."""
+    """Reports that records have used all attempts that the group now allows, and must be dead-lettered."""
 
     flow: Flow
 

@@ -1,4 +1,4 @@
-"""One partition as a group consumes it: what is settled, leased, waiting, and not read yet.
+"""Tracks which records of a partition a group has settled, leased, waiting, and not read yet.
 
 ::
 
@@ -9,7 +9,7 @@ Below the cursor every unsettled offset is in exactly one of these places. At or
 above it something is known only of offsets below ``seen``: what an earlier
 leader handed out, and what members kept from it.
 
-This is the half of a flow that the log speaks to; ``flow.py`` has the members' half.
+This half of a flow takes stored rows and results of the log; ``flow.py`` takes the members' requests.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from holdfast.storage.retries import RetryRow, State
 
 
 class FlowRows(ABC):
-    """What all kinds of ordering have in common.
+    """Holds the state of a flow that all orderings share.
 
     Args:
         key: topic id and partition.
@@ -42,7 +42,7 @@ class FlowRows(ABC):
     def __init__(self, key: PartitionKey, topic: str, definition: Definition) -> None:
         self.key = key
         self.topic = topic
-        #: The generation since which the present owner owns; 0: flows of this kind have none.
+        #: The generation in which the current owner got the partition; 0: this ordering has no owners.
         self.fence = 0
         #: The floor the log holds, which lags behind ``window.floor``; the group sets it from results.
         self.durable = 0
@@ -54,11 +54,11 @@ class FlowRows(ABC):
         self.seen = 0
         #: The cursor came to the end of the log; ``touch`` says that it has grown.
         self.at_end = False
-        #: Why it stands still, as last told; see ``pause_changed``.
+        #: Why delivery is paused, as last reported; see ``pause_changed``.
         self.pause: Pause | None = None
         self._extended: dict[int, float] = {}
         self._releases: dict[int, tuple[Holder, int]] = {}
-        #: Transactions under way of what is leased here; of which records their members want no more.
+        #: Undecided transactions that hold leases here, and the offsets that their members have renounced.
         self._transactions: list[Holder] = []
         self._let_go: set[int] = set()
         self._dying: list[int] = []
@@ -69,7 +69,7 @@ class FlowRows(ABC):
     def load(
         self, floor: int, chunks: Iterable[tuple[int, int]], rows: Iterable[tuple[int, RetryRow]]
     ) -> None:
-        """Begin with what is stored; of a flow of which nothing was handed out.
+        """Load the stored state into a flow that has not delivered anything yet.
 
         Args:
             chunks: ``(chunk, bits)``, as ``storage.acks`` has them.
@@ -90,9 +90,9 @@ class FlowRows(ABC):
         rows: Iterable[tuple[int, RetryRow]],
         charged: Collection[int],
     ) -> None:
-        """Compare with what is stored, once the outcome of all that was proposed is decided.
+        """Merge in the stored state, once the outcome of every proposal is decided.
 
-        What is settled here stays so, whether or not it is stored yet; leases stay.
+        Records that are settled in memory stay settled, stored or not; leases stay.
 
         Args:
             charged: records for which a charge is still to be proposed.
@@ -111,9 +111,9 @@ class FlowRows(ABC):
                 self.result(offset, row.attempts, row.state, row.due_us, row.lane)
 
     def seek(self, floor: int) -> None:
-        """The group's position was set: what was settled and waited is forgotten, leases are void.
+        """Move the flow to a new position: forget acks and retries, and void all leases.
 
-        A key whose record somebody works on stays taken until that is over.
+        A key whose record is being handled stays held until that lease ends.
         """
         self.durable = floor
         self.window.load(floor, ())
@@ -127,7 +127,7 @@ class FlowRows(ABC):
         self._let_go = {offset for offset in self._let_go if self.leases.at(offset) is not None}
 
     def redefine(self, definition: Definition) -> None:
-        """The group has this definition from now on; its ordering is the same for ever."""
+        """Apply the limits of a new definition; a group's ordering never changes."""
         self.max_unacked = definition.max_unacked
         self.max_retrying = definition.max_retrying
         self.retrying.max_attempts = definition.max_attempts
@@ -135,13 +135,13 @@ class FlowRows(ABC):
             self._arm(offset)
 
     def touch(self) -> None:
-        """Records were appended to the partition."""
+        """Note that records were appended to the partition."""
         self.at_end = False
 
-    # -- what became of what was proposed -----------------------------------
+    # -- outcomes of proposals ----------------------------------------------
 
     def result(self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0) -> None:
-        """The row of a record that was charged, as it is now; of one that is gone: ``settled_in_log``.
+        """Update a charged record's retry row from the log; use ``settled_in_log`` if the row is gone.
 
         Args:
             queue_id: as stored; 0: the one known here.
@@ -154,9 +154,9 @@ class FlowRows(ABC):
         self._arm(offset)
 
     def settled_in_log(self, ranges: Iterable[Range]) -> None:
-        """These are settled, and durable: dead letters, and what was settled elsewhere.
+        """Mark ranges that the log has settled: dead letters, and records settled by other means.
 
-        Leases of them go on until they end by themselves.
+        Their leases last until they end in the usual way.
         """
         for first, end in ranges:
             self.window.add_range(first, end)
@@ -165,9 +165,9 @@ class FlowRows(ABC):
         self._advance()
 
     def raise_floor(self, floor: int) -> bool:
-        """Everything below is settled: trimmed, or so in the log; True when the floor moved.
+        """Settle all records below ``floor``, as retention or the log did; return whether the floor moved.
 
-        Leases of it go on until they end by themselves.
+        Their leases last until they end in the usual way.
         """
         moved = self.window.raise_floor(floor)
         for offset in self.retrying.below(self.window.floor):
@@ -176,7 +176,7 @@ class FlowRows(ABC):
         return moved
 
     def uncharge(self, offset: int) -> None:
-        """A charge will not be made: the record is as it was, and what was due of it is due again."""
+        """Undo a charge that will not be stored, restoring the record's earlier state and due time."""
         row = self.retrying.get(offset)
         if row is not None and row.stored:
             self.result(offset, row.attempts, row.state, row.due_us)
@@ -184,27 +184,27 @@ class FlowRows(ABC):
             self.unfail(offset)
 
     def unfail(self, offset: int) -> None:
-        """The log has no row of a record that is not settled: it is handed out as if it had never failed."""
+        """Forget the failure of a record that has no stored row, so that it is delivered like a new one."""
         row = self.retrying.drop(offset)
         if row is not None and self.leases.at(offset) is None:
             self._unfail(offset, row.queue_id)
 
     @property
     def dying(self) -> bool:
-        """``take_dying`` gives something."""
+        """Tell whether ``take_dying`` would return a record."""
         return any(map(self.retrying.exhausted, self._dying))
 
     def take_dying(self) -> list[Charged]:
-        """Records that have had all their attempts: charge them as let go, dead."""
+        """Charge the records that have used all their attempts, and return them for dead-lettering."""
         dying, self._dying = self._dying, []
         return [self._recharge(offset) for offset in dying if self.retrying.exhausted(offset)]
 
     def let_go(self, stamp_us: int) -> list[Charged]:
-        """Records whose park is over: charge them as let go."""
+        """Charge the records whose parking time is over, and return them so that the log unparks them."""
         return [self._recharge(offset) for offset in self.retrying.over_parks(stamp_us)]
 
     def spend(self, first: int, end: int) -> None:
-        """``at_most_once``: a run is settled before it is handed out; nobody holds it."""
+        """Settle a run before it is sent, without a lease, for ``at_most_once``."""
         self.window.add_range(first, end)
         self.cursor = max(self.cursor, end)
         self.seen = max(self.seen, end)
@@ -214,26 +214,26 @@ class FlowRows(ABC):
 
     @property
     def idle(self) -> bool:
-        """There is nothing to hand out, whoever asks, nor anything to say of it, until something happens."""
+        """Tell whether the flow has nothing to deliver to any member, and no pause to report."""
         return self.at_end and not len(self.retrying) and self.pause is None
 
     @property
     def room(self) -> int:
-        """How many records may be read on."""
+        """Return how many more records the cursor may read."""
         if self.retries_full:
             return 0
         return max(0, self.max_unacked - (self.cursor - self.window.floor))
 
     @property
     def retries_full(self) -> bool:
-        """So many records failed and wait that no new ones are handed out.
+        """Tell whether so many failed records wait that no new ones are delivered.
 
         Those below ``seen`` are not new: an earlier leader may have handed them out.
         """
         return len(self.retrying) >= self.max_retrying and self.cursor >= self.seen
 
     def standing(self) -> Pause | None:
-        """Why no new records go out though there may be some; None: they do."""
+        """Return why delivery of new records is paused, or None if it is not."""
         if self.at_end:
             return None
         if self.cursor - self.window.floor >= self.max_unacked:
@@ -243,31 +243,31 @@ class FlowRows(ABC):
         return None
 
     def pause_changed(self) -> bool:
-        """Note in ``pause`` why it stands still; True when that is another reason than before."""
+        """Update ``pause``, and tell whether it changed."""
         before, self.pause = self.pause, self.standing()
         return self.pause != before
 
     def next_due_us(self) -> int | None:
-        """When something is due again (stamp clock), to hand out or to let go; None: nothing waits."""
+        """Return when the next retry or parked record is due, on the stamp clock; None if none waits."""
         return self.retrying.next_due_us()
 
     # -- what each kind of ordering does ------------------------------------
 
     @abstractmethod
     def _arm(self, offset: int) -> None:
-        """The row of a record may have changed: it goes out when due, if it is its turn."""
+        """Schedule a failed record whose row may have changed for its retry, or for dead-lettering."""
 
     @abstractmethod
     def _unfail(self, offset: int, queue_id: int) -> None:
-        """A record nobody holds has no row any more: it may go out."""
+        """Make an unleased record available again after its retry row was dropped."""
 
     @abstractmethod
     def _void_leases(self) -> None:
-        """A seek made all leases void."""
+        """Void all leases after a seek."""
 
     @abstractmethod
     def _leave(self, offset: int, queue_id: int) -> None:
-        """A settled record that waited leaves its queue."""
+        """Remove a record that was settled while it waited from its key queue."""
 
     # -- helpers ------------------------------------------------------------
 
@@ -284,7 +284,7 @@ class FlowRows(ABC):
         return Charged(offset, queue_id)
 
     def _forget_row(self, offset: int) -> None:
-        """A record that failed is settled by now."""
+        """Drop the retry row of a record that is settled by now."""
         row = self.retrying.drop(offset)
         if row is not None:
             self._leave(offset, row.queue_id)

@@ -1,4 +1,4 @@
-"""Key queues: which is taken, and what waits for its turn in it.
+"""Tracks which keys are busy, and which records wait behind each.
 
 A queue holds the records of one key that are handled one at a time. It is
 
@@ -26,7 +26,7 @@ Queue = list[int] | deque[int]
 
 
 class KeyQueues:
-    """The queues of one flow. Queue 0 is not kept here: its records wait for nothing."""
+    """Holds the key queues of one flow. Queue 0 is not kept here: its records wait for nothing."""
 
     __slots__ = ("queues", "ready", "shared", "waiting")
 
@@ -35,18 +35,18 @@ class KeyQueues:
         self.queues: dict[int, Queue | None] = {}
         #: Queues whose first record may go out.
         self.ready: deque[int] = deque()
-        #: Queues whose first record failed and is nobody's: which it is.
+        #: Queues whose first record failed and is not leased, with that record's offset.
         self.waiting: dict[int, int] = {}
-        #: Queues of which members that came back hold more than one record: how many more. They have
-        #: told of all but the last on streams that nobody heard the end of.
+        #: Queues in which reconnected members hold more than one record, with the number of extra records.
+        #: The acks of all but the last were sent on streams that broke.
         self.shared: dict[int, int] = {}
 
     def hold(self, queue_id: int) -> None:
-        """A record of a free queue goes out."""
+        """Mark a free queue as held, because one of its records is leased."""
         self.queues[queue_id] = None
 
     def defer(self, queue_id: int, offset: int) -> None:
-        """A record waits behind what is in a queue that is not free."""
+        """Add a record to a queue that is not free, in order of offset."""
         queue = self.queues[queue_id]
         if queue is None:
             self.queues[queue_id] = [offset]
@@ -60,12 +60,12 @@ class KeyQueues:
             self.queues[queue_id] = sorted({*queue, offset})
 
     def wait(self, queue_id: int, offset: int) -> None:
-        """A record of a free queue failed, and is first in it until it goes out."""
+        """Make a free queue wait for the retry of a failed record."""
         self.queues[queue_id] = [offset]
         self.waiting[queue_id] = offset
 
     def take(self, queue_id: int) -> int:
-        """The first record of a queue, ready or waiting, goes out: the queue is held."""
+        """Remove and return the first record of a ready or waiting queue, which becomes held."""
         queue = self.queues[queue_id]
         assert queue, "a queue that waits has a first record"
         offset = queue[0]
@@ -77,7 +77,7 @@ class KeyQueues:
         return offset
 
     def open(self, queue_id: int, is_over: Callable[[int], bool], waits: Callable[[int], bool]) -> int | None:
-        """The queue is not held any more: it is free, ready or waiting from now on.
+        """Release a queue, which becomes free, ready or waiting.
 
         Args:
             is_over: whether a record is settled; such leave the queue.
@@ -101,15 +101,15 @@ class KeyQueues:
 
     @property
     def deferred(self) -> int:
-        """Records that wait in queues, first ones included."""
+        """Return how many records wait in queues, first ones included."""
         return sum(len(queue) for queue in self.queues.values() if queue)
 
 
 class CountedKeyQueues(KeyQueues):
-    """Knows at any time how many records wait in queues.
+    """Keeps a running count of the records that wait in key queues.
 
     Attributes:
-        count: see ``deferred``.
+        count: equals ``deferred``, without a scan.
     """
 
     __slots__ = ("count",)
@@ -119,23 +119,23 @@ class CountedKeyQueues(KeyQueues):
         self.count = 0
 
     def defer(self, queue_id: int, offset: int) -> None:
-        """See ``KeyQueues``."""
+        """Add a record to a queue that is not free, and count it."""
         before = len(self.queues[queue_id] or ())
         super().defer(queue_id, offset)
         self.count += len(self.queues[queue_id] or ()) - before
 
     def wait(self, queue_id: int, offset: int) -> None:
-        """See ``KeyQueues``."""
+        """Make a free queue wait for a failed record, and count the record."""
         super().wait(queue_id, offset)
         self.count += 1
 
     def take(self, queue_id: int) -> int:
-        """See ``KeyQueues``."""
+        """Remove and return the first record of a queue, and lower the count."""
         self.count -= 1
         return super().take(queue_id)
 
     def open(self, queue_id: int, is_over: Callable[[int], bool], waits: Callable[[int], bool]) -> int | None:
-        """See ``KeyQueues``."""
+        """Release a queue, and take its settled records off the count."""
         before = len(self.queues[queue_id] or ())
         waits_for = super().open(queue_id, is_over, waits)
         self.count += len(self.queues.get(queue_id) or ()) - before

@@ -1,4 +1,4 @@
-"""A partition by key: a queue for each key, one record of it out at a time."""
+"""Delivers a partition ordered by key: each key has a queue, and one leased record at a time."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _MANY = 8
 
 
 class KeyedFlow(Flow):
-    """``ordering=key``. A record without a key has a queue of its own, 0."""
+    """Tracks a partition with ``ordering=key``. Records without a key have queue id 0 and never queue."""
 
     leases: RecordLeases
 
@@ -39,7 +39,7 @@ class KeyedFlow(Flow):
     # -- handing out --------------------------------------------------------
 
     def next_ready(self) -> int | None:
-        """A record that was handed out or passed over before, and may go out now."""
+        """Return a released or deferred record that may be delivered now, or None."""
         while self.returned:
             if self.returned[0] not in self.window:
                 return self.returned[0]
@@ -55,7 +55,7 @@ class KeyedFlow(Flow):
     def pick_ready(
         self, find: Callable[[int], Columns], holder: Holder, lease: int, most: int, room: int
     ) -> tuple[list[tuple[int, Columns]], int]:
-        """Hand out what ``next_ready`` finds, one after the other.
+        """Lease the records that ``next_ready`` finds, one after the other.
 
         Args:
             find: the batch that holds a record; it may raise.
@@ -92,11 +92,11 @@ class KeyedFlow(Flow):
         return picked, used
 
     def meet(self, columns: Columns, offset: int) -> int:
-        """Note what a record's batch says of it, before it is held; gives its queue."""
+        """Return the key queue id of a record that is about to be leased."""
         return columns.queue_ids[offset - columns.base]
 
     def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
-        """See ``Flow``."""
+        """Lease a failed record that is due, and hold its key's queue."""
         row = self.retrying.get(offset)
         assert row is not None, "what failed has a row"
         self.retrying.disarm(offset)
@@ -107,7 +107,7 @@ class KeyedFlow(Flow):
     def pick(
         self, columns: Columns, stop: int, holder: Holder, lease: int, most: int, room: int
     ) -> tuple[list[int], int]:
-        """Go on from the cursor through a batch: hand out what has a free queue, defer what has not.
+        """Advance the cursor through a batch: lease records whose key is free, and defer the others.
 
         Args:
             stop: where to end, within the batch.
@@ -123,7 +123,7 @@ class KeyedFlow(Flow):
         picked: list[int] = []
         used = 0
         if offset >= seen:
-            # Mostly all are new, of different keys, and free: then they need no look one by one.
+            # Fast path: usually all records are new and have distinct, free keys.
             part = slice(offset - base, min(stop, offset + most) - base)
             wanted, size = queue_ids[part], sum(sizes[part])
             taken = dict.fromkeys(wanted)
@@ -154,7 +154,7 @@ class KeyedFlow(Flow):
         return picked, used
 
     def _known(self, offset: int, queue_id: int) -> bool:
-        """The cursor passes a record of which something is known: settled, held, or failed."""
+        """Tell whether the record at the cursor is settled, leased or failed; queue it if it must wait."""
         if offset in self.window:
             return True
         if offset in self.leases.held:
@@ -174,10 +174,10 @@ class KeyedFlow(Flow):
         self._arm(offset)
         return True
 
-    # -- what members say -----------------------------------------------------
+    # -- acks -----------------------------------------------------------------
 
     def settle(self, holder: Holder, lease: int, ranges: Iterable[Range]) -> Outcome:
-        """See ``Flow``: the same, without an object for each record where nothing special is the matter."""
+        """Settle records as ``Flow.settle`` does, but without an object per record in the common case."""
         held, queues = self.leases.held, self.key_queues.queues
         known = self._ghosts or self._claimed or self.key_queues.shared
         plain = not (known or self._extended or self._releases)
@@ -221,15 +221,15 @@ class KeyedFlow(Flow):
 
     @property
     def idle(self) -> bool:
-        """See ``Flow``."""
+        """Tell whether there is nothing to deliver, not even released records or ready key queues."""
         return super().idle and not self.returned and not self.key_queues.ready
 
     def suspected(self, holder: Holder) -> list[Lease]:
-        """See ``Flow``: every record it holds is the first of its queue."""
+        """Return all valid leases of ``holder``, since each of its records is first in its queue."""
         return [it for it in self.leases.of(holder) if not self._is_ghost(it)]
 
     def next_suspect(self, holder: Holder, stamp_us: int) -> int | None:
-        """See ``Flow``."""
+        """Return the earliest suspect that is due, or None; any member may take it."""
         return self.retrying.next_suspect(stamp_us)
 
     def _again(self, ended: list[Lease]) -> None:
@@ -246,7 +246,7 @@ class KeyedFlow(Flow):
                 self._give_again(it)
 
     def _give_again(self, ended: Lease) -> None:
-        """A record without a key may go out again at once."""
+        """Make a released record without a key available again at once."""
         self.returned.append(ended.first)
 
     def fail(self, ended: Lease) -> None:
@@ -254,7 +254,7 @@ class KeyedFlow(Flow):
             self._give_back(ended)
 
     def _give_back(self, it: Lease) -> None:
-        """A record is first in its queue again; one that the cursor has not come to will be."""
+        """Put a record back at the head of its key's queue, unless the cursor has yet to reach it."""
         if it.first < self.cursor:
             self.key_queues.defer(it.queue_id, it.first)
         self.open_queue(it.queue_id)
@@ -298,7 +298,8 @@ class KeyedFlow(Flow):
     def _may_hold(self, lease: Lease) -> bool:
         queue_id = lease.queue_id
         if queue_id in self.key_queues.queues:
-            # The second was handed out, to whomever, after the first was settled; that is not known here.
+            # Two claims may share a key: an earlier leader sent the second record after an ack of the first
+            # that never reached the log.
             if queue_id not in self._claimed or self.key_queues.queues[queue_id] is not None:
                 return False
             self.key_queues.shared[queue_id] = self.key_queues.shared.get(queue_id, 0) + 1

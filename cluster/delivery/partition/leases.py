@@ -1,4 +1,4 @@
-"""Who holds what: the leases of one flow, as runs or record by record.
+"""Tracks the leases of one flow, as runs or record by record.
 
 They are the leader's alone and not in the log, as with Kafka's share groups (KIP-932). The price is the same:
 when leader and member both die, the attempt under way is not counted.
@@ -22,7 +22,7 @@ _NO_OFFSET = 1 << 63
 
 
 class Ages:
-    """When a session's leases were handed out, to about a 64th of the longest time they may last.
+    """Tracks when a session's leases began, to about a 64th of the longest time they may last.
 
     Leases are numbered in the order of their hand-out: a few marks say which
     are older than a given time, however many there are.
@@ -35,27 +35,27 @@ class Ages:
         self._marks: deque[tuple[int, float, float]] = deque()
 
     def note(self, lease: int, now: float, longest: float) -> None:
-        """``lease`` is handed out now; ``longest`` is how long it may last, in seconds."""
+        """Note that ``lease`` begins now; ``longest`` is how long it may last, in seconds."""
         if self._marks and now - self._marks[-1][1] < longest / 64:
             self._marks[-1] = (lease, self._marks[-1][1], now)
         else:
             self._marks.append((lease, now, now))
 
     def over(self, now: float, longest: float) -> int:
-        """All leases up to this one have lasted ``longest`` seconds; 0: none has."""
+        """Return the newest lease that has reached ``longest`` seconds since the last call; 0 if none has."""
         last = 0
         while self._marks and self._marks[0][2] + longest <= now:
             last = self._marks.popleft()[0]
         return last
 
     def next_over(self, longest: float) -> float | None:
-        """When the next leases will have lasted that long."""
+        """Return when the next leases will have lasted ``longest`` seconds."""
         return self._marks[0][2] + longest if self._marks else None
 
 
 @dataclass(eq=False, slots=True)
 class Holder:
-    """One session of a member, or a transaction under way: whoever records are leased to.
+    """Owns leases on behalf of one session of a member, or of an undecided transaction.
 
     A member that comes back on another stream is another holder.
     """
@@ -72,7 +72,7 @@ class Holder:
     #: It stands for a transaction of this member: nothing but its outcome ends its leases.
     lender: Holder | None = None
 
-    # Kept by dispatch and the flows:
+    # Updated by the scheduler and the flows:
     #: Records it holds, in all flows.
     in_flight: int = 0
     #: The lease of the last delivery; 0: none yet.
@@ -81,21 +81,21 @@ class Holder:
     turn: int = 0
     #: It works on a suspect, and is given nothing else.
     alone: bool = False
-    #: A batch waits for credits until then; come again.
+    #: A batch waits for more credits until this time; fetch again then.
     linger_until: float | None = None
     #: When deliveries were handed out, see ``Ages``.
     ages: Ages = field(default_factory=Ages)
-    #: The bytes it has, where it bounds them.
+    #: Its prefetched bytes, if it limits them.
     load: Load = field(default_factory=Load)
 
     @property
     def takes(self) -> bool:
-        """It may be sent a record more."""
+        """Tell whether the holder may be sent another record."""
         return self.credits > 0 and not self.load.full(self.in_flight)
 
 
 class Refused(NamedTuple):
-    """Offsets, both inclusive, of which something was asked that is not granted."""
+    """Holds a range of offsets, both ends inclusive, for which a request was refused, and the error."""
 
     first: int
     last: int
@@ -103,7 +103,7 @@ class Refused(NamedTuple):
 
 
 class Lease(NamedTuple):
-    """Records held by one holder under one lease."""
+    """Describes a run of records that one holder has under one lease."""
 
     holder: Holder
     first: int
@@ -114,35 +114,35 @@ class Lease(NamedTuple):
 
 
 class Leases(Protocol):
-    """What both kinds do."""
+    """Describes the operations that ``RunLeases`` and ``RecordLeases`` share."""
 
     def take(self, holder: Holder, lease: int, first: int, end: int) -> list[Lease]:
-        """End what ``holder`` holds of ``first..end`` under ``lease`` (0: any); what that was, ascending."""
+        """End and return the leases of ``holder`` in ``first..end`` under ``lease`` (0: any), ascending."""
         ...
 
     def drop(self, holder: Holder) -> list[Lease]:
-        """End all that ``holder`` holds, ascending."""
+        """End and return all leases of ``holder``, ascending."""
         ...
 
     def of(self, holder: Holder) -> list[Lease]:
-        """What ``holder`` holds, ascending."""
+        """Return the leases of ``holder``, ascending."""
         ...
 
     def at(self, offset: int) -> Lease | None:
-        """Who holds a record."""
+        """Return the lease that covers an offset, or None."""
         ...
 
     def restore(self, lease: Lease) -> None:
-        """Give back what ``take`` or ``drop`` ended, maybe to another holder."""
+        """Put back a lease that ``take`` or ``drop`` ended, possibly with another holder."""
         ...
 
     def __iter__(self) -> Iterator[Lease]:
-        """All, in no order."""
+        """Yield all leases, in no particular order."""
         ...
 
 
 class RunLeases:
-    """Leases of flows in which whole runs are handed out: one entry for a run, however long.
+    """Stores leases as runs of offsets: one entry for a run, however long.
 
     Acks in order shorten the first run; others split one.
     """
@@ -154,7 +154,7 @@ class RunLeases:
         self._runs: dict[Holder, list[tuple[int, int, int]]] = {}
 
     def add(self, holder: Holder, first: int, end: int, lease: int) -> None:
-        """Hand out a run nobody holds any of."""
+        """Lease a run of unleased records to ``holder``."""
         runs = self._runs.setdefault(holder, [])
         if not runs or runs[-1][0] < first:
             runs.append((first, end, lease))
@@ -163,7 +163,7 @@ class RunLeases:
         holder.in_flight += end - first
 
     def take(self, holder: Holder, lease: int, first: int, end: int) -> list[Lease]:
-        """See ``Leases``."""
+        """End and return the matching leases in ``first..end``, splitting runs that reach beyond it."""
         runs = self._runs.get(holder)
         if runs is None:
             return []
@@ -193,17 +193,17 @@ class RunLeases:
         return taken
 
     def drop(self, holder: Holder) -> list[Lease]:
-        """See ``Leases``."""
+        """End and return all leases of ``holder``, ascending."""
         dropped = [Lease(holder, *run) for run in self._runs.pop(holder, ())]
         holder.in_flight -= sum(it.end - it.first for it in dropped)
         return dropped
 
     def of(self, holder: Holder) -> list[Lease]:
-        """See ``Leases``."""
+        """Return the leases of ``holder``, ascending."""
         return [Lease(holder, *run) for run in self._runs.get(holder, ())]
 
     def at(self, offset: int) -> Lease | None:
-        """See ``Leases``."""
+        """Return the leased run that covers an offset, or None."""
         for holder, runs in self._runs.items():
             place = bisect_right(runs, (offset, _NO_OFFSET)) - 1
             if place >= 0 and offset < runs[place][1]:
@@ -211,7 +211,7 @@ class RunLeases:
         return None
 
     def next_from(self, offset: int) -> int | None:
-        """The first offset at or after ``offset`` that somebody holds."""
+        """Return the first leased offset at or after ``offset``, or None."""
         found = []
         for runs in self._runs.values():
             place = bisect_right(runs, (offset, _NO_OFFSET)) - 1
@@ -222,12 +222,12 @@ class RunLeases:
         return min(found, default=None)
 
     def restore(self, lease: Lease) -> None:
-        """See ``Leases``."""
+        """Put back a run that ``take`` or ``drop`` ended."""
         self.add(lease.holder, lease.first, lease.end, lease.lease)
 
     @property
     def holders(self) -> list[Holder]:
-        """Who holds anything, in the order in which they came to."""
+        """Return the holders that have leases, in the order in which they got their first."""
         return list(self._runs)
 
     def __iter__(self) -> Iterator[Lease]:
@@ -237,9 +237,9 @@ class RunLeases:
 
 
 class RecordLeases:
-    """Leases of flows in which single records are handed out: one tuple for each.
+    """Stores leases record by record, one tuple for each.
 
-    ``held`` is what others may look into: ``offset -> (holder, lease, queue)``.
+    Flows use ``held`` directly: ``offset -> (holder, lease, queue)``.
     """
 
     __slots__ = ("held",)
@@ -248,12 +248,12 @@ class RecordLeases:
         self.held: dict[int, tuple[Holder, int, int]] = {}
 
     def add(self, holder: Holder, offset: int, lease: int, queue_id: int) -> None:
-        """Hand out a record nobody holds."""
+        """Lease an unleased record to ``holder``."""
         self.held[offset] = (holder, lease, queue_id)
         holder.in_flight += 1
 
     def take(self, holder: Holder, lease: int, first: int, end: int) -> list[Lease]:
-        """See ``Leases``."""
+        """End and return the matching leases in ``first..end``, one per record, ascending."""
         held = self.held
         offsets: Iterable[int] = range(first, end)
         if end - first > len(held):
@@ -268,7 +268,7 @@ class RecordLeases:
         return taken
 
     def drop(self, holder: Holder) -> list[Lease]:
-        """See ``Leases``."""
+        """End and return all leases of ``holder``, ascending."""
         dropped = self.of(holder)
         for lease in dropped:
             del self.held[lease.first]
@@ -276,7 +276,7 @@ class RecordLeases:
         return dropped
 
     def of(self, holder: Holder) -> list[Lease]:
-        """See ``Leases``."""
+        """Return the leases of ``holder``, ascending."""
         return sorted(
             (
                 Lease(holder, offset, offset + 1, entry[1], entry[2])
@@ -287,12 +287,12 @@ class RecordLeases:
         )
 
     def at(self, offset: int) -> Lease | None:
-        """See ``Leases``."""
+        """Return the lease of a record, or None."""
         entry = self.held.get(offset)
         return None if entry is None else Lease(entry[0], offset, offset + 1, entry[1], entry[2])
 
     def restore(self, lease: Lease) -> None:
-        """See ``Leases``."""
+        """Put back a lease that ``take`` or ``drop`` ended."""
         self.add(lease.holder, lease.first, lease.lease, lease.queue_id)
 
     def __iter__(self) -> Iterator[Lease]:
@@ -301,10 +301,10 @@ class RecordLeases:
 
 
 def in_delivery_order(held: Iterable[tuple[int, list[Lease]]], limit: int) -> list[tuple[int, int]]:
-    """The first ``limit`` records of a holder in the order in which they were handed out.
+    """Return the first ``limit`` records of a holder in order of delivery.
 
     Args:
-        held: per flow, under a number of the caller's, what the holder has there.
+        held: for each flow, a number that the caller chooses and the holder's leases.
 
     Returns:
         (number of the flow, offset), oldest lease first.
@@ -320,7 +320,7 @@ def in_delivery_order(held: Iterable[tuple[int, list[Lease]]], limit: int) -> li
 
 
 def missing(first: int, end: int, held: list[Lease]) -> list[Range]:
-    """What of ``first`` up to ``end`` is not among these leases, which ascend."""
+    """Return the parts of ``first`` up to ``end`` that these ascending leases do not cover."""
     if count((it.first, it.end) for it in held) == end - first:
         return []
     missing: list[Range] = []

@@ -1,4 +1,4 @@
-"""How many bytes a member has fetched ahead, for members that bound them."""
+"""Tracks how many bytes a member has prefetched, for members that limit them."""
 
 from __future__ import annotations
 
@@ -49,5 +49,5 @@ class Load:
         return in_flight >= self._at_work and self._bytes >= self._most
 
     def room(self, wanted: int) -> int:
-        """Give how many of ``wanted`` bytes may be sent, at least 1; ask ``full`` first."""
+        """Return how many of ``wanted`` bytes may be sent, at least 1; call ``full`` first."""
         return min(wanted, max(1, self._most - self._bytes)) if self._most else wanted

@@ -1,4 +1,4 @@
-"""A long queue of offsets in little memory: 16 bytes for each run of neighbours."""
+"""Stores a long queue of offsets in little memory: 16 bytes for each run of neighbours."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from array import array
 
 
 class OffsetQueue:
-    """Ascending offsets: they are added at the end, and leave at the front."""
+    """Holds ascending offsets, which are added at the end and removed at the front."""
 
     __slots__ = ("_head", "_runs")
 
     def __init__(self) -> None:
-        #: First and end of each run by turns; what lies before ``_head`` has left.
+        #: First and end of each run, alternating; entries before ``_head`` have been removed.
         self._runs = array("q")
         self._head = 0
 
@@ -19,12 +19,12 @@ class OffsetQueue:
         return self._head < len(self._runs)
 
     def __len__(self) -> int:
-        """How many offsets it holds, counted run by run."""
+        """Count the offsets, run by run."""
         return sum(self._runs[self._head + 1 :: 2]) - sum(self._runs[self._head :: 2])
 
     @property
     def first(self) -> int:
-        """The first offset; of a queue that is not empty."""
+        """Return the first offset; the queue must not be empty."""
         return self._runs[self._head]
 
     def add(self, first: int, end: int) -> None:
@@ -37,7 +37,7 @@ class OffsetQueue:
             runs.append(end)
 
     def pop(self) -> int:
-        """Take off the first offset."""
+        """Remove and return the first offset."""
         runs, head = self._runs, self._head
         offset = runs[head]
         if offset + 1 < runs[head + 1]:
@@ -47,7 +47,7 @@ class OffsetQueue:
         return offset
 
     def drop_below(self, floor: int) -> None:
-        """Take off all offsets below ``floor``."""
+        """Remove all offsets below ``floor``."""
         runs, head = self._runs, self._head
         while head < len(runs) and runs[head + 1] <= floor:
             head += 2

@@ -1,4 +1,4 @@
-"""A partition in order: one deep queue, handed to its owner in runs."""
+"""Delivers a partition in order: as one queue, leased to its owner in runs."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ _LAST = (1 << 63) - 1
 
 
 class OrderedFlow(Flow):
-    """``ordering=partition``.
+    """Tracks a partition with ``ordering=partition``.
 
-    Nothing is ever passed over: what fails is the cursor's next record again, and everything handed
-    out behind it is void. Below the cursor every unsettled record is leased.
+    No record is ever skipped: the cursor goes back to a record that fails, and all leases behind that record
+    become void. Below the cursor every unsettled record is leased.
     """
 
     leases: RunLeases
 
     def __init__(self, key: PartitionKey, topic: str, definition: Definition) -> None:
         self.leases = RunLeases()
-        #: While claims are looked at: what is below is settled, or with somebody.
+        #: While claims are checked: every record below this offset is settled or leased.
         self._held_below = 0
         super().__init__(key, topic, definition)
 
     def front(self, holder: Holder, stamp_us: int) -> Run | Single | None:
-        """What the owner may be handed next; None: the first record waits, or is parked.
+        """Return the records that the owner may be sent next; None if the first one waits or is parked.
 
-        A transaction that an owner before it left behind is decided first.
+        A transaction that a previous owner left behind has to be decided first.
         """
         if any(it.lender is not None and it.lender is not holder for it in self.leases.holders):
             return None
@@ -60,7 +60,7 @@ class OrderedFlow(Flow):
         return Single(offset) if row.is_due(stamp_us) else None
 
     def _stop(self, offset: int) -> int | None:
-        """The first offset behind this one that does not go out with it."""
+        """Return where a run from ``offset`` must end: at the next settled, failed or leased record."""
         found = (
             self.window.next_settled(offset),
             self.retrying.next_from(offset),
@@ -69,22 +69,23 @@ class OrderedFlow(Flow):
         return min((at for at in found if at is not None), default=None)
 
     def hand_out_run(self, first: int, end: int, holder: Holder, lease: int) -> None:
-        """The run of ``front``, or the first part of it, goes to ``holder``."""
+        """Lease the run that ``front`` returned, or its first part, to ``holder``."""
         self.leases.add(holder, first, end, lease)
         self.cursor = end
         self.seen = max(self.seen, end)
 
     def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
-        """See ``Flow``; ``offset`` is the cursor."""
+        """Lease the failed record at the cursor to ``holder``."""
         self.hand_out_run(offset, offset + 1, holder, lease)
 
     def nack(
         self, holder: Holder, lease: int, offset: int, kind: bus_pb2.NackKind = bus_pb2.NACK_KIND_RETRY
     ) -> Nacked:
-        """See ``Flow``. What lies behind the record is void, too, where the record itself was settled
-        meanwhile, or a transaction has it: its member does not know that, and has dropped what follows.
+        """End the lease of a nacked record, and void the leases behind it.
 
-        Not so where it is merely no more leased as said: that may be about an earlier delivery.
+        They become void even if the record was settled meanwhile, or a transaction has it: the member does
+        not know that, and has dropped the records that follow. They stay if the lease merely does not match,
+        because the nack may be about an earlier delivery.
         """
         nacked = super().nack(holder, lease, offset, kind)
         if 0 <= offset < self.seen and (
@@ -92,7 +93,7 @@ class OrderedFlow(Flow):
         ):
             self._renounce(holder, 0, offset + 1, _LAST)
             behind = self.leases.take(holder, 0, offset + 1, _LAST)
-            # What its transactions have of them is not decided, and comes first if it comes again.
+            # Records in the member's transactions are undecided, and go first if they are redelivered.
             lent = [it for to in self._transactions if to.lender is holder for it in self.leases.of(to)]
             again = behind + [it for it in lent if it.first >= offset]
             if again:
@@ -107,9 +108,10 @@ class OrderedFlow(Flow):
         stamp_us: int,
         before: Holder | None = None,
     ) -> list[Range]:
-        """See ``Flow``. Behind a record that has to wait here nothing is kept: it would be handled before it.
+        """Lease claimed records to a reconnected member, but none behind a record that has to wait.
 
-        The leader before may have thought it due, by a clock that was ahead of this one's.
+        They would be handled out of order. The previous leader may have thought that record due, by a clock
+        that was ahead of this one's.
         """
         self._held_below = self.cursor
         return super().hold(holder, ranges, new, stamp_us, before)
@@ -122,7 +124,7 @@ class OrderedFlow(Flow):
         return at >= lease.first
 
     def standing(self) -> Pause | None:
-        """See ``Flow``; the partition also stands still behind a parked record."""
+        """Return why delivery is paused, or None; a parked record at the cursor pauses it too."""
         offset = self.window.next_open(self.cursor)
         row = self.retrying.get(offset)
         if row is not None and row.parked and self.leases.at(offset) is None:
@@ -130,7 +132,7 @@ class OrderedFlow(Flow):
         return super().standing()
 
     def suspected(self, holder: Holder) -> list[Lease]:
-        """See ``Flow``: the first record it holds; it works them off one by one."""
+        """Return the lease of the first unsettled record of ``holder``, which handles one at a time."""
         for it in self.leases.of(holder):
             offset = self.window.next_open(it.first)
             if offset < it.end:
@@ -138,7 +140,7 @@ class OrderedFlow(Flow):
         return []
 
     def next_suspect(self, holder: Holder, stamp_us: int) -> int | None:
-        """See ``Flow``."""
+        """Return the offset at the cursor if its record is a suspect that is due, or None."""
         if not len(self.retrying):
             return None
         front = self.front(holder, stamp_us)
@@ -148,7 +150,7 @@ class OrderedFlow(Flow):
         return front.offset if row is not None and row.state == State.SUSPECT else None
 
     def next_due_us(self) -> int | None:
-        """See ``Flow``: besides parks, nothing but the record at the cursor waits for its turn."""
+        """Return when the record at the cursor or a parked one is next due; no other retry can go first."""
         parks = super().next_due_us()
         row = self.retrying.get(self.window.next_open(self.cursor))
         if row is None or row.parked or row.charged:

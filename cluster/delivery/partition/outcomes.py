@@ -1,4 +1,4 @@
-"""What flows answer: settled, refused, charged."""
+"""Defines the results that flows return: settled, refused, charged and deliverable records."""
 
 from __future__ import annotations
 
@@ -10,43 +10,43 @@ from holdfast.errors import LeaseExpiredError
 
 
 class Outcome(NamedTuple):
-    """What came of a settle."""
+    """Holds the result of a settle."""
 
     settled: list[Range]  # these are to be proposed
     refused: list[Refused]
 
 
 class Charged(NamedTuple):
-    """A record whose row the log has to change; it waits until the flow is told what became of that."""
+    """Identifies a record whose retry row has to change; it waits until the flow learns the outcome."""
 
     offset: int
     queue_id: int
 
 
 class Nacked(NamedTuple):
-    """What came of a nack; both None: there is nothing to propose."""
+    """Holds the result of a nack; if both fields are None, there is nothing to propose."""
 
-    #: To be proposed. Of a release: it has been given back too often, and is charged as a failure.
+    #: The charge to propose. A release has one only if the record was released too often.
     charge: Charged | None = None
     refused: Refused | None = None
 
 
 class Run(NamedTuple):
-    """Records that may be handed out in a row."""
+    """Describes consecutive records that may be delivered together."""
 
     first: int
-    stop: int | None  # the end, not in it; None: only the log's
+    stop: int | None  # exclusive; None: up to the end of the log
     fresh: bool = True  # they are read for the first time: the bounds of the flow count
 
 
 class Single(NamedTuple):
-    """A record that failed, and is due."""
+    """Identifies a failed record that is due."""
 
     offset: int
 
 
 def expired(first: int, end: int) -> Refused:
-    """The lease of ``first`` up to, not including, ``end`` is over."""
+    """Build the refusal for an expired lease of ``first`` up to, not including, ``end``."""
     return Refused(
         first,
         end - 1,

@@ -1,4 +1,4 @@
-"""The records of one flow that have failed: the leader's mirror of their rows, and whose turn it is.
+"""Mirrors the retry rows of one flow in the leader's memory, and finds the records that are due.
 
 Attempts are rows of the replicated state, and a new leader has applied them before it serves. In NATS a
 new leader that lagged lost its redelivery counts (nats-server issue 6698).
@@ -16,7 +16,7 @@ from holdfast.storage.retries import RetryRow, State
 
 
 class Retry(msgspec.Struct):
-    """One record that failed and is not settled. Times in microseconds, of the stamp clock."""
+    """Describes one failed, unsettled record. Times are microseconds on the stamp clock."""
 
     attempts: int  # charged so far, as the log has it
     state: State
@@ -24,11 +24,11 @@ class Retry(msgspec.Struct):
     queue_id: int = 0  # hash of its key; 0: it has a queue of its own
     #: It has a row; else it has only been charged so far.
     stored: bool = True
-    #: Something about it is on its way to the log: it waits until the result is in.
+    #: A change of its row is being proposed: it waits for the result.
     charged: bool = False
     #: It is first in its queue and nobody works on it: it goes out when it is due.
     armed: bool = False
-    #: Of groups with tenants: whose it is.
+    #: Its tenant, in groups with tenants.
     tenant: int = 0
 
     @property
@@ -36,15 +36,14 @@ class Retry(msgspec.Struct):
         return self.state in (State.PARKED, State.PARKED_FOR_GOOD)
 
     def is_due(self, stamp_us: int) -> bool:
-        """It may be handed out, as far as its row goes."""
+        """Tell whether the record is due, and neither parked nor waiting for a charge to be stored."""
         return not self.charged and not self.parked and self.due_us <= stamp_us
 
 
 class Retrying:
-    """Rows by offset, and heaps of what is due when.
+    """Holds retry rows by offset, and heaps of their due times.
 
-    Heaps keep entries that no longer hold; these are skipped when they come up,
-    and swept out when they are the most.
+    Stale heap entries are skipped when they come up, and swept out once they are the majority.
 
     Args:
         max_attempts: of the group's definition: records with as many are never
@@ -62,33 +61,33 @@ class Retrying:
         self._parks: list[tuple[int, int]] = []
 
     def __len__(self) -> int:
-        """Records that wait, are parked, or are worked on again."""
+        """Count the records that wait, are parked, or are being retried."""
         return len(self._rows)
 
     def __contains__(self, offset: int) -> bool:
         return offset in self._rows
 
     def __iter__(self) -> Iterator[int]:
-        """Offsets, ascending."""
+        """Iterate over the offsets of failed records, ascending."""
         return iter(self._offsets)
 
     def get(self, offset: int) -> Retry | None:
         return self._rows.get(offset)
 
     def next_from(self, offset: int) -> int | None:
-        """The first record at or after ``offset``."""
+        """Return the first failed offset at or after ``offset``, or None."""
         at = bisect_left(self._offsets, offset)
         return self._offsets[at] if at < len(self._offsets) else None
 
     @property
     def top(self) -> int:
-        """Behind the last record."""
+        """Return the offset after the last failed record; 0 if there is none."""
         return self._offsets[-1] + 1 if self._offsets else 0
 
     # -- rows ---------------------------------------------------------------
 
     def load(self, rows: Iterable[tuple[int, RetryRow]]) -> None:
-        """Begin anew with what is stored."""
+        """Replace all rows with the stored ones."""
         self._rows = {
             offset: Retry(row.attempts, row.state, row.due_us, row.lane) for offset, row in sorted(rows)
         }
@@ -98,7 +97,7 @@ class Retrying:
         heapify(self._parks)
 
     def charge(self, offset: int, queue_id: int) -> None:
-        """Something about the record is on its way to the log; it may have no row yet."""
+        """Mark a record as waiting for a charge to be stored, adding a row if it has none."""
         row = self._rows.get(offset)
         if row is None:
             row = self._rows[offset] = Retry(0, State.WAITING, 0, queue_id, stored=False)
@@ -107,7 +106,7 @@ class Retrying:
         row.armed = False
 
     def put(self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0) -> None:
-        """The log says this of the record now; it is not armed. ``queue_id`` 0: the one it has."""
+        """Set a record's row to the stored values, and disarm it; ``queue_id`` 0 keeps the known id."""
         row = self._rows.get(offset)
         if row is None:
             self._rows[offset] = Retry(attempts, state, due_us, queue_id)
@@ -121,22 +120,22 @@ class Retrying:
             self._push(self._parks, due_us, offset)
 
     def drop(self, offset: int) -> Retry | None:
-        """The record is settled, or as if it had never failed."""
+        """Remove and return a record's row; None if it has none."""
         row = self._rows.pop(offset, None)
         if row is not None:
             del self._offsets[bisect_left(self._offsets, offset)]
         return row
 
     def below(self, floor: int) -> list[int]:
-        """The records below ``floor``."""
+        """Return the failed offsets below ``floor``."""
         return self._offsets[: bisect_left(self._offsets, floor)]
 
     def within(self, first: int, end: int) -> list[int]:
-        """The records from ``first`` up to, not including, ``end``."""
+        """Return the failed offsets from ``first`` up to, not including, ``end``."""
         return self._offsets[bisect_left(self._offsets, first) : bisect_left(self._offsets, end)]
 
     def exhausted(self, offset: int) -> bool:
-        """The record has had all its attempts and has to become a dead letter."""
+        """Tell whether a record has used all its attempts and has to become a dead letter."""
         row = self._rows.get(offset)
         return (
             row is not None and not row.charged and not row.parked and 0 < self.max_attempts <= row.attempts
@@ -145,9 +144,9 @@ class Retrying:
     # -- turns --------------------------------------------------------------
 
     def arm(self, offset: int) -> None:
-        """It is first in its queue and nobody works on it: it goes out when it is due.
+        """Schedule the retry of a record that is first in its queue and not leased.
 
-        Does nothing when it is parked, on its way to the log or exhausted.
+        Does nothing if the record is parked, exhausted, or waits for a charge to be stored.
         """
         row = self._rows[offset]
         if row.armed or row.charged or row.parked or self.exhausted(offset):
@@ -156,25 +155,25 @@ class Retrying:
         self._push(self._suspects if row.state == State.SUSPECT else self._armed, row.due_us, offset)
 
     def disarm(self, offset: int) -> None:
-        """It goes out, or something else is first in its queue."""
+        """Unschedule a record's retry, because it is leased now or no longer first in its queue."""
         row = self._rows.get(offset)
         if row is not None:
             row.armed = False
 
     def next_due(self, stamp_us: int) -> int | None:
-        """The armed record that is due first, when it is due; suspects apart."""
+        """Return the earliest armed record that is due and is no suspect, or None."""
         return self._first_due(self._armed, stamp_us)
 
     def take_due(self) -> None:
-        """The record that ``next_due`` gave waits for its tenant's turn now; it stays armed until then."""
+        """Take the record that ``next_due`` returned off the heap; it stays armed for its tenant's turn."""
         heappop(self._armed)
 
     def next_suspect(self, stamp_us: int) -> int | None:
-        """The armed record, lost with a member, that is due first, when it is due."""
+        """Return the earliest armed suspect that is due, or None."""
         return self._first_due(self._suspects, stamp_us)
 
     def over_parks(self, stamp_us: int) -> list[int]:
-        """The records whose park is over: each once, until ``put`` parks it again."""
+        """Return the records whose parking time is over: each once, until ``put`` parks it again."""
         found: dict[int, None] = {}
         while self._parks and self._parks[0][0] <= stamp_us:
             due_us, offset = heappop(self._parks)
@@ -184,7 +183,7 @@ class Retrying:
         return list(found)
 
     def next_due_us(self) -> int | None:
-        """When the next record is due, armed or parked; None: none ever."""
+        """Return when the next armed or parked record is due; None if none ever is."""
         for heap in (self._armed, self._suspects):
             while heap and not self._holds(heap, heap[0]):
                 heappop(heap)

@@ -1,4 +1,4 @@
-"""What of one partition a group has settled: a floor, and bits above it."""
+"""Tracks the offsets of a partition that a group has settled: a floor, and a bitmap above it."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from holdfast.storage.bits import CHUNK_BITS, CHUNK_BYTES, FULL, span, trailing_
 
 
 class Settled:
-    """The leader's mirror of a flow's floor and chunks, with what it took in since.
+    """Mirrors a flow's stored floor and ack chunks, plus the acks that the leader has received since.
 
-    Everything below ``floor`` is settled. What is in here and not durable yet is
-    the settling's to know.
+    Every offset below ``floor`` is settled. ``Settling`` tracks which of them are not durable yet.
     """
 
     __slots__ = ("_chunks", "floor")
@@ -22,20 +21,20 @@ class Settled:
         self._chunks: dict[int, int] = {}
 
     def load(self, floor: int, chunks: Iterable[tuple[int, int]]) -> None:
-        """Begin anew with what rows say: the floor, and ``(chunk, bits)`` as ``storage.acks`` has them."""
+        """Replace the state with a stored floor and ``(chunk, bits)`` pairs from ``storage.acks``."""
         self.floor = floor
         self._chunks = {chunk: value for chunk, value in chunks if (chunk + 1) * CHUNK_BITS > floor and value}
         self.advance()
 
     def merge(self, floor: int, chunks: Iterable[tuple[int, int]]) -> None:
-        """What rows say is settled too; nothing that is settled here stops being so."""
+        """Add a stored floor and chunks; offsets that are settled here stay settled."""
         for chunk, value in chunks:
             self._chunks[chunk] = self._chunks.get(chunk, 0) | value
         self._move(max(floor, self.floor))
         self.advance()
 
     def add(self, base: int, runs: Sequence[int]) -> int:
-        """Settle ``OffsetRuns``; how many of them were not. The floor stays: see ``advance``.
+        """Settle ``OffsetRuns``, and return how many offsets were new; call ``advance`` afterwards.
 
         Raises:
             InvalidArgumentError: see ``offset_ranges.ranges_of``.
@@ -43,7 +42,7 @@ class Settled:
         return sum(self.add_range(first, end) for first, end in ranges_of(base, runs))
 
     def add_range(self, first: int, end: int) -> int:
-        """Settle ``first`` up to, not including, ``end``; how many of them were not."""
+        """Settle ``first`` up to, not including, ``end``; return how many offsets were new."""
         if first <= self.floor:
             first = self.floor
             if end <= first:
@@ -84,7 +83,7 @@ class Settled:
         return bits is not None and bool(bits >> offset % CHUNK_BITS & 1)
 
     def next_open(self, offset: int) -> int:
-        """The first offset at or after ``offset`` that is not settled."""
+        """Return the first unsettled offset at or after ``offset``."""
         chunk, bit = divmod(max(offset, self.floor), CHUNK_BITS)
         while True:
             bits = self._chunks.get(chunk)
@@ -97,7 +96,7 @@ class Settled:
             bit = 0
 
     def next_settled(self, offset: int) -> int | None:
-        """The first offset at or after ``offset`` that is settled; None: nothing from there on is."""
+        """Return the first settled offset at or after ``offset``, or None."""
         if offset < self.floor:
             return offset
         chunk, bit = divmod(offset, CHUNK_BITS)
@@ -110,7 +109,7 @@ class Settled:
         return None
 
     def open_ranges(self, first: int, end: int) -> Iterator[Range]:
-        """What is not settled of ``first`` up to, not including, ``end``."""
+        """Yield the unsettled ranges from ``first`` up to, not including, ``end``."""
         at = self.next_open(first)
         while at < end:
             stop = self.next_settled(at)
@@ -121,7 +120,7 @@ class Settled:
             at = self.next_open(stop)
 
     def advance(self) -> bool:
-        """Move the floor through what is settled above it; True when it moved."""
+        """Move the floor up to the first unsettled offset; return whether it moved."""
         if not self._chunks:
             return False
         floor = self.next_open(self.floor)
@@ -131,7 +130,7 @@ class Settled:
         return True
 
     def raise_floor(self, floor: int) -> bool:
-        """Everything below ``floor`` is settled; True when that moves the floor."""
+        """Settle every offset below ``floor``; return whether the floor moved."""
         if floor <= self.floor:
             return False
         self._move(floor)
@@ -140,7 +139,7 @@ class Settled:
 
     @property
     def top(self) -> int:
-        """Everything at or after it is not settled."""
+        """Return the offset after the last settled one."""
         if not self._chunks:
             return self.floor
         chunk = max(self._chunks)
@@ -148,7 +147,7 @@ class Settled:
 
     @property
     def above(self) -> int:
-        """How many records above the floor are settled."""
+        """Return how many records above the floor are settled."""
         low = self.floor // CHUNK_BITS
         below = self._chunks.get(low, 0) & span(0, self.floor % CHUNK_BITS)
         return sum(bits.bit_count() for bits in self._chunks.values()) - below.bit_count()

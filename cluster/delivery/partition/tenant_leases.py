@@ -1,4 +1,4 @@
-"""Leases of a group with tenants: each counts for its tenant as long as it lasts."""
+"""Counts each lease against its tenant's limit for as long as it lasts."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 
 
 class TenantLeases(RecordLeases):
-    """``RecordLeases`` that know whose records they are of.
+    """Stores leases record by record, with the tenant of each.
 
     Args:
         limits: of the group.
 
     Attributes:
-        met: tenants of records that are about to be held, and have no queue that says it.
+        met: tenants of records that are about to be leased, by offset; a queue id of 0 names none.
     """
 
     __slots__ = ("_tenants", "limits", "met")
@@ -28,27 +28,27 @@ class TenantLeases(RecordLeases):
         self.met: dict[int, int] = {}
 
     def add(self, holder: Holder, offset: int, lease: int, queue_id: int) -> None:
-        """See ``RecordLeases``."""
+        """Lease a record, taking its tenant from ``met`` or from its queue id."""
         self.add_of(
             self.met.pop(offset, 0) or tenant_of_queue(queue_id) or NOBODY, holder, offset, lease, queue_id
         )
 
     def add_of(self, tenant: int, holder: Holder, offset: int, lease: int, queue_id: int) -> None:
-        """Hand out a record of a tenant that nobody holds."""
+        """Lease an unleased record, and count it for ``tenant``."""
         super().add(holder, offset, lease, queue_id)
         self._tenants[offset] = tenant
         self.limits.begin(tenant)
 
     def take(self, holder: Holder, lease: int, first: int, end: int) -> list[Lease]:
-        """See ``Leases``."""
+        """End and return the matching leases in ``first..end``, and lower their tenants' counts."""
         return [self.count_ended(it) for it in super().take(holder, lease, first, end)]
 
     def drop(self, holder: Holder) -> list[Lease]:
-        """See ``Leases``."""
+        """End and return all leases of ``holder``, and lower their tenants' counts."""
         return [self.count_ended(it) for it in super().drop(holder)]
 
     def restore(self, lease: Lease) -> None:
-        """See ``Leases``."""
+        """Put back a lease that ``take`` or ``drop`` ended, and count it for its tenant again."""
         if lease.tenant:
             self.add_of(lease.tenant, lease.holder, lease.first, lease.lease, lease.queue_id)
         else:

@@ -1,4 +1,4 @@
-"""Limits of each tenant of a group, kept over all members and partitions together.
+"""Enforces each tenant's concurrency and rate limits across all members and partitions of a group.
 
 They are kept where records are handed out, by the group's leader, so no member has to know of them. The rate
 is kept by the generic cell rate algorithm (GCRA, ITU-T I.371): a time for each tenant, no list of hand-outs.
@@ -15,27 +15,27 @@ from holdfast.cluster.group_definition import Definition
 #: Tenants whose rate is remembered at a time. Of more, the one that was served the longest time ago is
 #: forgotten: it may have one burst more.
 MOST_RATED = 100_000
-#: A time that is so much earlier than the last one, in seconds, is that of another clock.
+#: A step back of more than this many seconds means that the clock was reset.
 _CLOCK_SET_BACK = 1.0
 
 
 class Waits(Protocol):
-    """What waits for a tenant: its records in one partition."""
+    """Describes a partition's queue that waits for a tenant to come under its limits."""
 
     key: PartitionKey
 
     def resume(self, tenant: int) -> None:
-        """The tenant may have records again."""
+        """Resume delivering the records of a tenant."""
         ...
 
 
 class TenantLimits:
-    """Counts the records that tenants have, and says who may have another one.
+    """Counts each tenant's leased records, and decides whether it may have another.
 
     Attributes:
         now: monotonic seconds, see ``set_time``.
         out: records that each tenant has with members and transactions.
-        freed: partitions in which tenants may go on; whoever has members look there clears it.
+        freed: partitions in which tenants may go on; the group clears it when it wakes their members.
     """
 
     def __init__(self, definition: Definition) -> None:
@@ -50,12 +50,12 @@ class TenantLimits:
         self.redefine(definition)
 
     def redefine(self, definition: Definition) -> None:
-        """Take over the limits of a definition; who waits is looked at anew."""
+        """Apply the limits of a definition, and have waiting tenants checked again."""
         #: How many records a tenant may have leased at once; 0: no limit.
         self.concurrency = definition.tenant_concurrency
         rate, seconds = definition.tenant_rate, definition.tenant_rate_seconds
         self._interval = seconds / rate if rate else 0.0
-        #: Who had none for a while may have so many at once: a tenth of a second's, but one at least.
+        #: The burst that an idle tenant may have: a tenth of a second's records, at least one.
         self._burst = max(1, rate // (10 * seconds))
         for tenant in list(self._waits):
             self.wake(tenant)
@@ -63,7 +63,7 @@ class TenantLimits:
             self._due.clear()
 
     def set_time(self, now: float) -> None:
-        """Say what time it is. A clock that was set back ends what is known of rates: it would be wrong."""
+        """Set the current time; if the clock was set back, forget the rate history, which would be wrong."""
         if now < self.now - _CLOCK_SET_BACK:
             self._due.clear()
             for tenant in list(self._waits):
@@ -77,28 +77,28 @@ class TenantLimits:
         return self.has_place(tenant) and (not self._interval or self._time_of(tenant) <= self.now)
 
     def has_place(self, tenant: int) -> bool:
-        """Tell whether a tenant has fewer records at once than it may."""
+        """Tell whether a tenant is below its concurrency limit."""
         return not self.concurrency or self.out.get(tenant, 0) < self.concurrency
 
     def spend(self, tenant: int) -> None:
-        """Note that a record of a tenant is handed out now, at its rate."""
+        """Count a delivered record against its tenant's rate."""
         if not self._interval:
             return
         now, due = self.now, self._due
         self._served = now
         due[tenant] = max(due.pop(tenant, now), now) + self._interval
-        for _ in range(2):  # two leave for each that comes: what is over is forgotten soon
+        for _ in range(2):  # evict up to two entries for each one added, so expired ones go soon
             oldest = next(iter(due))
             if due[oldest] > now and len(due) <= MOST_RATED:
                 break
             del due[oldest]
 
     def begin(self, tenant: int) -> None:
-        """Note that a record of a tenant is with somebody."""
+        """Count one more leased record for a tenant."""
         self.out[tenant] = self.out.get(tenant, 0) + 1
 
     def end(self, tenant: int) -> None:
-        """Note that a record of a tenant is with nobody any more."""
+        """Count one leased record less for a tenant, and wake it if it waited for that."""
         left = self.out[tenant] - 1
         if left:
             self.out[tenant] = left
@@ -110,7 +110,7 @@ class TenantLimits:
     # -- who waits --------------------------------------------------------------
 
     def wait(self, tenant: int, queue: Waits) -> None:
-        """Have ``queue.resume`` called when a tenant that has what it may have can go on."""
+        """Register a queue to be resumed when a tenant that is at its limit may go on."""
         known = self._waits.setdefault(tenant, {})
         if self.has_place(tenant) and not known:
             heappush(self._times, (self._time_of(tenant), tenant))
@@ -118,11 +118,11 @@ class TenantLimits:
 
     @property
     def waiting(self) -> list[int]:
-        """The tenants whose records wait because of their limits."""
+        """Return the tenants whose records wait because of their limits."""
         return list(self._waits)
 
     def tick(self, now: float) -> None:
-        """Let those go on whose time has come."""
+        """Wake the tenants whose rate allows another record by now."""
         self.set_time(now)
         while self._times and self._times[0][0] <= now:
             tenant = heappop(self._times)[1]
@@ -130,17 +130,17 @@ class TenantLimits:
                 self.wake(tenant)
 
     def next_time(self) -> float | None:
-        """Give the time at which ``tick`` has something to do."""
+        """Return when to call ``tick`` next; None if no tenant waits for its rate."""
         while self._times and self._times[0][1] not in self._waits:
             heappop(self._times)
         return self._times[0][0] if self._times else None
 
     def lasts_until(self) -> float:
-        """Give the time until which what is known of rates has to be kept."""
+        """Return the time until which the rate history has to be kept."""
         return self._served + self._burst * self._interval if self._due else 0.0
 
     def _time_of(self, tenant: int) -> float:
-        """When a tenant may have another record, as far as its rate goes."""
+        """Return the time at which a tenant's rate allows its next record."""
         due = self._due.get(tenant)
         return self.now if due is None else due - (self._burst - 1) * self._interval
 

@@ -1,6 +1,6 @@
-"""What waits in one partition, tenant by tenant, and whose turn it is.
+"""Queues the waiting records of one partition by tenant.
 
-Tenants take turns, a record each (round robin). Who has as many records as its limit allows is left out until
+Tenants take turns, a record each (round robin). A tenant that is at its limit is skipped until
 ``TenantLimits`` resumes it.
 """
 
@@ -12,18 +12,18 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.offset_queue import OffsetQueue
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 
-#: Tenants of which records wait in a partition at a time. Further ones are found when one of them has none.
+#: How many tenants may have records queued in a partition. The cursor reads on when one of them runs empty.
 MOST_TENANTS = 10_000
 
 
 class Tenant:
-    """What waits of one tenant in a partition.
+    """Holds one tenant's waiting records in a partition.
 
     Attributes:
         again: records that were handed out before and have no queue: given back, or due after a failure.
         queue_ids: keys whose first record may go out again.
         fresh: records that were never handed out. A key of theirs may be busy.
-        in_turn: it stands among those who take turns.
+        in_turn: it is in the rotation, ``TenantQueues.turns``.
     """
 
     __slots__ = ("again", "fresh", "in_turn", "number", "queue_ids")
@@ -40,14 +40,14 @@ class Tenant:
 
 
 class TenantQueues:
-    """The tenants of one partition that have records waiting.
+    """Rotates through the tenants of one partition that have records waiting.
 
     Args:
         key: of the partition.
         limits: of the group.
 
     Attributes:
-        turns: who takes turns; the first one is next.
+        turns: the rotation; the first tenant is next.
         known: all of them by number, those included that wait because of their limits.
     """
 
@@ -63,7 +63,7 @@ class TenantQueues:
 
     @property
     def full(self) -> bool:
-        """No further tenant is taken in."""
+        """Tell whether the limit on queued tenants is reached."""
         return len(self.known) >= MOST_TENANTS
 
     def add_fresh(self, tenant: int, first: int, end: int) -> bool:
@@ -88,7 +88,7 @@ class TenantQueues:
         self._queue(it)
 
     def next(self) -> Tenant | None:
-        """Whose turn it is. Afterwards call ``served``, ``wait_behind`` or ``wait_for_retries``."""
+        """Return the next tenant to serve; then call ``served``, ``wait_behind`` or ``wait_for_retries``."""
         while self.turns:
             it = self.turns[0]
             if not it:
@@ -103,41 +103,41 @@ class TenantQueues:
         return None
 
     def served(self) -> None:
-        """The tenant whose turn it was has a record: the next one follows."""
+        """Pass the turn on after the current tenant was served a record."""
         self.turns.rotate(-1)
 
     def wait_behind(self, queue_id: int) -> None:
-        """The tenant whose turn it was has nothing that may go out before a key of its own is free."""
+        """Take the current tenant out of the rotation until a key queue opens."""
         it = self.turns[0]
         self._leave(it)
         self._behind[queue_id] = it
 
     def wait_for_retries(self) -> None:
-        """The tenant whose turn it was has as many failed records as it may: it gets no new ones."""
+        """Take the current tenant out of the rotation because too many of its records have failed."""
         it = self.turns[0]
         self._leave(it)
         self.failing.append(it)
 
     def look_at_retries(self) -> None:
-        """Some failed records may be settled by now."""
+        """Put tenants that waited for retries back into the rotation: some records may be settled by now."""
         failing, self.failing = self.failing, []
         for it in failing:
             self._queue(it)
 
     def opened(self, queue_id: int) -> None:
-        """A key is free, or has another record to go out."""
+        """Put the tenant that waited for a key queue back into the rotation."""
         it = self._behind.pop(queue_id, None)
         if it is not None:
             self._queue(it)
 
     def resume(self, tenant: int) -> None:
-        """See ``tenant_limits.Waits``."""
+        """Put a tenant that waited for its limits back into the rotation."""
         it = self.known.get(tenant)
         if it is not None:
             self._queue(it)
 
     def clear(self) -> None:
-        """Forget everything: the position of the group was set."""
+        """Forget all tenants and their records after a seek."""
         for it in self.turns:
             it.in_turn = False
         self.known.clear()

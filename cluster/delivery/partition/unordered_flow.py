@@ -1,4 +1,4 @@
-"""A partition in no order: runs for whoever asks, every record a queue of its own."""
+"""Delivers a partition unordered: any member is leased runs, and no record waits for another."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from holdfast.cluster.group_definition import Definition
 
 
 class UnorderedFlow(Flow):
-    """``ordering=none``."""
+    """Tracks a partition with ``ordering=none``."""
 
     leases: RunLeases
 
     def __init__(self, key: PartitionKey, topic: str, definition: Definition) -> None:
         self.leases = RunLeases()
-        #: Handed out once, given back without a failure; what is settled of it by now does not count.
+        #: Ranges that were released without a failure; records settled since then are skipped.
         self.returned: deque[Range] = deque()
         super().__init__(key, topic, definition)
 
     def front(self) -> Run:
-        """What may be handed out next, but for records that failed: given back, or at the cursor."""
+        """Return the next run to deliver, retries aside: released records, or else those at the cursor."""
         while self.returned:
             low, end = self.returned[0]
             first = self.window.next_open(low)
@@ -48,7 +48,7 @@ class UnorderedFlow(Flow):
                 return Run(offset, self._stop(offset))
 
     def _stop(self, offset: int) -> int | None:
-        """The first offset behind this one that does not go out with it."""
+        """Return where a run from ``offset`` must end: at the next settled, failed or leased record."""
         found = (
             self.window.next_settled(offset),
             self.retrying.next_from(offset),
@@ -57,7 +57,7 @@ class UnorderedFlow(Flow):
         return min((at for at in found if at is not None), default=None)
 
     def hand_out_run(self, first: int, end: int, holder: Holder, lease: int) -> None:
-        """The run of ``front``, or the first part of it, goes to ``holder``."""
+        """Lease the run that ``front`` returned, or its first part, to ``holder``."""
         self.leases.add(holder, first, end, lease)
         if self.returned:
             self.returned[0] = (end, self.returned[0][1])
@@ -66,29 +66,29 @@ class UnorderedFlow(Flow):
             self.seen = max(self.seen, end)
 
     def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
-        """See ``Flow``."""
+        """Lease a failed record that is due to ``holder``."""
         self.retrying.disarm(offset)
         self.leases.add(holder, offset, offset + 1, lease)
 
     @property
     def idle(self) -> bool:
-        """See ``Flow``."""
+        """Tell whether there is nothing to deliver, not even released records."""
         return super().idle and not self.returned
 
     def suspected(self, holder: Holder) -> list[Lease]:
-        """See ``Flow``."""
+        """Return all unsettled leases of ``holder``, since it may have begun any of them."""
         floor = self.window.floor
         return [
             it._replace(first=max(it.first, floor)) for it in self.leases.of(holder) if not self._is_ghost(it)
         ]
 
     def next_suspect(self, holder: Holder, stamp_us: int) -> int | None:
-        """See ``Flow``."""
+        """Return the earliest suspect that is due, or None; any member may take it."""
         return self.retrying.next_suspect(stamp_us)
 
     def _again(self, ended: list[Lease]) -> None:
         for it in ended:
-            # What the cursor has not come to, kept from an earlier stream, it will come to.
+            # Records ahead of the cursor, claimed from an earlier stream, are left for the cursor to find.
             at, end = it.first, min(it.end, self.cursor)
             for offset in self.retrying.within(at, end):
                 if at < offset:

@@ -1,1 +1,1 @@
-"""From acks and failures to log entries."""
+"""Turns acks and failures into log entries."""

@@ -1,4 +1,4 @@
-"""What a group wants settled, piece by piece: receipts, portions of partitions, charges of records."""
+"""Holds the changes that wait to be proposed: settled offsets, charges, and the receipts for both."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from holdfast.v1 import log_pb2
 
 
 class Receipt:
-    """Calls ``done`` once everything it was put on is durable, or will never be.
+    """Calls ``done`` once every change that it is attached to is durable or lost.
 
-    Whoever makes it holds one part itself, and gives it back with ``end`` when nothing will be added.
+    Its creator holds one reference, and drops it with ``end`` when no more changes will be attached.
 
     Attributes:
-        lost: what of it will never be: partition, first and last offset, and why.
+        lost: the changes that will never be durable: partition, first and last offset, and why.
     """
 
     __slots__ = ("_done", "_parts", "lost")
@@ -40,7 +40,7 @@ class Receipt:
 
 @dataclass(eq=False, slots=True)
 class Charge:
-    """What one record of a group is charged with, or set aside for."""
+    """Describes one change of a record's retry row, such as a failed attempt or a park."""
 
     key: PartitionKey
     offset: int
@@ -49,21 +49,21 @@ class Charge:
     error: str = ""
     delay_ms: int | None = None
     receipt: Receipt | None = None
-    #: When the operation was made: what told its row from another.
+    #: The version of its row when the operation was built.
     before: object = None
-    #: It makes a dead letter, as far as was looked last.
+    #: It made a dead letter when it was last checked.
     dead: bool = False
     #: For telemetry and the log, of a record that dies.
     death: DeadRecord | None = None
 
     def end(self) -> None:
-        """It is durable, or not wanted any more."""
+        """Release the receipt, because the charge is durable or no longer needed."""
         if self.receipt is not None:
             self.receipt.end()
             self.receipt = None
 
     def lose(self, error: HoldfastError) -> None:
-        """It will never be made."""
+        """Note on the receipt that the charge will never be stored, and release the receipt."""
         if self.receipt is not None:
             self.receipt.lost.append((self.key, self.offset, self.offset, error))
         self.end()
@@ -71,20 +71,20 @@ class Charge:
 
 @dataclass(slots=True)
 class Portion:
-    """What is settled in one partition: everything below ``floor``, and ``chunks`` of bits above."""
+    """Holds the offsets to settle in one partition: all below ``floor``, and ``chunks`` of bits above."""
 
     floor: int | None = None
     chunks: dict[int, int] = field(default_factory=dict)
     receipts: list[Receipt] = field(default_factory=list)
 
     def note(self, receipt: Receipt) -> None:
-        """It is to end with this, if it is not yet."""
+        """Attach a receipt, unless it is the one attached last."""
         if receipt not in self.receipts[-1:]:
             receipt.add()
             self.receipts.append(receipt)
 
     def merge(self, other: Portion) -> None:
-        """``other`` is wanted as well."""
+        """Add the offsets and receipts of another portion."""
         if other.floor is not None:
             self.floor = other.floor if self.floor is None else max(self.floor, other.floor)
         for chunk, value in other.chunks.items():
@@ -92,7 +92,7 @@ class Portion:
         self.receipts += other.receipts
 
     def take(self, limit: int) -> tuple[Portion, int]:
-        """Up to ``limit`` runs of it, and how many those are; with the last of it go its receipts."""
+        """Split off up to ``limit`` runs, and return them with their count; receipts go with the last run."""
         self._drop_covered()
         taken = Portion(self.floor)
         self.floor = None
@@ -114,12 +114,12 @@ class Portion:
         return taken, runs
 
     def ranges(self) -> Iterator[Range]:
-        """Ascending; neighbours may touch."""
+        """Yield the ranges in ``chunks``, ascending; neighbours may touch."""
         for chunk in sorted(self.chunks):
             yield from bits.ranges_of(chunk, self.chunks[chunk])
 
     def write(self, flow: log_pb2.FlowSettle) -> None:
-        """Into an operation."""
+        """Write the floor and the runs into an operation."""
         if self.floor is not None:
             flow.floor = self.floor
         base, runs = runs_of(self.ranges())
@@ -128,13 +128,13 @@ class Portion:
             flow.runs.extend(runs)
 
     def end(self) -> None:
-        """It is durable, or not wanted any more."""
+        """Release the receipts, because the offsets are durable or no longer needed."""
         receipts, self.receipts = self.receipts, []
         for receipt in receipts:
             receipt.end()
 
     def lose(self, key: PartitionKey, error: HoldfastError) -> None:
-        """It will never be durable."""
+        """Note on the receipts that the offsets will never be durable, and release the receipts."""
         ranges = [*([(0, self.floor)] if self.floor else []), *self.ranges()]
         if ranges:
             for receipt in self.receipts:
@@ -142,7 +142,7 @@ class Portion:
         self.end()
 
     def _drop_covered(self) -> None:
-        """The floor says it already."""
+        """Drop the bits that lie below the floor."""
         if self.floor is None:
             return
         chunk, bit = divmod(self.floor, bits.CHUNK_BITS)

@@ -1,13 +1,13 @@
-"""From what members say to entries: one SettleOp of a group in flight, the rest gathers meanwhile.
+"""Batches a group's acks and failures into log entries, with one SettleOp in flight at a time.
 
-Knows no lease and reads no row. What is put in here is wanted: settled offsets, floors, charges
-(one failure, expiry, loss or park of one record each). ``collect`` takes as much of it as one
-operation may hold; what became of the operation is told by exactly one of
+Knows no lease and reads no row. It queues settled offsets, floors and charges
+(one failure, expiry, loss or park of one record each). ``collect`` takes as many as one
+operation may hold; the caller reports the outcome with exactly one of
 
 * ``settled``: applied. Everything in it is durable.
-* ``failed``: nothing of it was done. It is wanted again, after a pause.
+* ``failed``: nothing of it was done. It is queued again, after a pause.
 * ``reconcile``: rows read since the outcome was decided show what it was. Offsets are
-  wanted again, which is harmless. A charge may not be made twice: it is wanted again only when its
+  queued again, which is harmless. A charge may not be made twice: it is queued again only when its
   record's row is as it was when the operation was made.
 """
 
@@ -27,7 +27,7 @@ from holdfast.storage import bits
 from holdfast.storage.damage import DamagedRowError
 from holdfast.v1 import log_pb2
 
-#: Waiting for company ends early at this many chunks of settled records, or charges.
+#: Batching ends early at this many chunks of settled records, or charges.
 ENOUGH_CHUNKS = 1_024
 ENOUGH_CHARGES = 256
 
@@ -44,7 +44,7 @@ GONE = "the dead-letter topic is gone"
 
 
 class DeadLetter(NamedTuple):
-    """A record on its way to the dead-letter topic: an append of one batch that holds it alone."""
+    """Holds a record for the dead-letter topic, as an append of a batch with that record alone."""
 
     append: log_pb2.AppendOp
     batch: bytes
@@ -56,32 +56,32 @@ class DeadLetter(NamedTuple):
 #: cannot be read now.
 MakeLetter = Callable[[Charge], DeadLetter | None]
 
-#: What tells a record's row from an earlier or a later one.
+#: Returns a value that tells one version of a record's retry row from another.
 RowOf = Callable[[PartitionKey, int], object]
 
 
 @dataclass(eq=False, slots=True)
 class Settlement:
-    """One operation in flight; ``op`` is framed."""
+    """Holds one operation in flight; ``op`` is its encoded form."""
 
     op: bytes
     portions: dict[PartitionKey, Portion]
     charges: list[Charge]
-    began: float  # when the first of it came
+    began: float  # when its oldest change was queued
     has_letters: bool  # it holds dead letters
 
     def concerns(self, key: PartitionKey) -> bool:
-        """Something in it is of this partition."""
+        """Tell whether the operation changes a partition."""
         return key in self.portions or any(charge.key == key for charge in self.charges)
 
 
 class Settling:
-    """What one group wants settled.
+    """Queues one group's acks and charges, and builds operations from them.
 
     Args:
         group: its name.
         limits: bounds of one operation.
-        delay: how long the first of what waits does so for company, in seconds.
+        delay: how long the oldest change waits for others to share its operation, in seconds.
         short: the same where somebody waits for it; no longer than ``delay``.
     """
 
@@ -95,7 +95,7 @@ class Settling:
         self._portions: dict[PartitionKey, Portion] = {}
         self._charges: list[Charge] = []
         self._chunks = 0  # about how many wait
-        self.waiting_since: float | None = None  # when the first of what waits came
+        self.waiting_since: float | None = None  # when the oldest change was queued
         self._may_wait = False  # nobody waits for any of it
         self._spaced_until = 0.0
         self._pause = FIRST_PAUSE
@@ -103,7 +103,7 @@ class Settling:
         self._no_room_until = 0.0
         self._held = 0  # charges that wait for room, or for their records to be repaired
 
-    # -- what is wanted -----------------------------------------------------
+    # -- queued changes -----------------------------------------------------
 
     def settle(
         self,
@@ -114,7 +114,7 @@ class Settling:
         *,
         may_wait: bool = False,
     ) -> None:
-        """Settle ranges of offsets, ``(first, end)``.
+        """Queue ranges of offsets, ``(first, end)``, to be settled.
 
         Args:
             may_wait: nobody waits until they are durable; see ``SPACING``.
@@ -128,7 +128,7 @@ class Settling:
             portion.note(receipt)
 
     def follow(self, key: PartitionKey, receipt: Receipt) -> None:
-        """The receipt ends when all that was settled of the partition until now is durable."""
+        """Keep a receipt open until all offsets queued so far for a partition are durable."""
         portion = self._portions.get(key)
         if portion is None and self.in_flight is not None:
             portion = self.in_flight.portions.get(key)
@@ -136,11 +136,11 @@ class Settling:
             portion.note(receipt)
 
     def floor(self, key: PartitionKey, floor: int, now: float) -> None:
-        """Everything below ``floor`` is settled."""
+        """Queue a new floor, which settles every offset below it."""
         self._portion(key, now).merge(Portion(floor))
 
     def charge(self, charge: Charge, now: float) -> None:
-        """Charge a record."""
+        """Queue a charge of a record."""
         if charge.receipt is not None:
             charge.receipt.add()
         self._charges.append(charge)
@@ -148,9 +148,9 @@ class Settling:
         self._note(now)
 
     def forget(self, wanted: Callable[[PartitionKey], bool], error: HoldfastError) -> None:
-        """What concerns other partitions than the wanted ones will never be: they are gone, or fenced.
+        """Drop the changes of partitions that are not ``wanted``, because they are deleted or fenced.
 
-        Of the operation in flight, too: what it does there is nothing to anybody.
+        This includes the operation in flight: its outcome in those partitions no longer matters.
         """
         it = self.in_flight
         if it is not None:
@@ -169,23 +169,23 @@ class Settling:
         self._restart(self.waiting_since)
 
     def take_charges(self) -> list[Charge]:
-        """Take back all charges that wait."""
+        """Remove and return all queued charges."""
         taken, self._charges = self._charges, []
         self._restart(self.waiting_since)
         return taken
 
     @property
     def idle(self) -> bool:
-        """Nothing waits and nothing is in flight."""
+        """Tell whether nothing is queued and nothing is in flight."""
         return self.in_flight is None and not self._portions and not self._charges
 
     @property
     def no_room(self) -> bool:
-        """Dead letters wait for room on the brokers' disks."""
+        """Tell whether dead letters wait for disk space, or for their records to be repaired."""
         return self._held > 0
 
     def charged(self) -> dict[PartitionKey, set[int]]:
-        """The records for which a charge waits or is in flight."""
+        """Return the records for which a charge is queued or in flight."""
         charges = self._charges if self.in_flight is None else [*self._charges, *self.in_flight.charges]
         found: dict[PartitionKey, set[int]] = {}
         for charge in charges:
@@ -193,12 +193,12 @@ class Settling:
         return found
 
     def concerns(self, key: PartitionKey) -> bool:
-        """Something of the partition is in flight: its fence must not change now."""
+        """Tell whether the operation in flight changes a partition, whose fence must then stay as it is."""
         return self.in_flight is not None and self.in_flight.concerns(key)
 
     @property
     def due_at(self) -> float | None:
-        """When to collect; None: nothing waits, or an answer is awaited."""
+        """Return when to call ``collect``; None if nothing is queued or an operation is in flight."""
         if self.waiting_since is None or self.in_flight is not None:
             return None
         full = self._chunks >= ENOUGH_CHUNKS or len(self._charges) >= ENOUGH_CHARGES
@@ -211,11 +211,11 @@ class Settling:
         return at
 
     def end_spacing(self) -> None:
-        """Put off nothing beyond the usual delay: somebody waits for it after all."""
+        """Limit the wait of queued changes to the usual delay, because somebody waits for them after all."""
         self._may_wait = False
 
     def hurry(self) -> None:
-        """Somebody waits for what was put in."""
+        """Use the short delay for the queued changes, because somebody waits for them."""
         self._hurried = True
 
     def _portion(self, key: PartitionKey, now: float) -> Portion:
@@ -244,13 +244,13 @@ class Settling:
         make_letter: MakeLetter,
         row: RowOf,
     ) -> Settlement | None:
-        """Take what one operation may hold; None when nothing may be sent now.
+        """Build the next operation from as many queued changes as fit; None if none may be sent now.
 
         Args:
             fence: of a partition's owner; 0: it has none.
             skip: partitions whose owner is about to change.
             make_letter: makes dead letters.
-            row: what tells records' rows apart.
+            row: returns the version of a record's retry row.
         """
         if self.in_flight is not None:
             return None
@@ -328,9 +328,9 @@ class Settling:
                     self._held += 1
                     kept.append(charge)
                     continue
-                # One that is larger than all an operation should hold goes alone.
+                # A letter that is larger than an operation's limit goes alone.
                 if len(letter.batch) > room and room < self._limits.max_dead_bytes:
-                    # Nor are those behind it looked at: letters would be made that find no room either.
+                    # Skip the later charges too: their letters would be built and not fit either.
                     kept += self._charges[at:]
                     break
                 room -= len(letter.batch)
@@ -342,7 +342,7 @@ class Settling:
     # -- how it ended -------------------------------------------------------
 
     def settled(self) -> Settlement:
-        """The operation in flight is applied: what it held is durable."""
+        """Complete the operation in flight, which was applied: release its receipts, and return it."""
         it = self._end()
         self._pause = FIRST_PAUSE
         for portion in it.portions.values():
@@ -352,7 +352,7 @@ class Settling:
         return it
 
     def failed(self, now: float, *, no_room: bool = False) -> None:
-        """Nothing of it was done: it is wanted again.
+        """Queue the changes of an operation that was not applied again, with a backoff.
 
         Args:
             no_room: on the disk, for dead letters. For a while they are left out; all else goes on.
@@ -366,7 +366,7 @@ class Settling:
         self._pause = min(self._pause * 2, LONGEST_PAUSE)
 
     def reconcile(self, row: RowOf) -> None:
-        """The outcome was unknown, is decided, and the rows show it."""
+        """Resolve an unknown outcome from the rows: queue again its offsets, and charges not applied."""
         it = self._end()
         again: list[Charge] = []
         for charge in it.charges:
