@@ -352,8 +352,8 @@ class _Sorter:
                 self._came[record].append(sent)
                 # A handler may begin late; the seek counts from when the record came, and from when it began.
                 flow = self._flow(handed.group, handed.topic, handed.partition, handed.came)
-                partition = handed.group, handed.topic, handed.partition
-                others = [self._flow(*partition, at) for at in (sent, handed.at)]
+                flow_key = handed.group, handed.topic, handed.partition
+                others = [self._flow(*flow_key, at) for at in (sent, handed.at)]
                 if flow is not None and others == [flow, flow]:
                     flow.handed.append(handed)
                     flow.story(handed.offset).handed.append(handed)
