@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Protocol
 
+from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.partition.settled import Settled
 from holdfast.v1 import bus_pb2
 
-if TYPE_CHECKING:
-    from holdfast.cluster.delivery.partition.flow import Flow
+
+class FlowView(Protocol):
+    """Describes the parts of a flow that the receiver of an event reads."""
+
+    key: PartitionKey
+    topic: str
+    window: Settled
 
 
 class PauseReason(IntEnum):
@@ -30,14 +37,14 @@ class Pause(NamedTuple):
 class PauseChanged(NamedTuple):
     """Reports that a flow paused, resumed, or is paused for a new reason."""
 
-    flow: Flow
+    flow: FlowView
     pause: Pause | None  # None: it goes on
 
 
 class Trimmed(NamedTuple):
     """Reports that retention removed unsettled records, so the new floor has to be proposed."""
 
-    flow: Flow
+    flow: FlowView
     before: int  # the old floor
     floor: int  # the new floor
 
@@ -45,13 +52,13 @@ class Trimmed(NamedTuple):
 class Vanished(NamedTuple):
     """Reports that the partition's topic was deleted."""
 
-    flow: Flow
+    flow: FlowView
 
 
 class Exhausted(NamedTuple):
     """Reports that records have used all attempts that the group now allows, and must be dead-lettered."""
 
-    flow: Flow
+    flow: FlowView
 
 
 Effect = PauseChanged | Trimmed | Vanished | Exhausted
