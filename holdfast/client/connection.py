@@ -23,6 +23,7 @@ from holdfast.client.options import ClientOptions
 from holdfast.client.retry_budget import RetryBudget
 from holdfast.client.shared_look import SharedLook
 from holdfast.client.tasks import cancel
+from holdfast.client.throttle import Throttle
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,
@@ -52,6 +53,9 @@ _WATCH_SECONDS = 60.0
 _FILES_SECONDS = 5.0
 #: What still runs on the connection to a broker that has left the cluster may end for so long.
 _FAREWELL_SECONDS = 5.0
+#: Members of one client that leave their groups together. A broker's gRPC has one queue for the messages of
+#: all streams: thousands of Leaves in it hold up status calls and heartbeats for seconds.
+_LEAVING_AT_ONCE = 4
 
 _Request = TypeVar("_Request", bound=Message)
 _Response = TypeVar("_Response", bound=Message)
@@ -107,6 +111,7 @@ class Connection:
         self._elections = ElectionWatch(self._await_election)
         #: The broker that the last subscription was opened at, until one of them ends.
         self.subscribed_at: Endpoint | None = None
+        self.leaving = Throttle(_LEAVING_AT_ONCE)
         self._preferred: Endpoint | None = None
         self._following: list[asyncio.Task[None]] = []
         self._term = 0

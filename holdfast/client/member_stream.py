@@ -95,6 +95,7 @@ class MemberStream(GroupStream):
         self._granted = 0
         #: The application has ended: what comes is for others.
         self._ending = False
+        self._waits_to_leave = False
         self._leaving = False
         #: Slots that are let go, to be told.
         self._going: list[int] = []
@@ -198,7 +199,9 @@ class MemberStream(GroupStream):
         if self._going:
             yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=self._going))
             self._going = []
-        if self._paused_there != self._paused and not self._leaving:  # a Leave pauses, too
+        # A Leave pauses, too. An idle member can wait for that, unless records that it is sent would be lost.
+        idle = self._waits_to_leave and not settles and not handed.settled_before
+        if self._paused_there != self._paused and not (self._leaving or idle):
             self._paused_there = self._paused
             yield bus_pb2.SubscribeRequest(pause=bus_pb2.PauseRequest(paused=self._paused_there))
             self._granted = 0  # a pause takes them back

@@ -384,12 +384,18 @@ class Membership(MemberStream):
                 await self.settled()
                 if self.by_place:
                     return
-                self._leaving = True
-                self._flush_now.set()
-                # The broker ends the stream: the others get the partitions at once.
-                await asyncio.wait([self._runner], timeout=self._timeout)
+                await self._leave()
         finally:
             await self.abandon()
+
+    async def _leave(self) -> None:
+        """Send a Leave, and wait until the broker ends the stream: the others get the partitions at once."""
+        until = self._loop.time() + self._timeout
+        self._waits_to_leave = True
+        async with self._connection.leaving.slot(self._timeout / 2):
+            self._leaving = True
+            self._flush_now.set()
+            await asyncio.wait([self._runner], timeout=until - self._loop.time())
 
     def _give_back(self) -> None:
         self.release_waiting()

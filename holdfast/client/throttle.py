@@ -1,0 +1,23 @@
+"""Limits how many of a client's tasks do the same thing at once."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+
+
+class Throttle:
+    """Lets ``at_once`` tasks work at a time, in the order in which they came."""
+
+    def __init__(self, at_once: int) -> None:
+        self._slots = asyncio.Semaphore(at_once)
+
+    @asynccontextmanager
+    async def slot(self, patience: float) -> AsyncIterator[None]:
+        """Wait for a free slot, and go on without one after ``patience`` seconds."""
+        async with AsyncExitStack() as stack:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(patience):
+                    await stack.enter_async_context(self._slots)
+            yield
