@@ -40,3 +40,9 @@ def sampled_context(headers: Iterable[tuple[str, bytes]]) -> TraceContext | None
     if not is_sampled(parent):
         return None
     return TraceContext(parent.decode("ascii", "replace"), state.decode("ascii", "replace"))
+
+
+def trace_id_of(headers: Iterable[tuple[str, bytes]]) -> str:
+    """Return the id of a record's trace, sampled or not; empty: it has none."""
+    parent = dict(headers).get(TRACEPARENT, b"")
+    return parent[3:35].decode("ascii", "replace") if len(parent) >= _LENGTH else ""

@@ -21,6 +21,7 @@ from holdfast.client.consumer import Subscription
 from holdfast.client.dead_letter_calls import DeadLetterCalls
 from holdfast.client.effects import REAL, Effects
 from holdfast.client.encoding import Value
+from holdfast.client.find_calls import FindCalls
 from holdfast.client.group_calls import GroupCalls
 from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.health import ClientHealth
@@ -40,6 +41,7 @@ from holdfast.errors import ClosedError
 
 
 class Client(
+    FindCalls,
     ReadingCalls,
     MemberCalls,
     TopicCalls,

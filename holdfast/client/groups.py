@@ -167,6 +167,9 @@ class RetryingRecord:
 
 
 Stage: TypeAlias = Literal["not delivered", "delivered", "retrying", "parked", "done", "dead"]
+Caveat: TypeAlias = Literal[
+    "before start", "for another group", "record removed", "dead letters removed", "search timed out"
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,6 +181,8 @@ class RecordInGroup:
         retry: its failures, as long as it is not settled.
         dead_letter: topic, partition and offset of its dead letter.
         taken_off: the dead letter was redriven or discarded.
+        redriven_as: topic, partition and offset of the copy that a redrive appended to the same topic.
+        caveat: why a record that is done may not have been handled, or a dead one may lack ``redriven_as``.
     """
 
     group: str
@@ -186,6 +191,8 @@ class RecordInGroup:
     retry: RetryingRecord | None = None
     dead_letter: tuple[str, int, int] | None = None
     taken_off: bool = False
+    redriven_as: tuple[str, int, int] | None = None
+    caveat: Caveat | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -331,6 +338,13 @@ _STAGES: dict[int, Stage] = {
     groups_pb2.RECORD_STAGE_DONE: "done",
     groups_pb2.RECORD_STAGE_DEAD: "dead",
 }
+_CAVEATS: dict[int, Caveat] = {
+    groups_pb2.RECORD_CAVEAT_BEFORE_START: "before start",
+    groups_pb2.RECORD_CAVEAT_FOR_ANOTHER_GROUP: "for another group",
+    groups_pb2.RECORD_CAVEAT_RECORD_REMOVED: "record removed",
+    groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED: "dead letters removed",
+    groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT: "search timed out",
+}
 
 
 def from_found(found: groups_pb2.FindRecordResponse) -> FoundRecord:
@@ -347,14 +361,18 @@ def from_found(found: groups_pb2.FindRecordResponse) -> FoundRecord:
                 _STAGES[each.stage],
                 each.member,
                 from_retry(each.retry) if each.HasField("retry") else None,
-                (each.dead_letter.topic, each.dead_letter.partition, each.dead_letter.offset)
-                if each.HasField("dead_letter")
-                else None,
+                _from_place(each.dead_letter),
                 each.taken_off,
+                _from_place(each.redriven_as),
+                _CAVEATS.get(each.caveat),
             )
             for each in found.groups
         ),
     )
+
+
+def _from_place(place: groups_pb2.RetryPlace) -> tuple[str, int, int] | None:
+    return (place.topic, place.partition, place.offset) if place.topic else None
 
 
 def to_place(place: RecordPlace) -> groups_pb2.RetryPlace:

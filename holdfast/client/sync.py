@@ -19,7 +19,7 @@ from holdfast.client.dead_letter_calls import SyncDeadLetterCalls
 from holdfast.client.encoding import Value, to_value, to_values
 from holdfast.client.events import Assigned, Disconnected, SubscriptionEvent
 from holdfast.client.group_calls import SyncGroupCalls
-from holdfast.client.groups import GroupDefinition
+from holdfast.client.groups import FoundRecord, GroupDefinition
 from holdfast.client.handlers.host import SIGNALS
 from holdfast.client.handlers.subscriber import Handler, Subscribe
 from holdfast.client.health import ClientHealth
@@ -160,6 +160,11 @@ class SyncClient(
         """Yield the records of a topic. See ``Client.replay``."""
         for batch in self.replay_batches(topic, **options):
             yield from batch.records()
+
+    @like_method(Client.find_records)
+    def find_records(self, topic: str, **options: Any) -> list[FoundRecord]:
+        """Find the records of a key or of a trace. See ``Client.find_records``."""
+        return self._run(self._client.find_records(topic, **options))
 
     @like_method(Client.replay_batches)
     def replay_batches(self, topic: str, **options: Any) -> Iterator[Batch]:

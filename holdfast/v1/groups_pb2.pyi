@@ -10,6 +10,15 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class RecordCaveat(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    RECORD_CAVEAT_UNSPECIFIED: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_BEFORE_START: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_FOR_ANOTHER_GROUP: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_RECORD_REMOVED: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_DEAD_LETTERS_REMOVED: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_SEARCH_TIMED_OUT: _ClassVar[RecordCaveat]
+
 class RecordStage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     RECORD_STAGE_UNSPECIFIED: _ClassVar[RecordStage]
@@ -32,6 +41,12 @@ class Bottleneck(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOTTLENECK_RECORD: _ClassVar[Bottleneck]
     BOTTLENECK_RESTING: _ClassVar[Bottleneck]
     BOTTLENECK_DELIVERY: _ClassVar[Bottleneck]
+RECORD_CAVEAT_UNSPECIFIED: RecordCaveat
+RECORD_CAVEAT_BEFORE_START: RecordCaveat
+RECORD_CAVEAT_FOR_ANOTHER_GROUP: RecordCaveat
+RECORD_CAVEAT_RECORD_REMOVED: RecordCaveat
+RECORD_CAVEAT_DEAD_LETTERS_REMOVED: RecordCaveat
+RECORD_CAVEAT_SEARCH_TIMED_OUT: RecordCaveat
 RECORD_STAGE_UNSPECIFIED: RecordStage
 RECORD_STAGE_NOT_DELIVERED: RecordStage
 RECORD_STAGE_DELIVERED: RecordStage
@@ -297,20 +312,24 @@ class FindRecordResponse(_message.Message):
     def __init__(self, place: _Optional[_Union[RetryPlace, _Mapping]] = ..., append_time_us: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[RecordInGroup, _Mapping]]] = ...) -> None: ...
 
 class RecordInGroup(_message.Message):
-    __slots__ = ("group", "stage", "member", "retry", "dead_letter", "taken_off")
+    __slots__ = ("group", "stage", "member", "retry", "dead_letter", "taken_off", "redriven_as", "caveat")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     STAGE_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     RETRY_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_FIELD_NUMBER: _ClassVar[int]
     TAKEN_OFF_FIELD_NUMBER: _ClassVar[int]
+    REDRIVEN_AS_FIELD_NUMBER: _ClassVar[int]
+    CAVEAT_FIELD_NUMBER: _ClassVar[int]
     group: str
     stage: RecordStage
     member: str
     retry: Retry
     dead_letter: RetryPlace
     taken_off: bool
-    def __init__(self, group: _Optional[str] = ..., stage: _Optional[_Union[RecordStage, str]] = ..., member: _Optional[str] = ..., retry: _Optional[_Union[Retry, _Mapping]] = ..., dead_letter: _Optional[_Union[RetryPlace, _Mapping]] = ..., taken_off: _Optional[bool] = ...) -> None: ...
+    redriven_as: RetryPlace
+    caveat: RecordCaveat
+    def __init__(self, group: _Optional[str] = ..., stage: _Optional[_Union[RecordStage, str]] = ..., member: _Optional[str] = ..., retry: _Optional[_Union[Retry, _Mapping]] = ..., dead_letter: _Optional[_Union[RetryPlace, _Mapping]] = ..., taken_off: _Optional[bool] = ..., redriven_as: _Optional[_Union[RetryPlace, _Mapping]] = ..., caveat: _Optional[_Union[RecordCaveat, str]] = ...) -> None: ...
 
 class DiagnoseGroupRequest(_message.Message):
     __slots__ = ("name",)

@@ -7,9 +7,14 @@ from collections.abc import Callable
 
 import grpc
 
-from holdfast.cluster.delivery.dead_letters.whereabouts import LookedAt, Place, find, look_at
+from holdfast.cluster.delivery.dead_letters.whereabouts import (
+    Place,
+    StoredRecord,
+    Whereabouts,
+    find,
+    read_record,
+)
 from holdfast.cluster.ports import Clock
-from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.names import check_name, is_hidden
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError, UnavailableError
 from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
@@ -19,11 +24,13 @@ from holdfast.rpc.services.group_retries import fill_retry
 from holdfast.rpc.services.groups import SERVICE, check_number
 from holdfast.rpc.services.keyed_publish import digest_of
 from holdfast.rpc.services.leader_call import LeaderCall
+from holdfast.rpc.services.record_trail import RecordTrail, fill_place
 from holdfast.rpc.services.topic_cache import unknown_topic
 from holdfast.rpc.status import invalid
 from holdfast.storage import groups, marks, partitions, topics
 from holdfast.storage.port import Reader, Store
 from holdfast.storage.retries import State
+from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2
 
 #: Groups looked at in one step; then others run.
@@ -82,15 +89,24 @@ class FindRecordService:
                 for name in groups.list_groups(reader)
                 if not is_hidden(name) and may(Need(None, "group", name))
             ]
-        record = await self._bridge.read_repaired(lambda: self._look_at(place), timeout)
-        answer.place.topic = place.topic.name
-        answer.place.partition, answer.place.offset = place.partition, place.offset
+        record = await self._bridge.read_repaired(lambda: self._read(place), timeout)
+        fill_place(answer.place, place)
         answer.append_time_us = 0 if record is None else record.append_time_us
+        trail = RecordTrail(self._store, self._bridge, self._clock, place, record, timeout / 2)
+        maybe_dead: dict[TopicRow, list[groups_pb2.RecordInGroup]] = {}
         for at in range(0, len(names), _STEP):
             with self._store.read() as reader:
                 for name in names[at : at + _STEP]:
-                    self._add(answer, reader, name, place, record)
+                    found = find(reader, name, place, record, self._clock.wall_us())
+                    if found is None:
+                        continue
+                    each = answer.groups.add(group=name)
+                    self._fill(each, place, found)
+                    if found.dead_topic is not None:
+                        maybe_dead.setdefault(found.dead_topic, []).append(each)
             await asyncio.sleep(0)
+        for dead_topic, those in maybe_dead.items():
+            await trail.follow(dead_topic, those)
         return answer
 
     def _place(self, reader: Reader, request: groups_pb2.FindRecordRequest) -> Place:
@@ -114,41 +130,22 @@ class FindRecordService:
             )
         return Place(topic, request.partition, request.offset)
 
-    def _look_at(self, place: Place) -> LookedAt | None:
+    def _read(self, place: Place) -> StoredRecord | None:
         with self._store.read() as reader:
-            return look_at(reader, place)
+            return read_record(reader, place)
 
-    def _add(
-        self,
-        answer: groups_pb2.FindRecordResponse,
-        reader: Reader,
-        name: str,
-        place: Place,
-        record: LookedAt | None,
-    ) -> None:
-        row = groups.read(reader, name)
-        definition = None if row is None else definition_of(row)
-        found = find(reader, name, definition, place, record)
-        if found is None:
-            if definition is not None and definition.reads(place.topic.name):
-                answer.groups.add(group=name, stage=groups_pb2.RECORD_STAGE_NOT_DELIVERED)
+    def _fill(self, each: groups_pb2.RecordInGroup, place: Place, found: Whereabouts) -> None:
+        if found.settled:
+            each.stage, each.caveat = groups_pb2.RECORD_STAGE_DONE, found.caveat
             return
-        each = answer.groups.add(group=name)
-        if found.letter is not None:
-            each.stage, each.taken_off = groups_pb2.RECORD_STAGE_DEAD, not found.listed
-            each.dead_letter.topic = found.letter.topic.name
-            each.dead_letter.partition, each.dead_letter.offset = found.letter.partition, found.letter.offset
-        elif found.settled:
-            each.stage = groups_pb2.RECORD_STAGE_DONE
-        else:
-            each.member = self._member(name, place)
-            each.stage = groups_pb2.RECORD_STAGE_NOT_DELIVERED
-            if found.retry is not None:
-                fill_retry(each.retry, place.topic.name, (place.topic.id, *place[1:]), found.retry)
-                parked = found.retry.state in _PARKED
-                each.stage = groups_pb2.RECORD_STAGE_PARKED if parked else groups_pb2.RECORD_STAGE_RETRYING
-            if each.member:
-                each.stage = groups_pb2.RECORD_STAGE_DELIVERED
+        each.member = self._member(each.group, place)
+        each.stage = groups_pb2.RECORD_STAGE_NOT_DELIVERED
+        if found.retry is not None:
+            fill_retry(each.retry, place.topic.name, (place.topic.id, *place[1:]), found.retry)
+            parked = found.retry.state in _PARKED
+            each.stage = groups_pb2.RECORD_STAGE_PARKED if parked else groups_pb2.RECORD_STAGE_RETRYING
+        if each.member:
+            each.stage = groups_pb2.RECORD_STAGE_DELIVERED
 
     def _member(self, name: str, place: Place) -> str:
         """Give the name of the member that works on a record; empty: nobody does."""

@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
+from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
 import holdfast
 from holdfast import GroupDefinition, Retry
+from holdfast.client.events import Assigned
+from holdfast.cluster.delivery.dead_letters import search
 from holdfast.errors import InvalidArgumentError, OffsetOutOfRangeError, UnknownTopicError
+from holdfast.rpc.services import find_record
+from holdfast.rpc.services.record_trail import RecordTrail
 
 from .brokers import single, three
 from .conftest import command_line
@@ -62,7 +69,9 @@ async def test_every_stage_of_a_record(tmp_path: Path) -> None:
             dead = await until(bus, "deathly", "dead")
         assert (dead.dead_letter, dead.taken_off) == (("t.dead", 0, 0), False)
         await bus.redrive_dead_letters("t.dead")
-        assert (await stage(bus, "deathly")).taken_off
+        redriven = await stage(bus, "deathly")
+        assert (redriven.taken_off, redriven.redriven_as, redriven.caveat) == (True, ("t", 0, 1), None)
+        assert (await stage(bus, "quick")).caveat is None
         assert (await stage(bus, "deathly", 1)).stage == "not delivered", "it came back as another record"
 
 
@@ -105,3 +114,128 @@ async def test_on_the_command_line(tmp_path: Path) -> None:
         assert json.loads(shown.stdout)["groups"][0]["stage"] == "not delivered"
         shown = await asyncio.to_thread(holdfast_command, "where", "t", status=2)
         assert "name one event" in shown.stderr
+
+
+async def consume(bus, group, count=1, error=None):
+    """Acknowledge the next records of a group, or fail with them."""
+    async with bus.join(group) as member:
+        for _ in range(count):
+            record = await anext(aiter(member))
+            record.nack(error=error) if error else record.ack()
+
+
+@pytest.fixture
+async def bus(tmp_path):
+    """A client whose broker has one record, of which the group "deathly" has made a dead letter."""
+    async with (
+        single(tmp_path / "data", maintenance={"interval_ms": 50}) as (broker, _),
+        holdfast.connect(broker.client_address) as bus,
+    ):
+        await bus.create_topic("t.dead", partitions=3)
+        await bus.publish("t", b"2 books", key=b"ada", timestamp=datetime(2020, 1, 1, tzinfo=UTC))
+        await bus.put_group("deathly", DEATHLY)
+        await consume(bus, "deathly", error="no such book")
+        await until(bus, "deathly", "dead")
+        yield bus
+
+
+async def where(bus, folder, *arguments):
+    run = command_line(bus._connected.address, folder)
+    return re.sub(" +", " ", (await asyncio.to_thread(run, "where", *arguments)).stdout)
+
+
+async def test_the_command_follows_a_redriven_event(bus, tmp_path):
+    await bus.put_group("other", DEATHLY)
+    await bus.put_group("patient", PATIENT)
+    await consume(bus, "patient", error="the till\x1b is shut")
+    await bus.put_group("parking", PATIENT)
+    async with bus.join("parking") as member:
+        (await anext(aiter(member))).park(error="never")
+    await bus.redrive_dead_letters("t.dead")
+    await consume(bus, "deathly")
+    await consume(bus, "other", 2)
+    event, copy = (await where(bus, tmp_path, "t", "0", "0")).split("\nt 0:1 ")
+    assert re.search(r"deathly redriven its dead letter is t.dead \d:0; its copy is t 0:1", event)
+    assert re.search(r"patient retrying failed 1 times since .*; due .*; .*the till.* is shut", event)
+    assert "\x1b" not in event
+    assert "parking parked" in event
+    assert "other done" in event
+    assert "deathly done" in copy
+    assert "other settled handlers skip it" in copy
+
+
+async def test_a_discarded_letter_has_no_copy(bus):
+    await bus.discard_dead_letters("t.dead")
+    found = await stage(bus, "deathly")
+    assert (found.stage, found.taken_off, found.redriven_as, found.caveat) == ("dead", True, None, None)
+
+
+async def test_groups_that_share_a_dead_letter_topic_each_have_their_own_copy(bus, monkeypatch):
+    monkeypatch.setattr(search, "_STEP", 1)
+    await bus.put_group("second", DEATHLY)
+    await consume(bus, "second", error="neither")
+    for _ in range(5):
+        await bus.publish("t", b"between")
+    await bus.redrive_dead_letters("t.dead")
+    found = [(await stage(bus, group)) for group in ("deathly", "second")]
+    assert [(each.dead_letter[2], each.redriven_as[2]) for each in found] == [(0, 6), (1, 7)]
+
+
+@pytest.mark.parametrize("start", ["latest", datetime(2021, 1, 1, tzinfo=UTC)])
+async def test_a_record_before_the_start_of_a_group_has_a_caveat(bus, start):
+    await bus.put_group("late", replace(PATIENT, start=start))
+    events = asyncio.Queue()
+    async with bus.join("late", on_event=events.put_nowait):
+        while not isinstance(await events.get(), Assigned):
+            pass
+    await bus.publish("t", b"later")
+    await consume(bus, "late")
+    assert [(await stage(bus, "late", offset)).caveat for offset in (0, 1)] == ["before start", None]
+
+
+async def test_a_dead_letter_that_is_gone_leaves_a_caveat(bus):
+    await bus.update_topic("t.dead", retention_ms=1)
+    assert (await until(bus, "deathly", "done")).caveat == "dead letters removed"
+    await bus.publish("t", b"later", key=b"ada")
+    await consume(bus, "deathly")
+    assert (await stage(bus, "deathly", 1)).caveat is None
+    await bus.delete_topic("t.dead")
+    assert (await stage(bus, "deathly")).caveat == "dead letters removed"
+    await bus.create_topic("t.dead")
+    assert (await stage(bus, "deathly")).caveat == "dead letters removed"
+
+
+async def test_a_dead_letter_is_found_after_retention_removed_its_record(bus):
+    await bus.put_group("other", DEATHLY)
+    await bus.put_group("absent", DEATHLY)
+    await consume(bus, "other")
+    await bus.update_topic("t", retention_ms=1)
+    async with asyncio.timeout(30):
+        while (await bus.find_record("t", 0, 0)).appended_at is not None:
+            pass
+    assert (await stage(bus, "deathly")).stage == "dead"
+    assert (await stage(bus, "other")).caveat == "record removed"
+    assert (await stage(bus, "absent")).stage == "not delivered"
+
+
+async def test_a_search_that_runs_out_of_time_says_so(bus, monkeypatch):
+    monkeypatch.setattr(find_record, "RecordTrail", lambda *arguments: RecordTrail(*arguments[:-1], 0))
+    assert (await stage(bus, "deathly")).caveat == "search timed out"
+
+
+async def test_programs_find_records_by_key_and_trace(bus):
+    await bus.publish("t", b"x", key=b"eve", headers={"traceparent": f"00-{'abc':0>32}-b7ad6b7169203331-00"})
+    await bus.redrive_dead_letters("t.dead")
+    assert [each.offset for each in await bus.find_records("t", key="ada")] == [0, 2]
+    assert [each.offset for each in await bus.find_records("t", key=b"ada", limit=1)] == [0]
+    assert [each.offset for each in await bus.find_records("t", trace_id="ABC")] == [1]
+    for wrong in ({}, {"key": "a", "trace_id": "1"}, {"trace_id": "00-ab"}, {"key": "a", "limit": 0}):
+        with pytest.raises(InvalidArgumentError):
+            await bus.find_records("t", **wrong)
+
+
+async def test_the_command_finds_an_idempotency_key(bus, tmp_path):
+    await bus.create_topic("keyed", idempotency_ttl_ms=60_000)
+    for key in ("order-16", "order-17"):
+        await bus.publish("keyed", b"x", idempotency_key=key)
+    assert (await where(bus, tmp_path, "keyed", "--idempotency-key", "order-17")).startswith("keyed 0:1 ")

@@ -1,57 +1,60 @@
-"""What became of one record in a group, as rows tell it: settled, dead, waiting for another attempt."""
+"""Works out from stored rows what became of one record in a group.
+
+A group stores that a record is settled, and not how. Its dead letter and its redriven copy are searched for.
+"""
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.dead_letters import letters
 from holdfast.cluster.delivery.dead_letters.letters import Plain
-from holdfast.cluster.delivery.dead_letters.redrive import Found, still_listed
+from holdfast.cluster.delivery.dead_letters.redrive import Found
+from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.state.group_view import definition_of, stored
+from holdfast.headers import REDRIVE_GROUP
 from holdfast.records import decode_batch
 from holdfast.storage import acks, flow_keys, groups, partitions, retries, topics
 from holdfast.storage.bits import CHUNK_BITS
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
 from holdfast.storage.topics import TopicRow
-
-#: Batches of a dead-letter topic that are looked through for one record, from its append on.
-MOST_BATCHES = 2_000
+from holdfast.v1 import groups_pb2
 
 
 class Place(NamedTuple):
-    """A record by topic, partition and offset."""
+    """Names a record by topic, partition and offset."""
 
     topic: TopicRow
     partition: int
     offset: int
 
 
-class Whereabouts(NamedTuple):
-    """A record in one group.
-
-    Attributes:
-        settled: it is done with; dead, if there is a letter.
-        retry: it failed, and waits or is parked.
-        listed: the dead letter is neither redriven nor discarded.
-    """
-
-    settled: bool
-    retry: RetryRow | None = None
-    letter: Place | None = None
-    listed: bool = False
-
-
-class LookedAt(NamedTuple):
-    """The record itself: where it lies, when it was appended, and what it is."""
+class StoredRecord(NamedTuple):
+    """Holds a record, its place and the time of its append."""
 
     place: Place
     append_time_us: int
     record: Plain
 
 
-def look_at(reader: Reader, place: Place) -> LookedAt | None:
+class Whereabouts(NamedTuple):
+    """Holds what the rows of one group say about a record.
+
+    Attributes:
+        retry: the record failed, and waits or is parked.
+        dead_topic: where the dead letter of a settled record would be.
+        caveat: why a settled record without a dead letter may not have been handled.
+    """
+
+    settled: bool
+    retry: RetryRow | None = None
+    dead_topic: TopicRow | None = None
+    caveat: groups_pb2.RecordCaveat = groups_pb2.RECORD_CAVEAT_UNSPECIFIED
+
+
+def read_record(reader: Reader, place: Place) -> StoredRecord | None:
     """Read a record; None: retention has removed it.
 
     Raises:
@@ -61,50 +64,85 @@ def look_at(reader: Reader, place: Place) -> LookedAt | None:
     if row is None or not row.base_offset <= place.offset < row.next_offset:
         return None
     batch = decode_batch(partitions.read_batch(reader, row))
-    return LookedAt(place, row.append_time_us, letters.column(batch, place.offset - row.base_offset))
+    return StoredRecord(place, row.append_time_us, letters.column(batch, place.offset - row.base_offset))
 
 
 def find(
-    reader: Reader, group: str, definition: Definition | None, place: Place, record: LookedAt | None
+    reader: Reader, group: str, place: Place, record: StoredRecord | None, now_us: int
 ) -> Whereabouts | None:
-    """Find out what became of a record in a group; None: the group has no position in its partition.
+    """Read the state of a record in a group; None: the group does not read its partition.
 
     Args:
-        record: None: it is not there any more, and neither is its dead letter looked for.
+        record: None: retention has removed it.
     """
+    row = groups.read(reader, group)
+    if row is None:
+        return None
+    definition = definition_of(row) or Definition()
     floor = groups.committed(reader, group, place.topic.id, place.partition)
     if floor is None:
-        return None
+        return Whereabouts(settled=False) if definition.reads(place.topic.name) else None
     flow = flow_keys.flow_key(group, place.topic.id, place.partition)
     chunk, bit = divmod(place.offset, CHUNK_BITS)
     if place.offset >= floor and not acks.read(reader, flow, chunk) >> bit & 1:
         return Whereabouts(settled=False, retry=retries.read(reader, flow, place.offset))
-    dead = None if definition is None else topics.find(reader, definition.dead_letter_topic)
-    found = None if dead is None or record is None else _letter(reader, group, dead, record)
-    if dead is None or found is None:
-        return Whereabouts(settled=True)
-    listed = bool(still_listed(reader, dead, [found]))
-    return Whereabouts(settled=True, letter=Place(dead, found.partition, found.offset), listed=listed)
+    dead = topics.find(reader, definition.dead_letter_topic) if definition.dead_letter_topic else None
+    created_us = stored(row).created_at_us
+    caveat = groups_pb2.RECORD_CAVEAT_UNSPECIFIED
+    if record is None:
+        caveat = groups_pb2.RECORD_CAVEAT_RECORD_REMOVED
+    elif dict(record.record.headers).get(REDRIVE_GROUP, group.encode()) != group.encode():
+        caveat = groups_pb2.RECORD_CAVEAT_FOR_ANOTHER_GROUP
+    elif _is_before_start(definition, created_us, record):
+        caveat = groups_pb2.RECORD_CAVEAT_BEFORE_START
+    elif definition.dead_letter_topic and _lacks_letters(reader, dead, record, created_us, now_us):
+        caveat = groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED
+    return Whereabouts(settled=True, dead_topic=dead, caveat=caveat)
 
 
-def _letter(reader: Reader, group: str, dead: TopicRow, record: LookedAt) -> Found | None:
-    """Find the dead letter that a group made of a record."""
-    topic, partition, offset = record.place
-    number = letters.partition_of(record.record, partition, dead.partitions)
+def letter_searches(dead: TopicRow, place: Place, record: StoredRecord | None) -> list[Search]:
+    """Make the searches for the dead letters of a record, of all groups that share a dead-letter topic."""
+    origin = place.topic.name, place.partition, place.offset
+
+    def matches(candidate: Plain) -> bool:
+        death = letters.read(candidate).death
+        return (death.topic, death.partition, death.offset) == origin
+
+    if record is None:  # its key and its time are not known
+        since_us = place.topic.created_at_us
+        numbers = range(dead.partitions)
+        return [Search(dead.id, number, matches, since_us=since_us, timestamp_us=None) for number in numbers]
+    number = letters.partition_of(record.record, place.partition, dead.partitions)
+    timestamp_us = record.record.timestamp_us
+    return [Search(dead.id, number, matches, since_us=record.append_time_us, timestamp_us=timestamp_us)]
+
+
+def copy_search(place: Place, dead: Found) -> Search:
+    """Make the search for the copy that a redrive of a dead letter appends to the record's own topic."""
+    copy = letters.redriven(dead.letter, for_group=True)
+    number = letters.partition_of(copy, place.partition, place.topic.partitions)
+    return Search(place.topic.id, number, copy.__eq__, since_us=dead.dead_us, timestamp_us=copy.timestamp_us)
+
+
+def _is_before_start(definition: Definition, created_us: int, record: StoredRecord) -> bool:
+    if record.append_time_us >= created_us:
+        return False
+    if definition.start_us is None:
+        return definition.start_latest
+    return record.record.timestamp_us < definition.start_us
+
+
+def _lacks_letters(
+    reader: Reader, dead: TopicRow | None, record: StoredRecord, created_us: int, now_us: int
+) -> bool:
+    """Tell whether dead letters may be gone that a group made after it could first have had a record."""
+    since_us = max(record.append_time_us, created_us)
+    if dead is None or dead.created_at_us > since_us:
+        return True
+    number = letters.partition_of(record.record, record.place.partition, dead.partitions)
     state = partitions.read_state(reader, dead.id, number)
-    if state is None:
-        return None
-    begin = partitions.offset_at_time(reader, dead.id, number, record.append_time_us, "append")
-    for row in islice(partitions.index_scan(reader, dead.id, number, begin), MOST_BATCHES):
-        batch = decode_batch(partitions.read_batch(reader, row))
-        for at in range(row.count):
-            letter = letters.read(letters.column(batch, at))
-            death = letter.death
-            if (death.group, death.topic, death.partition, death.offset) == (
-                group,
-                topic.name,
-                partition,
-                offset,
-            ):
-                return Found(number, row.base_offset + at, row.append_time_us, letter)
-    return None
+    if state is None or not state.start_offset or state.last_append_us < since_us:
+        return False
+    if not dead.retention_bytes and now_us - since_us < dead.retention_ms * 1_000:
+        return False
+    return partitions.offset_at_time(reader, dead.id, number, since_us, "append") == state.start_offset

@@ -14,6 +14,13 @@ if TYPE_CHECKING:
 
 #: Events of one key or trace that are shown.
 _MOST = 20
+_CAVEATS = {
+    "before start": "the group started after it, and had it only if it was sent back",
+    "for another group": "handlers skip it: it was redriven for another group",
+    "record removed": "retention may have removed it before the group had it",
+    "dead letters removed": "it may be dead: the dead-letter topic does not reach back so far",
+    "search timed out": "it may be dead: the search timed out, try `holdfast dead-letter list`",
+}
 
 
 def where(
@@ -34,7 +41,7 @@ def where(
     timeout: Timeout = 10.0,
     as_json: Json = False,
 ) -> None:
-    """Show what became of an event in each group: waiting, with whom, failed with which error, done, dead."""
+    """Show what became of an event in each group: waiting, with whom, failed, done, dead or redriven."""
     from holdfast.cli.output import note, print_json
     from holdfast.cli.reading import to_place
     from holdfast.cli.session import with_client
@@ -49,15 +56,12 @@ def where(
             one = await bus.find_record(
                 topic, partition or 0, offset or 0, idempotency_key=idempotency_key, timeout=timeout
             )
-            return [one]
-        found: list[holdfast.FoundRecord] = []
-        async for record in bus.replay(topic, start=begin, linearizable=True):
-            if _matches(record, key, trace):
-                place = record.partition, record.offset
-                found.append(await bus.find_record(topic, *place, timeout=timeout))
-                if len(found) == _MOST:
-                    note(f"the first {_MOST} events; --since shows later ones")
-                    break
+            return [one] if as_json else await _with_copies(bus, one, timeout)
+        found = await bus.find_records(
+            topic, key=key, trace_id=trace, start=begin, limit=_MOST, timeout=timeout
+        )
+        if len(found) == _MOST:
+            note(f"the first {_MOST} events; --since shows later ones")
         return found
 
     found = with_client(endpoints, look)
@@ -70,12 +74,16 @@ def where(
             _show(each)
 
 
-def _matches(record: holdfast.Record, key: str | None, trace: str | None) -> bool:
-    if key is not None:
-        return record.key == key.encode()
-    return any(
-        name == "traceparent" and value[3:35] == str(trace).lower().encode() for name, value in record.headers
-    )
+async def _with_copies(
+    bus: holdfast.Client, first: holdfast.FoundRecord, timeout: float
+) -> list[holdfast.FoundRecord]:
+    """List an event, its redriven copies, and the copies of these."""
+    found = [first]
+    for event in found:  # grows meanwhile
+        for each in event.groups:
+            if each.redriven_as is not None and len(found) < _MOST:
+                found.append(await bus.find_record(*each.redriven_as, timeout=timeout))
+    return found
 
 
 def _show(found: holdfast.FoundRecord) -> None:
@@ -85,10 +93,16 @@ def _show(found: holdfast.FoundRecord) -> None:
     say(f"{found.topic} {found.partition}:{found.offset}  {appended}")
     if found.groups:
         print_table(
-            ["GROUP", "EVENT IS", ""], [[each.group, each.stage, _details(each)] for each in found.groups]
+            ["GROUP", "EVENT IS", ""], [[each.group, _stage(each), _details(each)] for each in found.groups]
         )
     else:
         say("no group reads it")
+
+
+def _stage(each: holdfast.RecordInGroup) -> str:
+    if each.redriven_as is not None:
+        return "redriven"
+    return "settled" if each.stage == "done" and each.caveat else each.stage
 
 
 def _details(each: holdfast.RecordInGroup) -> str:
@@ -107,8 +121,14 @@ def _details(each: holdfast.RecordInGroup) -> str:
     if each.dead_letter is not None:
         topic, partition, offset = each.dead_letter
         parts.append(f"its dead letter is {topic} {partition}:{offset}")
-        if each.taken_off:
-            parts.append("which was redriven or discarded")
+    if each.redriven_as is not None:
+        topic, partition, offset = each.redriven_as
+        parts.append(f"its copy is {topic} {partition}:{offset}")
+    elif each.taken_off:
+        unknown = f"which was redriven or discarded ({each.caveat})"
+        parts.append(unknown if each.caveat else "which was discarded, or redriven to another topic")
+    elif each.caveat is not None:
+        parts.append(_CAVEATS[each.caveat])
     return "; ".join(parts)
 
 
@@ -128,6 +148,8 @@ def _as_dict(found: holdfast.FoundRecord) -> dict[str, Any]:
                 "retry": None if each.retry is None else retry_dict(each.retry),
                 "dead_letter": each.dead_letter,
                 "taken_off": each.taken_off,
+                "redriven_as": each.redriven_as,
+                "caveat": each.caveat,
             }
             for each in found.groups
         ],

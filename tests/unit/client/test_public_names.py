@@ -103,6 +103,7 @@ def test_what_a_client_can_do() -> None:
         "discard_dead_letters",
         "drain",
         "find_record",
+        "find_records",
         "flush",
         "join",
         "grants",
