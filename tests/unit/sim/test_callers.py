@@ -128,6 +128,17 @@ def test_a_call_waits_in_peace_while_another_has_part_of_a_batch(scene: Scene) -
     scene.play(work())
 
 
+def test_an_extension_keeps_a_record_beyond_its_ack_timeout(scene: Scene) -> None:
+    async def work() -> None:
+        await scene.publish("a")
+        longer = bus_pb2.ExtendedRecord(token=(await scene.receive())[b"a"], by_ms=20_000)
+        await scene._call("Settle", bus_pb2.SettleRequest(extensions=[longer]), bus_pb2.SettleResponse, 5.0)
+        assert await scene.receive(wait_ms=15_000) == {}
+        assert list(await scene.receive(wait_ms=15_000)) == [b"a"]
+
+    scene.play(work())
+
+
 def test_a_repeated_answer_comes_with_new_leases(scene: Scene) -> None:
     async def work() -> None:
         await scene.publish("a")
