@@ -96,9 +96,9 @@ class Backlogs:
         """
         try:
             return await self._admit(topic, size, timeout, takes_refusals=takes_refusals)
-        except OverloadedError:
+        except OverloadedError as error:
             if self._emit is not None:
-                self._emit(PublishShed(priority_of(topic.priority).word, "backlog"))
+                self._emit(PublishShed(priority_of(topic.priority).word, "backlog", error.message))
             raise
 
     async def _admit(self, topic: TopicRow, size: int, timeout: float, *, takes_refusals: bool) -> int:

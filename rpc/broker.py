@@ -216,7 +216,10 @@ class Broker:
             await services.scrubbing.close()
             services.publish.close()
             if self.failed is None and not await services.admission.drain(_DRAIN_S):
-                logger.warning("stopping with %d publishes unanswered", services.admission.calls)
+                logger.warning(
+                    "stopping with %d publishes unanswered; their clients must repeat them, as the SDK does",
+                    services.admission.calls,
+                )
             await services.subscribe.close()
             await services.leader.close()
         if self._bridge is not None:
@@ -230,7 +233,10 @@ class Broker:
             await asyncio.to_thread(self._telemetry.close)
         if not ended:
             # Closing the store under a running engine would crash the process.
-            logger.error("the engine did not stop within %g s; its data is left open", _ENGINE_S)
+            logger.error(
+                "the engine did not stop within %g s; its data is left open. Check the disk, then restart",
+                _ENGINE_S,
+            )
             return
         if self._transport is not None:
             self._transport.close()
@@ -339,9 +345,10 @@ class Broker:
             reserve=raft.storage_reserve,
             largest=raft.storage_reserve // 8 + raft.max_op_bytes,
             patience=max(PATIENCE_S, 5 * raft.election_max),
+            records_per_minute=self.settings.log.records_per_minute,
         )
 
-        def of_groups(event: object) -> None:
+        def log_and_emit(event: object) -> None:
             state_log.hear(event)
             if events is not None:
                 events(event)
@@ -355,7 +362,7 @@ class Broker:
             self._clock,
             version("holdfast"),
             events=events,
-            group_events=of_groups,
+            logged_events=log_and_emit,
             connect=self._channels(),
         )
         self._health = HealthReporter(bridge, (bus.SERVICE, groups.SERVICE))
@@ -465,7 +472,9 @@ class Broker:
         if isinstance(error, RemovedError):
             self._say_farewell(error)
             return
-        logger.critical("the engine has failed; this node serves no more: %s", error)
+        logger.critical(
+            "the engine has failed; this node serves no more: %s. Remove the cause and restart it", error
+        )
         if self._bridge is not None:
             reason = error.message if isinstance(error, HoldfastError) else "see the broker's log"
             self._bridge.close(UnavailableError(f"this node has failed ({reason}); use another one"))

@@ -69,7 +69,7 @@ class LeaderDuties:
                 # Leadership may have moved, or the disk be full: the next look tries again.
                 logger.debug("retention was put off: %s", error)
             except Exception:
-                logger.exception("retention failed")
+                logger.exception("retention failed, and is tried again; please report this traceback")
 
     async def run_once(self) -> int:
         """One look at everything; how many operations were proposed.

@@ -120,7 +120,9 @@ class EngineThread:
         except RemovedError as error:
             return error
         except Exception as error:
-            logger.exception("the engine has failed")
+            logger.exception(
+                "the engine has failed; please report this traceback unless it names a fault of the disk"
+            )
             return error
         if engine.failed is not None:
             return engine.failed

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
+from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.trace_context import TraceContext
 
 
@@ -59,6 +60,8 @@ class DeadLettersTaken:
     how: Literal["redriven", "discarded"]
     records: int
     traced: tuple[TracedLetter, ...] = ()
+    #: The records that they were made of, each with the group that gave it up.
+    origins: tuple[tuple[str, DeadRecord], ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,3 +85,4 @@ class PublishShed:
 
     priority: str
     cause: Literal["load", "quota", "backlog"]
+    message: str = field(default="", compare=False)  # of the error that the caller gets

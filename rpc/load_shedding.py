@@ -329,10 +329,11 @@ class LoadShedder:
             return
         self._remove(waiter, priority)
         line.refused += 1
+        error = self._refusal(priority)
         if self._emit is not None:
-            self._emit(PublishShed(priority.word, "load"))
+            self._emit(PublishShed(priority.word, "load", error.message))
         if not waiter.turn.done():
-            waiter.turn.set_exception(self._refusal(priority))
+            waiter.turn.set_exception(error)
         self._hand_out()
 
     def _refusal(self, priority: Priority) -> OverloadedError:

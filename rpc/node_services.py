@@ -55,7 +55,7 @@ class NodeServices:
         clock: the node's time.
         version: shown by ``GetStatus``.
         events: where events go; None: nowhere, and nothing is measured.
-        group_events: where those of groups go instead.
+        logged_events: where those of groups, dead letters and refused publishes go instead.
         connect: makes channels to other brokers.
         delivery: bounds of readers and consumers; None: as the settings have them.
     """
@@ -71,11 +71,12 @@ class NodeServices:
         version: str,
         *,
         events: EventSink | None = None,
-        group_events: EventSink | None = None,
+        logged_events: EventSink | None = None,
         connect: ChannelFactory = insecure_channel,
         delivery: DeliverySettings | None = None,
     ) -> None:
         limits = settings.limits
+        logged = logged_events or events
         is_secure = bool(settings.tls.cert) or settings.auth.required
         level = FeatureLevel(
             store, lambda: engine.status().level, lambda: bridge.barrier(limits.default_deadline_ms / 1000)
@@ -90,7 +91,7 @@ class NodeServices:
             clock,
             max_calls=limits.max_inflight_calls // 4,
             max_bytes=limits.max_inflight_bytes // 4,
-            emit=events,
+            emit=logged,
         )
         #: Decides what callers may do.
         self.policy = Policy(store, bridge, settings.auth, Refusals(clock, events))
@@ -103,7 +104,7 @@ class NodeServices:
             limits.max_inflight_bytes,
             limits.max_wait_ms / 1000,
             lambda: engine.status().queue,
-            events,
+            logged,
         )
         self.publish = PublishService(
             bridge,
@@ -115,7 +116,7 @@ class NodeServices:
             permissions,
             self.shedder,
             self.backlogs,
-            Quotas(store, bridge, limits.max_inflight_calls // 4, limits.max_inflight_bytes // 4, events),
+            Quotas(store, bridge, limits.max_inflight_calls // 4, limits.max_inflight_bytes // 4, logged),
         )
         #: Passes calls on to the leader.
         self.leader = LeaderCall(bridge, topology, connect)
@@ -139,7 +140,7 @@ class NodeServices:
             topology,
             bounds,
             emit=events,
-            group_emit=group_events,
+            group_emit=logged,
             connect=connect,
             egress=egress,
             permissions=permissions,
@@ -169,7 +170,7 @@ class NodeServices:
         self.handlers: tuple[grpc.GenericRpcHandler[bytes, bytes], ...] = (
             bus.handlers(self.publish, self.replay, self.subscribe, self.transact, receive),
             DeadLetterService(
-                store, bridge, cache, egress, events, permissions=permissions, auditor=auditor
+                store, bridge, cache, egress, logged, permissions=permissions, auditor=auditor
             ).handlers(),
             topics.TopicsService(store, bridge, cache, permissions, auditor, level).handlers(timeout),
             groups.GroupsService(

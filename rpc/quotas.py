@@ -114,9 +114,10 @@ class Quotas:
         used, scope = max((bucket.used(now), name) for bucket, _, name in costs)
         late = used - BURST_S
         if late >= 0 and (refuse or not self._may_hold(size, late, timeout)):
+            error = _exceeded(identity, scope, used - _FREE_S)
             if self._emit is not None:
-                self._emit(PublishShed(priority.word, "quota"))
-            raise _exceeded(identity, scope, used - _FREE_S)
+                self._emit(PublishShed(priority.word, "quota", error.message))
+            raise error
         for bucket, seconds, _ in costs:
             bucket.take(seconds, now)
         if late > 0:

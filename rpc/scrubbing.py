@@ -56,7 +56,7 @@ class Scrubbing:
                 # Not on the event loop: the disk may have to be read.
                 due = await asyncio.to_thread(scrub.step, now)
             except HoldfastError as error:
-                logger.error("scrub: %s", error)
+                logger.error("scrub: %s; check the disk of this broker", error)
                 due = now + _PAUSE_S
             if scrub.counters.passes > passes:
                 counters = scrub.counters

@@ -231,6 +231,8 @@ class Telemetry(Section, frozen=True):
     prometheus: str = ""
     #: OTLP (gRPC) endpoint, such as http://collector:4317; empty: not exported.
     otlp_endpoint: str = ""
+    #: Send metrics there, too; false for a backend that takes only traces, such as Jaeger.
+    otlp_metrics: bool = True
     #: Share of traces kept, 0 to 1, when a caller's own trace does not decide.
     trace_ratio: float = 0.01
 
@@ -239,6 +241,8 @@ class Log(Section, frozen=True):
     level: Literal["debug", "info", "warning", "error"] = "info"
     #: json: one object a line.
     format: Literal["human", "json"] = "human"
+    #: Lines a minute about single dead letters, redrives and discards; 0: none.
+    records_per_minute: int = 1_000
 
 
 class Settings(Section, frozen=True):
@@ -578,6 +582,8 @@ def _check(settings: Settings) -> None:
         raise _bad("quota_bytes", "must be at least 64 MiB")
     if settings.quota_bytes > MAX_QUOTA_BYTES:
         raise _bad("quota_bytes", f"must be at most {MAX_QUOTA_BYTES >> 40} TiB")
+    if not 0 <= settings.log.records_per_minute <= 1_000_000:
+        raise _bad("log.records_per_minute", "must be between 0 and 1,000,000")
     if not 0 <= settings.telemetry.trace_ratio <= 1:
         raise _bad("telemetry.trace_ratio", "must be between 0 and 1")
     if settings.telemetry.prometheus:

@@ -16,7 +16,10 @@ from holdfast.cluster.ports import Clock
 from holdfast.cluster.results import EngineStatus, Progress, Role
 from holdfast.pace import Pace
 from holdfast.rpc.bridge import EngineBridge
-from holdfast.rpc.settings import MIB
+from holdfast.rpc.events import DeadLettersTaken, PublishShed
+from holdfast.rpc.overload_log import OverloadLog
+from holdfast.rpc.record_log import RecordLog
+from holdfast.rpc.settings import MIB, Log
 from holdfast.storage.port import Usage
 
 logger = logging.getLogger(__name__)
@@ -38,6 +41,7 @@ class StateLog:
         status: a moment of the engine.
         reserve, largest: see ``RoomLog``.
         patience: seconds without a leader before that is said.
+        records_per_minute: see ``RecordLog``.
     """
 
     def __init__(
@@ -49,6 +53,7 @@ class StateLog:
         reserve: int,
         largest: int,
         patience: float = PATIENCE_S,
+        records_per_minute: int = Log().records_per_minute,
     ) -> None:
         self._bridge = bridge
         self._status = status
@@ -56,6 +61,8 @@ class StateLog:
         self._leaders = LeaderLog(patience)
         self._room = RoomLog(reserve, largest)
         self._dead_letters = DeadLetterLog()
+        self._records = RecordLog(records_per_minute)
+        self._overload = OverloadLog()
         self._changed = asyncio.Event()
         self._unlisten = bridge.listen(lambda _: self._changed.set())
         self._task: asyncio.Task[None] | None = None
@@ -65,14 +72,19 @@ class StateLog:
         self._task = asyncio.create_task(self._run(), name="holdfast-state-log")
 
     def hear(self, event: object) -> None:
-        """Take an event of a group; all but dead letters are no news for the log."""
+        """Log an event if it is about dead letters or a refused publish."""
         if isinstance(event, RecordsDied):
             self._dead_letters.hear(event, self._clock.monotonic())
+            self._records.hear(event, self._clock.monotonic())
+        elif isinstance(event, DeadLettersTaken):
+            self._records.hear(event, self._clock.monotonic())
+        elif isinstance(event, PublishShed):
+            self._overload.hear(event, self._clock.monotonic())
 
     def look(self) -> None:
         """Say what has changed."""
         now = self._clock.monotonic()
-        self._dead_letters.look(now)
+        self._look_at_events(now)
         if not self._bridge.closed:
             status = self._status()
             self._leaders.look(self._bridge.progress, status, now)
@@ -84,7 +96,12 @@ class StateLog:
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
-        self._dead_letters.look(float("inf"))
+        self._look_at_events(float("inf"))
+
+    def _look_at_events(self, now: float) -> None:
+        self._dead_letters.look(now)
+        self._records.look(now)
+        self._overload.look(now)
 
     async def _run(self) -> None:
         try:
@@ -96,7 +113,7 @@ class StateLog:
                         await self._changed.wait()
         except Exception:
             # Once is enough: the next look would fail as well.
-            logger.exception("the broker's state is not logged any more, after a fault of ours")
+            logger.exception("the broker's state is not logged any more; please report this traceback")
 
 
 class LeaderLog:

@@ -70,7 +70,7 @@ async def abort(context: grpc.aio.ServicerContext[Any, Any], error: Exception) -
     have done so before.
     """
     if not isinstance(error, HoldfastError):
-        logger.error("a call failed unexpectedly", exc_info=error)
+        logger.error("a call failed unexpectedly; please report this traceback", exc_info=error)
         let_go(error)
         error = InternalError("internal error; the broker's log says more")
     let_go(error)

@@ -20,6 +20,7 @@ class DeadRecord(NamedTuple):
     partition: int
     offset: int
     attempts: int
+    trace_id: str = ""  # sampled or not; empty: the record has no trace
 
 
 @dataclass(frozen=True, slots=True)

@@ -145,7 +145,11 @@ class Repair:
             return None
         self.counters.found += 1
         index = rows.index_of(damage.key) if damage.table is Table.JOURNAL else None
-        logger.error("damage found: %s", damage, extra={"table": damage.table.value})
+        logger.error(
+            "damage found: %s. Replace the disk if that happens again",
+            damage,
+            extra={"table": damage.table.value},
+        )
         if core.emit is not None:
             core.emit(events.DamageFound(damage.table.value, index, repairable))
         if not repairable:
@@ -240,7 +244,7 @@ class Repair:
         if not wanted.failed:
             wanted.failed = True
             self.counters.failed += 1
-            text = "no other node has %s; this one goes on without it"
+            text = "no other node has %s; this one goes on without it. Start all brokers, or restore a backup"
             logger.error(text, _name(wanted), extra={"table": wanted.table.value})
             if core.emit is not None:
                 core.emit(events.RepairFailed(wanted.table.value))
@@ -366,7 +370,9 @@ class Repair:
         return reply.committed and reply.index < journal.base_index
 
     def _reject(self, wanted: _Wanted, follower: Follower) -> None:
-        text = "%s offered another row in the place of %s"
+        text = (
+            "%s offered another row in the place of %s; compare the replicas with `holdfast cluster digest`"
+        )
         facts = {"table": wanted.table.value, "peer": follower.node_id}
         logger.error(text, follower.node_id, _name(wanted), extra=facts)
         if self._core.emit is not None:

@@ -113,7 +113,7 @@ class Auditor:
             await self._bridge.submit(encode_audited(None, _record(event, trail, now_us), now_us), _NOTE_S)
         except HoldfastError as error:
             who = CALLER.get().identity
-            text = "%s %s by %s is missing in %s: %s"
+            text = "%s %s by %s is missing in %s: %s; keep this line as its record"
             logger.warning(text, event.action, event.target, who, AUDIT_TOPIC, error)
 
     @property

@@ -90,12 +90,14 @@ class OpenCalls:
                 self._look(changed=await self._wait(), defined_anew=look % _GROUPS == 0)
             except HoldfastError as error:
                 # What cannot be read now is read at the next look.
-                logger.warning("open calls could not be checked: %s", error)
+                logger.warning(
+                    "open calls could not be checked: %s; restart this broker if that lasts", error
+                )
                 self._changed.set()
                 await asyncio.sleep(_LOOK_S)
             except Exception:
                 # A fault of ours must not let revoked tokens live on.
-                logger.exception("open calls could not be checked")
+                logger.exception("open calls could not be checked; please report this traceback")
                 self._changed.set()
                 await asyncio.sleep(_LOOK_S)
 

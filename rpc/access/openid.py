@@ -126,7 +126,9 @@ class Issuer:
             found = json.loads(await asyncio.to_thread(self._fetch, about["jwks_uri"]))
             self._keys = self._jwt.PyJWKSet.from_dict(found)
         except (OSError, ValueError, AttributeError, self._jwt.PyJWTError) as error:
-            logger.warning("the keys of %s cannot be fetched: %s", issuer, error)
+            logger.warning(
+                "the keys of %s cannot be fetched: %s; check auth.issuer and the network", issuer, error
+            )
             if self._keys is None:
                 raise UnavailableError(f"the keys of {issuer} cannot be fetched: {error}") from None
 

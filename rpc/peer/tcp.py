@@ -156,7 +156,9 @@ class TcpTransport:
                 self._open_listener()
             except PortInUseError as error:
                 # Links that this node dials work without it.
-                logger.error("other brokers cannot call this one: %s", error)
+                logger.error(
+                    "other brokers cannot call this one: %s. Free the port and restart this broker", error
+                )
 
     def start(self) -> None:
         if self._listener is None and not self._alone:
@@ -330,7 +332,10 @@ class TcpTransport:
         """Out of file descriptors, most likely: links that are there go on."""
         if not self._short:
             self._short = True
-            logger.warning("no new links to other brokers for now: %s", error.strerror or error)
+            logger.warning(
+                "no new links to other brokers for now: %s; check the limit of open files (ulimit -n)",
+                error.strerror or error,
+            )
 
     def _drain_wakeups(self) -> None:
         with contextlib.suppress(BlockingIOError):

@@ -14,6 +14,7 @@ from typing import Literal
 import grpc
 
 from holdfast.cluster.delivery.dead_letters.redrive import Found, GroupFacts, Redrive, settle_step
+from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.names import check_name
 from holdfast.errors import HoldfastError, OverloadedError, RedriveLoopError
@@ -31,7 +32,7 @@ from holdfast.rpc.status import invalid, to_wire
 from holdfast.storage import topics
 from holdfast.storage.port import Store
 from holdfast.storage.topics import TopicRow
-from holdfast.trace_context import sampled_context
+from holdfast.trace_context import sampled_context, trace_id_of
 from holdfast.v1 import groups_pb2, log_pb2, records_pb2
 
 SERVICE = groups_pb2.DESCRIPTOR.services_by_name["Groups"].full_name
@@ -289,7 +290,8 @@ class DeadLetterService:
     def _tell(self, topic: str, how: Literal["redriven", "discarded"], taken: Sequence[Found]) -> None:
         if self._emit is not None and taken:
             traced = [each for found in taken if (each := _traced(found)) is not None]
-            self._emit(DeadLettersTaken(topic, how, len(taken), tuple(traced)))
+            origins = tuple([_origin(found) for found in taken if found.letter.death.group])
+            self._emit(DeadLettersTaken(topic, how, len(taken), tuple(traced), origins))
 
 
 class _Builder:
@@ -342,6 +344,11 @@ def to_message(topic: str, found: Found, *, brief: bool = False) -> groups_pb2.D
             headers=[records_pb2.Header(name=name, value=value) for name, value in record.headers],
         ),
     )
+
+
+def _origin(found: Found) -> tuple[str, DeadRecord]:
+    death, trace_id = found.letter.death, trace_id_of(found.letter.record.headers)
+    return death.group, DeadRecord(None, death.topic, death.partition, death.offset, death.attempts, trace_id)
 
 
 def _traced(found: Found) -> TracedLetter | None:

@@ -187,7 +187,7 @@ class GroupHost:
             await self._bridge.wait_applied(index, self._settings.call_timeout)
         except HoldfastError as error:
             # Answers that follow bring it here again; without any, nothing would be read.
-            logger.warning("the rows of a group cannot be read yet: %s", error)
+            logger.warning("the rows of a group cannot be read yet: %s; check the disk if that lasts", error)
             return
         if self.ended is None:
             self.look()
@@ -213,7 +213,7 @@ class GroupHost:
             at = self.live.tick()
         except Exception:
             # A fault of ours in one group: the clock of all the others must not stop with it.
-            logger.exception("what was due in a group failed unexpectedly")
+            logger.exception("what was due in a group failed unexpectedly; please report this traceback")
             at = self._loop.time() + _AFTER_A_FAULT_S
         if at is not None:
             self._tick_by(at)

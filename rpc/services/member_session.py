@@ -129,7 +129,7 @@ class MemberSession:
             self.garbage = True
             session.end(error)
         except Exception:
-            logger.exception("a member's stream failed unexpectedly")
+            logger.exception("a member's stream failed unexpectedly; please report this traceback")
             session.end(InternalError("internal error; the broker's log says more"))
         else:
             if self._dialect is not None and session.ended is None:

@@ -161,7 +161,9 @@ class Telemetry:
 
     def _give_up(self) -> None:
         logger.warning(
-            "the collector did not answer within %g s: the last metrics and spans are lost", _FLUSH_S
+            "the collector did not answer within %g s: the last metrics and spans are lost. "
+            "Check telemetry.otlp_endpoint",
+            _FLUSH_S,
         )
         for exporter in self._exporters:
             exporter.shutdown()
@@ -171,7 +173,9 @@ class Telemetry:
             try:
                 handler(event)
             except Exception:
-                logger.exception("telemetry handler failed for %s", type(event).__name__)
+                logger.exception(
+                    "telemetry handler failed for %s; please report this traceback", type(event).__name__
+                )
 
 
 def start(
@@ -206,8 +210,9 @@ def start(
     endpoint = settings.otlp_endpoint
     if endpoint:
         insecure = not endpoint.startswith("https://")
-        metric_exporter = OTLPMetricExporter(endpoint=endpoint, insecure=insecure)
-        exporters.append(metric_exporter)
+        if settings.otlp_metrics:
+            metric_exporter = OTLPMetricExporter(endpoint=endpoint, insecure=insecure)
+            exporters.append(metric_exporter)
         span_exporter = span_exporter or OTLPSpanExporter(endpoint=endpoint, insecure=insecure)
     if span_exporter is not None:
         exporters.append(span_exporter)

@@ -133,7 +133,7 @@ class Sender:
         try:
             self._exporter.export(self._collect())
         except Exception:
-            logger.exception("metrics could not be sent")
+            logger.exception("metrics could not be sent; check telemetry.otlp_endpoint and the collector")
 
 
 def _interval() -> float:

@@ -47,6 +47,10 @@ QUIET = {
     'holdfast_storage_damage_found_total{instance="n1",table="log"}': "0x480",
     'holdfast_open_files{instance="n1"}': "100x480",
     'holdfast_open_files_limit{instance="n1"}': "65536x480",
+    'holdfast_rejections_total{call="publish",reason="OVERLOADED"}': "0x480",
+    'holdfast_publish_duration_seconds_bucket{le="0.5"}': "0+100x480",
+    'holdfast_publish_duration_seconds_bucket{le="1"}': "0+100x480",
+    'holdfast_publish_duration_seconds_bucket{le="+Inf"}': "0+100x480",
 }
 #: What changes, and the alerts that fire at the end.
 TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
@@ -94,6 +98,21 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         {'holdfast_dead_letters_waiting{topic="t.dead"}': "3x200 _x3 3x300"},
         set(),  # not for a day yet
     ),
+    "leaders come and go": (
+        {'holdfast_leader_changes_total{instance="n1"}': "1x460 2+1x20"},
+        {"HoldfastLeaderChanges"},
+    ),
+    "a follower is behind": ({'holdfast_follower_lag{peer="n2"}': "20000x480"}, {"HoldfastFollowerBehind"}),
+    "little room": ({'holdfast_storage_used_bytes{instance="n1"}': "95x480"}, {"HoldfastStorageNearlyFull"}),
+    "refusals": (
+        {'holdfast_rejections_total{call="publish",reason="OVERLOADED"}': "0+5x480"},
+        {"HoldfastPublishRefused"},
+    ),
+    "slow publishes": (
+        {'holdfast_publish_duration_seconds_bucket{le="0.5"}': "0+90x480"},
+        {"HoldfastPublishSlow"},
+    ),
+    "few files left": ({'holdfast_open_files{instance="n1"}': "60000x480"}, {"HoldfastOpenFiles"}),
     "a handler fails": ({'holdfast_settle_nacks_total{group="g"}': "0+5x480"}, {"HoldfastRetryStorm"}),
 }
 
@@ -145,6 +164,12 @@ def test_the_page_on_operations_names_every_metric_and_no_other() -> None:
     assert [name for name in sorted(names) if not any(name.endswith(token) for token in tokens)] == []
 
 
+def test_other_pages_name_only_metrics_that_exist() -> None:
+    names = {*known(), *(re.sub("_(bucket|count|sum)$", "", name) for name in known())}
+    for page in (*DOCS.glob("*.md"), DOCS.parent / "README.md"):
+        assert set(re.findall(r"`(?:\w+\()*(holdfast_\w+)", page.read_text())) - names == set(), page
+
+
 def test_every_help_text_stands_alone() -> None:
     instruments = prometheus.Instruments()
     metrics.handlers(instruments)
@@ -182,6 +207,18 @@ def test_alerts_fire_when_they_should(trouble: str, tmp_path: Path) -> None:
     _promtool("test", tmp_path, {"rule_files": [str(RULES)], "evaluation_interval": "15s", "tests": [test]})
 
 
+@needs_promtool
+def test_dead_letters_that_wait_for_a_day_raise_an_alert_across_a_change_of_leader(tmp_path: Path) -> None:
+    series = {"series": 'holdfast_dead_letters_waiting{topic="t.dead"}', "values": "3x700 stale _x2 3x800"}
+    firing = {
+        "expr": 'count(ALERTS{alertname="HoldfastDeadLettersWait",alertstate="firing"})',
+        "eval_time": "25h",
+        "exp_samples": [{"labels": "{}", "value": 1}],
+    }
+    test = {"interval": "1m", "input_series": [series], "promql_expr_test": [firing]}
+    _promtool("test", tmp_path, {"rule_files": [str(RULES)], "tests": [test]})
+
+
 def _promtool(command: str, folder: Path, content: dict[str, Any]) -> None:
     path = folder / "rules.yml"
     path.write_text(json.dumps(content))  # JSON is YAML
@@ -205,6 +242,7 @@ def test_the_compose_file_names_files_and_settings_that_exist() -> None:
     settings = dict(re.findall(r"^  (HOLDFAST_\w+): \"?([^\"\n]+)", compose, flags=re.MULTILINE))
     telemetry = load(env=settings).telemetry
     assert telemetry.enabled
+    assert not telemetry.otlp_metrics, "Jaeger takes no metrics"
     port = telemetry.prometheus.rpartition(":")[2]
     targets = re.findall(r"(n\d):(\d+)", (DOCS / "telemetry" / "prometheus.yml").read_text())
     assert targets == [(node, port) for node in ("n1", "n2", "n3")]

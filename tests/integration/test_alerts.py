@@ -79,7 +79,7 @@ class Watched:
     def expect(self, alert: str, folder: Path) -> None:
         """The alert did not fire in the first ten minutes, and does at the end."""
         if shutil.which("promtool") is None:
-            return
+            pytest.skip("the metrics were right, but the rule needs promtool")
         names = {name for moment in self._stored for name in moment}
         series = [
             {"series": name, "values": " ".join(str(moment.get(name, "stale")) for moment in self._stored)}

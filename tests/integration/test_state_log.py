@@ -11,6 +11,7 @@ import pytest
 
 import holdfast
 from holdfast import RejectRecord
+from holdfast.errors import OverloadedError
 from holdfast.v1 import topics_pb2
 
 from .brokers import Client, error_of, single, three
@@ -85,3 +86,50 @@ async def test_the_first_dead_letter_of_a_group_is_said(
         assert vars(line)["group"] == "billing"
         bus.stop()
         await running
+
+
+async def test_one_search_finds_every_line_about_an_event(tmp_path, caplog):
+    trace = "0af7651916cd43dd8448eb211c80319c"
+    async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
+        await bus.publish("t", b"1", headers={"traceparent": f"00-{trace}-b7ad6b7169203331-00"})
+
+        @bus.subscriber("t", group="billing", dead_letter="t.dead")
+        async def bill(value: bytes) -> None:
+            raise RejectRecord("no such customer")
+
+        running = asyncio.ensure_future(bus.run(signals=False))
+        await said(caplog, "became a dead letter")
+        await bus.redrive_dead_letters("t.dead")
+        await said(caplog, "became a dead letter", 2)
+        await bus.discard_dead_letters("t.dead")
+        bus.stop()
+        await running
+    lines = [vars(line) for line in caplog.records]
+    assert sorted(line["message"] for line in lines if line.get("trace_id") == trace) == [
+        f"t[0]@0 of group billing became a dead letter in t.dead (trace {trace})",
+        f"t[0]@0 of group billing was redriven from t.dead (trace {trace})",
+        f"t[0]@1 of group billing became a dead letter in t.dead (trace {trace})",
+        f"t[0]@1 of group billing was discarded from t.dead (trace {trace})",
+    ]
+    place = {"group": "billing", "topic": "t", "partition": 0, "offset": 0, "attempt": 1}
+    assert [line["name"].split(".")[1] for line in lines if place.items() <= line.items()] == [
+        "client",
+        "rpc",
+        "rpc",
+    ]
+
+
+async def test_publishes_beyond_a_quota_are_logged(tmp_path, caplog):
+    async with (
+        single(tmp_path) as (broker, _),
+        holdfast.connect(broker.client_address, when_refused="fail") as bus,
+    ):
+        me = (await bus.check_access()).identity
+        await bus.set_quota(me, bytes_per_second=1_000)
+        await bus.publish("t", bytes(500_000))
+        async with holdfast.connect(broker.client_address, when_refused="fail") as other:
+            with pytest.raises(OverloadedError):
+                await other.publish("t", b"x")
+        line = await said(caplog, "publishes are refused (quota)")
+        assert me in line.message
+        assert "`holdfast quota set`" in line.message

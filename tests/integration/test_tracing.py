@@ -292,3 +292,31 @@ async def test_contexts_that_are_not_sampled_may_stay_behind(
                         transaction.publish("t", b"")
             carried = [record.header("traceparent") is not None async for record in bus.replay("t")]
     assert carried == [True] * 4 + [propagate] * 4
+
+
+@pytest.mark.parametrize("wanted", [True, False])
+async def test_a_backend_for_traces_can_be_spared_the_metrics(tmp_path, receiver, wanted):
+    settings = telemetry(receiver) | {"trace_ratio": 1.0, "otlp_metrics": wanted}
+    async with single(tmp_path, telemetry=settings) as (_, client):
+        await client.publish(b"x")
+    assert receiver.spans
+    assert bool(receiver.metrics) == wanted
+
+
+async def test_handlers_link_to_the_publish_when_asked_to(tmp_path, receiver, monkeypatch):
+    with tracing(receiver, monkeypatch) as tracer:
+        async with (
+            single(tmp_path) as (broker, _),
+            holdfast.connect(broker.client_address, trace_context="links") as bus,
+        ):
+
+            @bus.subscriber("t", group="g")
+            async def handle(value: bytes) -> None:
+                bus.stop()
+
+            with tracer.start_as_current_span("checkout"):
+                await bus.publish("t", b"x")
+            await bus.run(signals=False)
+    spans = {span.name: span for _, span in receiver.spans}
+    assert spans["process t"].trace_id != spans["send t"].trace_id
+    assert [link.span_id for link in spans["process t"].links] == [spans["send t"].span_id]

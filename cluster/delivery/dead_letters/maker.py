@@ -13,7 +13,7 @@ from holdfast.cluster.group_definition import Definition
 from holdfast.errors import UnknownTopicError
 from holdfast.storage import flow_keys, groups, partitions, retries, topics
 from holdfast.storage.port import Reader
-from holdfast.trace_context import sampled_context
+from holdfast.trace_context import sampled_context, trace_id_of
 
 
 class DeadLetterMaker:
@@ -69,5 +69,7 @@ class DeadLetterMaker:
         place = dead_letters.partition_of(letter, partition, topic.partitions)
         append, batches = dead_letters.append_op(topic.id, [(place, letter)])
         context = sampled_context(record.headers)
-        dead = DeadRecord(context, flow.topic, partition, charge.offset, attempts)
+        dead = DeadRecord(
+            context, flow.topic, partition, charge.offset, attempts, trace_id_of(record.headers)
+        )
         return DeadLetter(append, batches[0], dead)

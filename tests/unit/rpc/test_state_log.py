@@ -232,5 +232,5 @@ async def test_a_fault_of_the_log_is_said_once(caplog: pytest.LogCaptureFixture)
     log.start()
     await asyncio.sleep(0)
     await asyncio.sleep(0)
-    assert caplog.messages == ["the broker's state is not logged any more, after a fault of ours"]
+    assert caplog.messages == ["the broker's state is not logged any more; please report this traceback"]
     await log.close()
