@@ -212,7 +212,7 @@ class Broker:
             await asyncio.gather(self._upkeep, return_exceptions=True)
         services = self._services
         if services is not None:
-            await services.duties.close()
+            await services.leader_jobs.close()
             await services.scrubbing.close()
             services.publish.close()
             if self.failed is None and not await services.admission.drain(_DRAIN_S):
@@ -393,7 +393,7 @@ class Broker:
             self._upkeep = asyncio.create_task(
                 self._look_at(self._certificates), name="holdfast-certificates"
             )
-        services.duties.start()
+        services.leader_jobs.start()
         services.scrubbing.start()
         await server.start()
         # Last: a process says first that it serves, and programs wait for that line.

@@ -15,8 +15,8 @@ from holdfast.rpc.access.refusals import Refusals
 from holdfast.rpc.admission import Admission
 from holdfast.rpc.backlog import Backlogs
 from holdfast.rpc.bridge import EngineBridge
-from holdfast.rpc.duties import LeaderDuties
 from holdfast.rpc.egress import Egress
+from holdfast.rpc.leader_jobs import LeaderJobs
 from holdfast.rpc.leader_waits import LeaderWaits
 from holdfast.rpc.load_shedding import LoadShedder
 from holdfast.rpc.quotas import Quotas
@@ -46,7 +46,7 @@ class Engine(cluster.StatusSource, ChangeableEngine, Protocol):
 
 
 class NodeServices:
-    """All services, and a leader's duties. To be made on the event loop they run on.
+    """All services, and a leader's periodic jobs. To be made on the event loop they run on.
 
     Args:
         store: read in short snapshots.
@@ -149,7 +149,7 @@ class NodeServices:
         self.transact.sessions = self.subscribe
         receive = ReceiveService(store, bridge, self.leader, bounds, self.subscribe.coordinate, permissions)
         maintenance = settings.maintenance
-        self.duties = LeaderDuties(
+        self.leader_jobs = LeaderJobs(
             store,
             bridge,
             clock,

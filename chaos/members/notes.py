@@ -18,7 +18,7 @@ from holdfast.chaos.checker.delivery_events import (
 from holdfast.chaos.checker.history import Event
 from holdfast.client import events
 from holdfast.client.group_stream import Stream
-from holdfast.client.handed import Slot
+from holdfast.client.in_flight import Slot
 from holdfast.client.membership import Membership
 from holdfast.client.types import Record
 from holdfast.v1 import bus_pb2

@@ -22,7 +22,7 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from holdfast.chaos.sim.planting import Planted, replaced, together
-from holdfast.client.handed import Handed, Slot
+from holdfast.client.in_flight import InFlightRecords, Slot
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.admission import Admission
 from holdfast.cluster.delivery.group.answers import Answers
@@ -209,19 +209,19 @@ def _behind_a_nack() -> AbstractContextManager[None]:
 
     return together(
         replaced(OrderedFlow, "fail", fail),
-        replaced(Handed, "in_order", property(lambda _: False, lambda *_: None)),
+        replaced(InFlightRecords, "in_order", property(lambda _: False, lambda *_: None)),
     )
 
 
 def _behind_a_silence() -> AbstractContextManager[None]:
     """In order, a member that is handed records again keeps what it has from behind them."""
 
-    def take_away(self: Handed, slot: Slot, offsets: Sequence[int]) -> None:
+    def take_away(self: InFlightRecords, slot: Slot, offsets: Sequence[int]) -> None:
         for offset in offsets:
             if slot.open.pop(offset, 0) & 1:
                 self.lost.append((*slot.place, offset))
 
-    return replaced(Handed, "take_away", take_away)
+    return replaced(InFlightRecords, "take_away", take_away)
 
 
 def _limit_by_worker() -> AbstractContextManager[None]:

@@ -10,9 +10,9 @@ from holdfast.chaos.checker.handler_events import Called, Hooked
 from holdfast.chaos.checker.history import History, Outcome
 from holdfast.chaos.members.notes import MemberNotes
 from holdfast.client import events
-from holdfast.client.handed import Nack
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.runner import Runner
+from holdfast.client.in_flight import Nack
 from holdfast.client.membership import Membership
 from holdfast.client.transaction import Transaction, TransactionResult
 from holdfast.client.types import Record

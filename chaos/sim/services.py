@@ -135,7 +135,7 @@ class NodeProcess:
             delivery=front.delivery,
         )
         self._front = front
-        loop.call_soon(self.services.duties.start)
+        loop.call_soon(self.services.leader_jobs.start)
         front.clients.serve(SimServer(self.address, loop, self.services.handlers))
 
     def die(self, how: Death) -> None:

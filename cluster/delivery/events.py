@@ -107,7 +107,7 @@ class RecordsDied:
 
 
 @dataclass(frozen=True, slots=True)
-class GroupDisproved:
+class GroupDiverged:
     """Reports that a group is reloaded because the log kept refusing its operations for ``reason``."""
 
     group: str

@@ -25,6 +25,15 @@ from holdfast.cluster.ports import (
     TransportEvent,
 )
 from holdfast.cluster.raft import messages
+from holdfast.cluster.raft.adapter import (
+    NullPoller,
+    NullResolver,
+    NullSerializer,
+    Outlet,
+    PeerNode,
+    configuration,
+    rebind,
+)
 from holdfast.cluster.raft.applying import Applying
 from holdfast.cluster.raft.changes import Changes
 from holdfast.cluster.raft.cures import Cures
@@ -40,15 +49,6 @@ from holdfast.cluster.raft.outbox import Outbox
 from holdfast.cluster.raft.rejoin import Rejoin
 from holdfast.cluster.raft.repair import Repair
 from holdfast.cluster.raft.roster import Roster, removed
-from holdfast.cluster.raft.seam import (
-    NullPoller,
-    NullResolver,
-    NullSerializer,
-    Outlet,
-    PeerNode,
-    configuration,
-    rebind,
-)
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.raft.shipping import Shipper
 from holdfast.cluster.raft.snapshots import Snapshots

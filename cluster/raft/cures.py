@@ -21,7 +21,7 @@ stock classes, and that ours have it no more. Comments in this folder name fault
 13. An entry whose apply raises runs again with every tick: it is passed, whatever it gave, ``applying.py``.
 14. An entry of an unknown code version is applied twice: ``messages.has_foreign_kind`` refuses such.
 15. Two changes of membership at once may have majorities apart: refused likewise.
-16. A large entry sent in pieces ends several times: never in pieces, ``seam.configuration``.
+16. A large entry sent in pieces ends several times: never in pieces, ``adapter.configuration``.
 17. Snapshot chunks carry no id and no offset, so two snapshots may be spliced: ``snapshots.py``.
 18. A follower that receives a snapshot answers nothing, so its leader steps down: ``snapshots.py``.
 19. A snapshot that cannot be read raises on both sides: ``snapshots.py``.
@@ -29,8 +29,8 @@ stock classes, and that ours have it no more. Comments in this folder name fault
 21. A node that comes back deposes a healthy leader, and is repaired entry by entry: ``election.py``,
     ``voting.py``, hints in refusals.
 22. Callbacks are lost when a snapshot passes their index, or a link breaks: ``requests.py``.
-23. The pipe that wakes the library fills up and raises: it is not used, ``seam.configuration``.
-24. DNS is asked within the tick, and holds up heartbeats: ``seam.NullResolver``; the transport is ours.
+23. The pipe that wakes the library fills up and raises: it is not used, ``adapter.configuration``.
+24. DNS is asked within the tick, and holds up heartbeats: ``adapter.NullResolver``; the transport is ours.
 25. What peers send is unpickled before anybody knows them: protobuf only, ``messages.py``.
 26. Not the library's alone: a node that lost its disk votes as if it had no past: ``rejoin.py``.
 """

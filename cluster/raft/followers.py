@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 
 from holdfast.cluster.configuration import Member
-from holdfast.cluster.raft.seam import PeerNode
+from holdfast.cluster.raft.adapter import PeerNode
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.v1 import peer_pb2
 

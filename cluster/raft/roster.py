@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 from holdfast.cluster import events
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.levels import FIRST
+from holdfast.cluster.raft.adapter import PeerNode
 from holdfast.cluster.raft.followers import Follower
-from holdfast.cluster.raft.seam import PeerNode
 from holdfast.errors import RemovedError
 
 if TYPE_CHECKING:

@@ -297,20 +297,20 @@ class Batcher(Settlement):
         topic.max_record_bytes = max_record_bytes
         topic.queues = [PartitionQueue(topic, number) for number in range(partitions)]
         topic.sticky = topic.queues[self._producer_id % partitions]
-        for batch in self._take_limbo(topic):
+        for batch in self._take_unrouted(topic):
             self._reroute(topic, batch)
 
     def hand_over(self, topic: TopicQueue, other: Batcher) -> None:
         """Give records to another batcher that wait for the topic to be known; none has been sent."""
-        for batch in self._take_limbo(topic):
+        for batch in self._take_unrouted(topic):
             other._reroute(other.topic(topic.name), batch)
 
-    def _take_limbo(self, topic: TopicQueue) -> list[PublishBatch]:
-        limbo = topic.limbo
-        waiting = list(limbo.batches())
-        limbo.waiting.clear()
-        limbo.open = None
-        topic.pending.pop(limbo, None)
+    def _take_unrouted(self, topic: TopicQueue) -> list[PublishBatch]:
+        unrouted = topic.unrouted
+        waiting = list(unrouted.batches())
+        unrouted.waiting.clear()
+        unrouted.open = None
+        topic.pending.pop(unrouted, None)
         self.buffered -= sum([batch.size for batch in waiting])
         return waiting
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import repeat
 
-from holdfast.client.handed import Place, offsets_of
+from holdfast.client.in_flight import Place, offsets_of
 from holdfast.client.types import Acknowledger, Batch, Record, make_record
 from holdfast.errors import InternalError
 from holdfast.records import decode_batch

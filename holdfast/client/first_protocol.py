@@ -11,7 +11,7 @@ from typing import cast
 
 from holdfast.client.acks import PartitionAcks
 from holdfast.client.group_stream import Stream
-from holdfast.client.handed import offsets_of
+from holdfast.client.in_flight import offsets_of
 from holdfast.errors import UnavailableError
 from holdfast.v1 import bus_pb2
 

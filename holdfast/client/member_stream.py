@@ -25,7 +25,7 @@ from holdfast.client.events import (
 from holdfast.client.failures import from_result
 from holdfast.client.fetch_ahead import FetchAhead
 from holdfast.client.group_stream import GroupStream, Stream
-from holdfast.client.handed import Handed, Nack, Slot
+from holdfast.client.in_flight import InFlightRecords, Nack, Slot
 from holdfast.client.metrics import client_metrics
 from holdfast.client.types import Acknowledger, Record
 from holdfast.errors import LeaseExpiredError, UnavailableError
@@ -55,7 +55,7 @@ class MemberStream(GroupStream):
     Args:
         max_in_flight: records handed out and not settled, at most.
         queues: the application takes records long before it works on them.
-        claims_work: see ``Handed``.
+        claims_work: see ``InFlightRecords``.
     """
 
     def __init__(
@@ -75,7 +75,7 @@ class MemberStream(GroupStream):
         self._metrics = client_metrics()
         self._max_in_flight = max_in_flight
         self._ahead = FetchAhead(0 if queues else hello.prefetch_bytes)
-        self._all_handed = Handed(in_order=True, claims_work=claims_work)
+        self._all_handed = InFlightRecords(in_order=True, claims_work=claims_work)
         #: Records that were acknowledged, and are not counted yet.
         self._acks: list[Record] = []
         #: Deliveries: partition, lease and records.
@@ -115,7 +115,7 @@ class MemberStream(GroupStream):
         self.definition: bus_pb2.GroupDefinition | None = None
 
     @property
-    def _handed(self) -> Handed:
+    def _handed(self) -> InFlightRecords:
         """What it was handed. Acks are counted when anybody looks: many together cost a third of the time."""
         if self._acks:
             acks, self._acks = self._acks, []

@@ -11,8 +11,8 @@ from typing import Self
 
 from holdfast.client.connection import Connection
 from holdfast.client.events import AckRefused, SubscriptionEvent
-from holdfast.client.handed import Nack
 from holdfast.client.handlers.errors import MAX_DELAY
+from holdfast.client.in_flight import Nack
 from holdfast.client.inputs import check_least
 from holdfast.client.member_stream import MemberStream
 from holdfast.client.tasks import settle

@@ -336,7 +336,7 @@ class Request:
 
 
 class TopicQueue:
-    """The partitions of one topic. Until their number is known, all records wait in ``limbo``."""
+    """The partitions of one topic. Until their number is known, all records wait in ``unrouted``."""
 
     __slots__ = (
         "armed",
@@ -344,13 +344,13 @@ class TopicQueue:
         "epoch",
         "hurried",
         "in_flight",
-        "limbo",
         "max_record_bytes",
         "name",
         "partitions",
         "pending",
         "queues",
         "sticky",
+        "unrouted",
     )
 
     def __init__(self, name: str, epoch: int = 0) -> None:
@@ -360,9 +360,9 @@ class TopicQueue:
         self.partitions = 0
         self.max_record_bytes = 0
         self.queues: list[PartitionQueue] = []
-        self.limbo = PartitionQueue(self, -1)
+        self.unrouted = PartitionQueue(self, -1)
         #: Takes the keyless records until its batch leaves.
-        self.sticky = self.limbo
+        self.sticky = self.unrouted
         #: Requests under way.
         self.in_flight = 0
         #: Queues that hold something to send, oldest first.
@@ -375,7 +375,7 @@ class TopicQueue:
         self.due = False
 
     def all_queues(self) -> Iterator[PartitionQueue]:
-        yield self.limbo
+        yield self.unrouted
         yield from self.queues
 
 

@@ -165,7 +165,7 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         "Partitions taken from a living member of a group that had not finished its work in time",
     )
     rebalances = counter("holdfast.group.rebalances", "{rebalance}", "Rebalances of groups")
-    disproved = counter(
+    diverged = counter(
         "holdfast.group.disproved",
         "{group}",
         "Times that a leader had to read a group anew, as the log contradicted it",
@@ -311,7 +311,7 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         delivery.RecordsHeard: on_heard,
         delivery.RecordsCharged: lambda e: settle[_CAUSES[e.cause]].add(e.records, {"group": e.group}),
         delivery.RecordsDied: lambda e: dead.add(e.records, {"group": e.group}),
-        delivery.GroupDisproved: lambda e: disproved.add(1, {"group": e.group, "reason": e.reason}),
+        delivery.GroupDiverged: lambda e: diverged.add(1, {"group": e.group, "reason": e.reason}),
         delivery.DeliveryPaused: lambda e: pauses.add(1, {"group": e.group, "topic": e.topic}),
         delivery.AcksRefused: lambda e: rejections.add(1, {"call": "ack", "reason": e.reason}),
         delivery.BatchDamaged: lambda e: damaged.add(1, {"topic": e.topic}),

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 
+from holdfast.cluster.raft.adapter import configuration
 from holdfast.cluster.raft.cures import ALL
-from holdfast.cluster.raft.seam import configuration
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.errors import OverloadedError, UnavailableError
 

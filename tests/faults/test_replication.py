@@ -7,8 +7,8 @@ import dataclasses
 import pytest
 
 from holdfast.chaos.sim import Divergence
+from holdfast.cluster.raft.adapter import configuration
 from holdfast.cluster.raft.cures import ALL
-from holdfast.cluster.raft.seam import configuration
 from holdfast.cluster.raft.settings import EngineSettings
 
 from .ours_replication import (

@@ -21,8 +21,8 @@ from holdfast.chaos.checker.delivery import (
     tenants,
     transactions,
 )
-from holdfast.chaos.checker.delivery.course import groups
 from holdfast.chaos.checker.delivery.sessions import conditions
+from holdfast.chaos.checker.delivery.timeline import groups
 from holdfast.chaos.checker.promises import Findings
 from holdfast.chaos.checker.view import View
 

@@ -6,7 +6,7 @@ import math
 from bisect import bisect_right
 from collections.abc import Iterator
 
-from holdfast.chaos.checker.delivery.course import Flow, Group, Story
+from holdfast.chaos.checker.delivery.timeline import Flow, Group, Timeline
 from holdfast.chaos.checker.delivery_events import Conditions, FlowAtRest, RetryAtRest
 from holdfast.chaos.checker.promises import Findings
 from holdfast.chaos.checker.view import View
@@ -200,7 +200,7 @@ def _left(
         )
 
 
-def _in_hands(flow: Flow, story: Story) -> bool:
+def _in_hands(flow: Flow, story: Timeline) -> bool:
     """Is there a handler that has not said yet what became of it?"""
     if not story.handed:
         return False

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 
-from holdfast.chaos.checker.delivery.course import Group
+from holdfast.chaos.checker.delivery.timeline import Group
 from holdfast.chaos.checker.delivery_events import Spot, Told
 from holdfast.chaos.checker.handler_events import Called
 from holdfast.chaos.checker.promises import Findings

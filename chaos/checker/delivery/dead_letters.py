@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from holdfast.chaos.checker.delivery.at_rest import Settled
-from holdfast.chaos.checker.delivery.course import Flow, Group, Story
+from holdfast.chaos.checker.delivery.timeline import Flow, Group, Timeline
 from holdfast.chaos.checker.delivery_events import DeadLetter, Redriven, Sought
 from holdfast.chaos.checker.history import Outcome
 from holdfast.chaos.checker.promises import Findings
@@ -35,7 +35,7 @@ def _spot(letter: DeadLetter | Redriven) -> str:
     return f"{letter.topic}/{letter.partition} offset {letter.offset}"
 
 
-def _once(flow: Flow, story: Story, findings: Findings) -> None:
+def _once(flow: Flow, story: Timeline, findings: Findings) -> None:
     """One letter for each life: a redriven record that dies again says how often it was."""
     first: dict[int, DeadLetter] = {}
     for letter in story.dead:
@@ -48,7 +48,7 @@ def _once(flow: Flow, story: Story, findings: Findings) -> None:
             )
 
 
-def _alive(flow: Flow, story: Story, findings: Findings) -> None:
+def _alive(flow: Flow, story: Timeline, findings: Findings) -> None:
     """What died was settled by that, and by nothing else; nobody is handed it again.
 
     An ack of a member that may have lost the record before proves nothing: the record
@@ -75,7 +75,7 @@ def _alive(flow: Flow, story: Story, findings: Findings) -> None:
             )
 
 
-def _settled_by_its_own(flow: Flow, story: Story) -> float | None:
+def _settled_by_its_own(flow: Flow, story: Timeline) -> float | None:
     """When somebody who certainly had the record was told that it is settled; None: nobody was."""
     by_partition = flow.group.ordering == "partition"
     found = [one.ended for one in story.consumed if one.outcome is Outcome.OK and one.ended is not None]
@@ -90,7 +90,7 @@ def _settled_by_its_own(flow: Flow, story: Story) -> float | None:
     return min(found, default=None)
 
 
-def _rejected(flow: Flow, story: Story, findings: Findings) -> None:
+def _rejected(flow: Flow, story: Timeline, findings: Findings) -> None:
     """What was confirmed as rejected is a dead letter, and not handed out again."""
     if not flow.group.dead_letters:
         return

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from holdfast.chaos.checker.delivery.course import Flow, Group, Story
+from holdfast.chaos.checker.delivery.timeline import Flow, Group, Timeline
 from holdfast.chaos.checker.history import Outcome
 from holdfast.chaos.checker.promises import Findings
 from holdfast.chaos.checker.view import View
@@ -43,7 +43,7 @@ def _mismatch(view: View, flow: Flow, findings: Findings) -> None:
                 findings.add(fault[0], f"{what}: {fault[1]}", handed.at)
 
 
-def settled_since(story: Story) -> float | None:
+def settled_since(story: Timeline) -> float | None:
     """When somebody was told that the record is settled; None: nobody was."""
     told = [told.confirmed for told in story.told if told.outcome == "ack" and told.confirmed is not None]
     used = [one.ended for one in story.consumed if one.outcome is Outcome.OK and one.ended is not None]

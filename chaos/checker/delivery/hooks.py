@@ -8,8 +8,8 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from holdfast.chaos.checker.delivery.calls import busy_until
-from holdfast.chaos.checker.delivery.course import Flow, Group
 from holdfast.chaos.checker.delivery.sessions import SLACK, Session
+from holdfast.chaos.checker.delivery.timeline import Flow, Group
 from holdfast.chaos.checker.delivery_events import Silent
 from holdfast.chaos.checker.handler_events import Called, Hooked
 from holdfast.chaos.checker.promises import Findings

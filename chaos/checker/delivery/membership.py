@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter, defaultdict
 
-from holdfast.chaos.checker.delivery.course import Group
+from holdfast.chaos.checker.delivery.timeline import Group
 from holdfast.chaos.checker.delivery_events import Reshaped
 from holdfast.chaos.checker.history import Outcome
 from holdfast.chaos.checker.promises import Findings

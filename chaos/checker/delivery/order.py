@@ -9,8 +9,8 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 
-from holdfast.chaos.checker.delivery.course import Flow, Group, Story
 from holdfast.chaos.checker.delivery.partition_order import check as check_partition
+from holdfast.chaos.checker.delivery.timeline import Flow, Group, Timeline
 from holdfast.chaos.checker.delivery_events import Handed
 from holdfast.chaos.checker.promises import Findings
 from holdfast.chaos.checker.view import View
@@ -182,7 +182,7 @@ class _KeyOrder:
         queue.reign, queue.last = reign, handed.offset
 
 
-def possibly_settled(flow: Flow, story: Story) -> float | None:
+def possibly_settled(flow: Flow, story: Timeline) -> float | None:
     """From when on the record may be settled, whoever was told so; None: never."""
     group = flow.group
 
@@ -214,7 +214,7 @@ def possibly_settled(flow: Flow, story: Story) -> float | None:
     return min(times, default=None)
 
 
-def _state(story: Story | None, at: float) -> str:
+def _state(story: Timeline | None, at: float) -> str:
     """What is known of a record that should have come first."""
     if story is None or not any(handed.came < at for handed in story.handed):
         return "was not handed out yet"

@@ -12,7 +12,7 @@ import heapq
 import math
 from collections import defaultdict
 
-from holdfast.chaos.checker.delivery.course import Flow
+from holdfast.chaos.checker.delivery.timeline import Flow
 from holdfast.chaos.checker.delivery_events import Handed, Told
 from holdfast.chaos.checker.promises import Findings
 

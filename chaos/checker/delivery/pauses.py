@@ -11,10 +11,10 @@ from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator
 
-from holdfast.chaos.checker.delivery.course import Flow, Group
 from holdfast.chaos.checker.delivery.order import possibly_settled
 from holdfast.chaos.checker.delivery.retries import least_delay
 from holdfast.chaos.checker.delivery.sessions import Session
+from holdfast.chaos.checker.delivery.timeline import Flow, Group
 from holdfast.chaos.checker.delivery_events import Conditions
 from holdfast.chaos.checker.groups import Covered
 from holdfast.chaos.checker.history import Keyed, Outcome, Publish

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterable
 from itertools import pairwise
 
-from holdfast.chaos.checker.delivery.course import Group
 from holdfast.chaos.checker.delivery.sessions import SLACK, Reigns
+from holdfast.chaos.checker.delivery.timeline import Group
 from holdfast.chaos.checker.delivery_events import GroupDeleted, Received, Sought, Spot
 from holdfast.chaos.checker.promises import Findings
 from holdfast.chaos.checker.view import View

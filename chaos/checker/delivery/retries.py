@@ -7,8 +7,8 @@ from bisect import bisect_left
 from collections import defaultdict
 from itertools import pairwise
 
-from holdfast.chaos.checker.delivery.course import Flow, Group, Story
 from holdfast.chaos.checker.delivery.sessions import SLACK
+from holdfast.chaos.checker.delivery.timeline import Flow, Group, Timeline
 from holdfast.chaos.checker.delivery_events import Conditions, GroupDefined, Handed, Told
 from holdfast.chaos.checker.promises import Findings
 
@@ -38,7 +38,7 @@ def _first_to_wait(flow: Flow) -> int | None:
     return min(waits, default=None)
 
 
-def _early(flow: Flow, story: Story, trusted: list[Handed], skew: float, findings: Findings) -> None:
+def _early(flow: Flow, story: Timeline, trusted: list[Handed], skew: float, findings: Findings) -> None:
     """*retry-early*: what failed waits as long as its member asked, or the policy says.
 
     Counted from when the failure was told: its entry was stamped later. Brokers
@@ -70,7 +70,7 @@ def _waits(group: Group, told: Told) -> bool:
     return told.outcome in ("nack", "park") or (told.outcome == "reject" and not group.dead_letters)
 
 
-def least_delay(group: Group, story: Story, told: Told) -> float:
+def least_delay(group: Group, story: Timeline, told: Told) -> float:
     """Seconds it has to wait at least; infinite: until it is restored."""
     if told.outcome == "reject" or (told.outcome == "park" and told.delay_ms is None):
         return math.inf
@@ -80,7 +80,7 @@ def least_delay(group: Group, story: Story, told: Told) -> float:
     return min(_backoff_ms(d, attempt, -1) for d in group.definitions) / 1_000
 
 
-def most_delay(group: Group, story: Story, told: Told) -> float:
+def most_delay(group: Group, story: Timeline, told: Told) -> float:
     """Seconds it may have to wait; infinite: until it is restored."""
     if told.outcome != "nack" or told.delay_ms is not None:
         return least_delay(group, story, told)
@@ -101,7 +101,7 @@ def _backoff_ms(definition: GroupDefined, attempts: int, jitter: int) -> float:
     return min(wait + jitter * wait * definition.jitter_permille / 1_000, definition.max_ms)
 
 
-def _forgotten(flow: Flow, story: Story, conditions: Conditions, findings: Findings) -> None:
+def _forgotten(flow: Flow, story: Timeline, conditions: Conditions, findings: Findings) -> None:
     """*retry-forgotten*: in calm, what is due is handed out, for there are members that take it."""
     calm_from = conditions.calm_from
     if calm_from is None or flow.group.name not in conditions.served or flow.cut or flow.sought or story.dead:
@@ -127,7 +127,7 @@ def _forgotten(flow: Flow, story: Story, conditions: Conditions, findings: Findi
             )
 
 
-def _attempts(flow: Flow, story: Story, trusted: list[Handed], findings: Findings) -> None:
+def _attempts(flow: Flow, story: Timeline, trusted: list[Handed], findings: Findings) -> None:
     """*attempts-regress*: the number of an attempt never falls, and rises by one a failure.
 
     By no more than what failed or was lost with its member in between, and by no
@@ -180,7 +180,7 @@ class _Losses:
             ended = session.lost < math.inf and not session.orderly
             self.idle += (ended and not had[name]) + len(session.silences)
 
-    def open(self, story: Story, handed: Handed) -> bool:
+    def open(self, story: Timeline, handed: Handed) -> bool:
         """Did its handler have the record when the member was lost, or for too long?"""
         session = self._group.session(handed)
         done = story.done(handed)
@@ -190,7 +190,7 @@ class _Losses:
         return done > min(ends) - SLACK or self._group.sessions.overdue(handed, done)
 
 
-def _over(flow: Flow, story: Story, lost: _Losses, findings: Findings) -> None:
+def _over(flow: Flow, story: Timeline, lost: _Losses, findings: Findings) -> None:
     """*attempts-over*: nothing is tried more often than the group allows, nor charged for others' failures.
 
     Else one message that kills its consumer takes its neighbours with it.

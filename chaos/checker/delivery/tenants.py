@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from holdfast.chaos.checker.delivery.course import Flow, Group
+from holdfast.chaos.checker.delivery.timeline import Flow, Group
 from holdfast.chaos.checker.delivery_events import Handed
 from holdfast.chaos.checker.promises import Findings
 from holdfast.chaos.checker.view import View

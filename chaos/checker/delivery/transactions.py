@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from holdfast.chaos.checker.delivery.at_rest import Settled
-from holdfast.chaos.checker.delivery.course import Flow, Group
+from holdfast.chaos.checker.delivery.timeline import Flow, Group
 from holdfast.chaos.checker.delivery_events import Effect, Spot
 from holdfast.chaos.checker.history import Outcome
 from holdfast.chaos.checker.promises import Findings

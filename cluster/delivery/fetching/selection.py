@@ -11,7 +11,13 @@ from holdfast.cluster.delivery.log.batch_cache import BatchCache, Columns
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
 from holdfast.cluster.delivery.partition.flow import Flow
-from holdfast.cluster.delivery.partition.flow_events import Effect, Exhausted, PauseChanged, Trimmed, Vanished
+from holdfast.cluster.delivery.partition.flow_events import (
+    Exhausted,
+    FlowEvent,
+    PauseChanged,
+    Trimmed,
+    Vanished,
+)
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
@@ -47,8 +53,8 @@ class Delivering(Protocol):
         """Return the flows that may serve a member now, in a stable order; idle ones are optional."""
         ...
 
-    def tell(self, effect: Effect) -> None:
-        """Queue an effect for later. It comes during a fetch, so flows and members must not change."""
+    def tell(self, event: FlowEvent) -> None:
+        """Queue an event for later. It comes during a fetch, so flows and members must not change."""
         ...
 
 

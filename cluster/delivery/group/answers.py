@@ -45,7 +45,7 @@ class Answers:
 
     Attributes:
         refusals: how many SettleOps in a row were refused.
-        disproved: the refusal that showed the leader's copy to be wrong; ``LiveGroups`` then rebuilds it.
+        diverged: the refusal that showed the leader's copy to be wrong; ``LiveGroups`` then rebuilds it.
     """
 
     def __init__(
@@ -62,7 +62,7 @@ class Answers:
         backoff: Backoff,
     ) -> None:
         self.refusals = 0
-        self.disproved: HoldfastError | None = None
+        self.diverged: HoldfastError | None = None
         self.state = state
         self.settling = settling
         self._notifications = notifications
@@ -88,7 +88,7 @@ class Answers:
             self._doubts.add(kind)
         else:
             self._failed(kind, now)  # these may be done twice
-        if self.disproved is not None:
+        if self.diverged is not None:
             return
         self.state.rebalance_due |= self.state.rebalance.held_up
         if kind is Kind.RESHAPE:
@@ -150,7 +150,7 @@ class Answers:
             return
         self.refusals += 1
         if self.refusals >= MOST_REFUSALS:
-            self.disproved = error
+            self.diverged = error
         self._loading.want(index)
 
     def _not_done(self, kind: Kind, now: float, *, no_room: bool) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from heapq import heapify, heappop, heappush
 from itertools import count, islice
 
-from holdfast.cluster.delivery.events import GroupDisproved
+from holdfast.cluster.delivery.events import GroupDiverged
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.claims import Claim
 from holdfast.cluster.delivery.group.context import GroupContext, Token
@@ -293,8 +293,8 @@ class LiveGroups:
         if group is None or group.state is not token.group:
             return  # the group was dropped or rebuilt since
         group.answers.take(token.kind, done, now)
-        if group.answers.disproved is not None:
-            group = self._begin_anew(group, group.answers.disproved, now)
+        if group.answers.diverged is not None:
+            group = self._begin_anew(group, group.answers.diverged, now)
         self._after(group, now)
 
     def _begin_anew(self, group: LiveGroup, error: HoldfastError, now: float) -> LiveGroup:
@@ -309,7 +309,7 @@ class LiveGroups:
             error,
             extra={"group": group.name, "reason": error.reason},
         )
-        self._context.tell(GroupDisproved(group.name, error.reason))
+        self._context.tell(GroupDiverged(group.name, error.reason))
         cut = UnavailableError(f"group {group.name!r} begins anew after a fault of ours; join it again")
         return self._replace(group, cut, now)
 

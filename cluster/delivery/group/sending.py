@@ -15,7 +15,7 @@ from holdfast.cluster.delivery.group.workload import Workload, workload_of
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow import Flow
-from holdfast.cluster.delivery.partition.flow_events import Effect, Exhausted, PauseChanged, Trimmed
+from holdfast.cluster.delivery.partition.flow_events import Exhausted, FlowEvent, PauseChanged, Trimmed
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Receipt
@@ -46,7 +46,7 @@ class Sending:
         self._by_holder: dict[Holder, Session] = {}
         #: Streams that take no turns, and are woken for all new records.
         self._always: dict[Session, None] = {}
-        self._effects: list[Effect] = []
+        self._flow_events: list[FlowEvent] = []
         #: At most once: what is settled for a member, and to be sent.
         self._settled: dict[Session, list[Fetched]] = {}
 
@@ -97,9 +97,9 @@ class Sending:
             if key not in draining and key not in moving and (not owned or partition.owner == session.member)
         ]
 
-    def tell(self, effect: Effect) -> None:
-        """Queue an effect of the scheduler until the fetch is over: flows must not change during it."""
-        self._effects.append(effect)
+    def tell(self, event: FlowEvent) -> None:
+        """Queue an event of the scheduler until the fetch is over: flows must not change during it."""
+        self._flow_events.append(event)
 
     # -- deliveries ---------------------------------------------------------
 
@@ -129,7 +129,7 @@ class Sending:
             raise
         finally:
             self._state.partitions.rest()
-            self._take_effects(now)
+            self._take_flow_events(now)
         self._end_turn(session, fetched)
         if fetched is None or not fetched.spent:
             return fetched
@@ -234,17 +234,17 @@ class Sending:
                 partition.owed += n
                 state.rebalance_due |= partition.key in state.rebalance.draining and not partition.held
 
-    def _take_effects(self, now: float) -> None:
-        effects, self._effects = self._effects, []
-        for effect in effects:
-            flow = effect.flow
+    def _take_flow_events(self, now: float) -> None:
+        effects, self._flow_events = self._flow_events, []
+        for event in effects:
+            flow = event.flow
             partition = self._state.partitions.get(flow.key)
             if partition is None or partition.flow is not flow:
                 continue
-            if isinstance(effect, Trimmed):
-                self._progress.trimmed(effect, now)
-            elif isinstance(effect, PauseChanged):
+            if isinstance(event, Trimmed):
+                self._progress.trimmed(event, now)
+            elif isinstance(event, PauseChanged):
                 self._notifications.report_pause(partition)
-            elif isinstance(effect, Exhausted):
+            elif isinstance(event, Exhausted):
                 self._progress.end_exhausted(partition, now)
             # A deleted partition needs nothing here: the change of its topic causes a reload.

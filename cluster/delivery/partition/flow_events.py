@@ -61,4 +61,4 @@ class Exhausted(NamedTuple):
     flow: FlowView
 
 
-Effect = PauseChanged | Trimmed | Vanished | Exhausted
+FlowEvent = PauseChanged | Trimmed | Vanished | Exhausted

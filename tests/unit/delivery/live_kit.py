@@ -32,7 +32,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
 from holdfast.v1 import bus_pb2, log_pb2, topics_pb2
 
-from .dispatch_kit import follow_latest_level
+from .scheduler_kit import follow_latest_level
 
 GROUP = "g"
 T0 = 1_700_000_000_000_000

@@ -35,7 +35,7 @@ from holdfast.records import decode_batch
 from holdfast.storage.retries import State
 from holdfast.v1 import bus_pb2, log_pb2
 
-from .dispatch_kit import GROUP, ROOM, TOPIC, Log
+from .scheduler_kit import GROUP, ROOM, TOPIC, Log
 
 KEY = (TOPIC, 0)
 NOW = 100.0

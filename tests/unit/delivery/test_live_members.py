@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.events import GroupDisproved, GroupRebalanced
+from holdfast.cluster.delivery.events import GroupDiverged, GroupRebalanced
 from holdfast.cluster.delivery.group import loading
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.log.group_rows import GroupRows, read_group, read_topics
@@ -873,8 +873,8 @@ def test_a_leader_that_the_log_proves_wrong_begins_anew(
     lost = max(b.handed)
     b.ack(lost)  # goes along with what is refused
     world.advance(1)
-    (event,) = [each for each in world.events if isinstance(each, GroupDisproved)]
-    assert event == GroupDisproved("g", how)
+    (event,) = [each for each in world.events if isinstance(each, GroupDiverged)]
+    assert event == GroupDiverged("g", how)
     assert "please report this" in caplog.text
     for client in (a, b):
         assert client.error is not None

@@ -29,7 +29,7 @@ from holdfast.storage.port import Table
 from holdfast.storage.retries import NEVER_US, State
 from holdfast.v1 import bus_pb2, log_pb2
 
-from .dispatch_kit import TOPIC, Charge, Op, World, defined, unpack
+from .scheduler_kit import TOPIC, Charge, Op, World, defined, unpack
 
 RELEASE = bus_pb2.NACK_KIND_RELEASE
 

@@ -8,7 +8,7 @@ from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.partition import fair_flow, tenant_limits, tenant_queues
 from holdfast.cluster.group_definition import Ordering
 
-from .dispatch_kit import World, defined
+from .scheduler_kit import World, defined
 
 
 def world(ordering=Ordering.NONE, **more):

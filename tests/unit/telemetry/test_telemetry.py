@@ -128,7 +128,7 @@ def test_what_becomes_of_records_is_counted_per_group() -> None:
             made.sink(delivery.RecordsCharged("billing", cause, number))
         made.sink(delivery.RecordsDied("billing", 3))
         made.sink(delivery.GroupRebalanced("billing", 7, 2, 8, 4, 1))
-        made.sink(delivery.GroupDisproved("billing", "STALE_GROUP"))
+        made.sink(delivery.GroupDiverged("billing", "STALE_GROUP"))
         text = scrape(made)
     finally:
         made.close()

@@ -9,20 +9,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from holdfast.client.handed import MAX_ITEMS, Handed, Nack, offsets_of, runs_of
+from holdfast.client.in_flight import MAX_ITEMS, InFlightRecords, Nack, offsets_of, runs_of
 from holdfast.v1 import bus_pb2
 
 RETRY = Nack(bus_pb2.NACK_KIND_RETRY)
 RELEASE = Nack(bus_pb2.NACK_KIND_RELEASE)
 
 
-def member(*, in_order: bool = False, partitions: int = 2) -> Handed:
-    handed = Handed(in_order=in_order)
+def member(*, in_order: bool = False, partitions: int = 2) -> InFlightRecords:
+    handed = InFlightRecords(in_order=in_order)
     assign(handed, partitions)
     return handed
 
 
-def assign(handed: Handed, partitions: int, first_slot: int = 1) -> None:
+def assign(handed: InFlightRecords, partitions: int, first_slot: int = 1) -> None:
     handed.assign(
         [
             bus_pb2.AssignedPartition(topic="t", partition=n, slot=first_slot + n, fence=7)
@@ -31,7 +31,7 @@ def assign(handed: Handed, partitions: int, first_slot: int = 1) -> None:
     )
 
 
-def begin(handed: Handed, slot: int, *offsets: int) -> None:
+def begin(handed: InFlightRecords, slot: int, *offsets: int) -> None:
     for offset in offsets:
         assert handed.begin(handed.slots[slot], offset, handed.slots[slot].open[offset] >> 1)
 
@@ -226,7 +226,7 @@ def test_what_was_said_and_what_runs_is_claimed_again() -> None:
     assert not handed.unconfirmed
 
 
-def claiming(*, in_order: bool = False) -> Handed:
+def claiming(*, in_order: bool = False) -> InFlightRecords:
     """Five records that the application has, between a hello and its answer."""
     handed = member(in_order=in_order, partitions=1)
     handed.deliver(1, 1, [0, 1, 2, 3, 4])
@@ -235,7 +235,7 @@ def claiming(*, in_order: bool = False) -> Handed:
     return handed
 
 
-def answered(handed: Handed) -> bus_pb2.Settle:
+def answered(handed: InFlightRecords) -> bus_pb2.Settle:
     """All claims are granted: what is said then."""
     handed.welcome([bus_pb2.Holding(topic="t", partition=0, base=0, runs=[0, 5])])
     assign(handed, 1, first_slot=8)
@@ -379,7 +379,7 @@ class Broker:
     """Keeps leases as the protocol says, by partition or by key with every record its own key."""
 
     def __init__(self, in_order: bool) -> None:
-        self.handed = Handed(in_order=in_order)
+        self.handed = InFlightRecords(in_order=in_order)
         self.in_order = in_order
         self.settled: set[tuple[int, int]] = set()
         self.leases: dict[tuple[int, int], int] = {}

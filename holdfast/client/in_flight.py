@@ -68,7 +68,7 @@ class Slot:
         self.failed: dict[int, int] = {}
 
 
-class Handed:
+class InFlightRecords:
     """Tracks the in-flight records of one member.
 
     Args:

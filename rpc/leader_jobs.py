@@ -31,7 +31,7 @@ _PLANNED = 256
 _MAX_REST_S = 0.05
 
 
-class LeaderDuties:
+class LeaderJobs:
     """Runs on every node, acts on the leader.
 
     Args:
@@ -52,7 +52,7 @@ class LeaderDuties:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        self._task = asyncio.create_task(self._run(), name="holdfast-duties")
+        self._task = asyncio.create_task(self._run(), name="holdfast-leader-jobs")
 
     async def close(self) -> None:
         """Stop; what was proposed goes on."""

@@ -44,7 +44,7 @@ class _OfGroup(Protocol):
 _E = TypeVar("_E", bound=_OfGroup)
 
 
-class Story:
+class Timeline:
     """One record in one group.
 
     Attributes:
@@ -105,7 +105,7 @@ class Flow:
         self.cut = cut
         self.base: int | None = 0 if group.from_start else None
         self.sought = False
-        self.stories: dict[int, Story] = {}
+        self.stories: dict[int, Timeline] = {}
         self.handed: list[Handed] = []
         self.told: list[Told] = []
         self.pauses: list[PauseTold] = []
@@ -115,10 +115,10 @@ class Flow:
         # Ranges that members of the protocol without leases have acknowledged.
         self.acked: list[Acked] = []
 
-    def story(self, offset: int) -> Story:
+    def story(self, offset: int) -> Timeline:
         found = self.stories.get(offset)
         if found is None:
-            found = self.stories[offset] = Story(offset)
+            found = self.stories[offset] = Timeline(offset)
         return found
 
     @cached_property

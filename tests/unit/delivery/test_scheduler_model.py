@@ -28,7 +28,7 @@ from holdfast.cluster.group_definition import Ordering
 from holdfast.storage.retries import NEVER_US, RetryRow, State
 from holdfast.v1 import bus_pb2, log_pb2
 
-from .dispatch_kit import ROOM, Charge, Log, OneGroup, Op, Sent, defined, tell, unpack
+from .scheduler_kit import ROOM, Charge, Log, OneGroup, Op, Sent, defined, tell, unpack
 
 PARTITIONS = 2
 KEYS = (b"a", b"b", b"c", b"")

@@ -12,7 +12,7 @@ from holdfast.cluster.delivery.fetching.scheduler import next_delivery
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.offset_ranges import Range, runs_of
 from holdfast.cluster.delivery.partition.flow import Flow
-from holdfast.cluster.delivery.partition.flow_events import Effect
+from holdfast.cluster.delivery.partition.flow_events import FlowEvent
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.open_flow import open_flow
 from holdfast.cluster.delivery.partition.outcomes import Charged
@@ -231,7 +231,7 @@ class OneGroup:
         self.aside: Holder | None = None
         self.flows: dict[int, Flow] = {}
         self.owners: dict[int, Holder] = {}
-        self.effects: list[Effect] = []
+        self.effects: list[FlowEvent] = []
         self.limits = TenantLimits(definition)
 
     def open(self, log: Log, partition: int) -> Flow:
@@ -245,8 +245,8 @@ class OneGroup:
             return [flow for number, flow in self.flows.items() if self.owners.get(number) is holder]
         return list(self.flows.values())
 
-    def tell(self, effect: Effect) -> None:
-        self.effects.append(effect)
+    def tell(self, event: FlowEvent) -> None:
+        self.effects.append(event)
 
 
 @dataclass
