@@ -235,8 +235,8 @@ class Sending:
                 state.rebalance_due |= partition.key in state.rebalance.draining and not partition.held
 
     def _take_flow_events(self, now: float) -> None:
-        effects, self._flow_events = self._flow_events, []
-        for event in effects:
+        events, self._flow_events = self._flow_events, []
+        for event in events:
             flow = event.flow
             partition = self._state.partitions.get(flow.key)
             if partition is None or partition.flow is not flow:
