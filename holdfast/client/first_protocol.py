@@ -1,7 +1,7 @@
-"""Translates subscriptions for a leader of release 0.1, which serves them under protocol 0 alone.
+"""Translates subscriptions for a leader of release 0.1, which speaks only protocol 0.
 
-Its records have no leases: it is told of acks by place, and hands out the rest again to the next stream only.
-What is acknowledged behind a gap it forgets with the stream. So that is remembered here.
+Such a leader has no leases: it takes acks by offset, and redelivers records only to the next stream. When a
+stream ends it forgets the acks beyond a gap, so the client remembers them.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _Place = tuple[str, int]
 
 
 class FirstProtocol:
-    """What outlives the streams of one subscription."""
+    """Holds the acks of one subscription across its streams."""
 
     def __init__(self) -> None:
         self.partitions: dict[_Place, PartitionAcks] = {}
@@ -30,12 +30,12 @@ class FirstProtocol:
         self.speaks = False
 
     def over(self, call: Stream) -> Stream:
-        """Translate a call."""
+        """Wrap a call of protocol 0 so that it takes and returns messages of protocol 2."""
         return cast(Stream, _Call(self, call))
 
 
 class _Call:
-    """A Subscribe call that takes and gives messages of protocol 2."""
+    """Translates the messages of one Subscribe call between protocols 2 and 0."""
 
     def __init__(self, memory: FirstProtocol, call: Stream) -> None:
         self._memory = memory
@@ -51,10 +51,10 @@ class _Call:
     # -- to the broker ------------------------------------------------------------
 
     async def write(self, request: bus_pb2.SubscribeRequest) -> None:
-        """Say it as the broker understands it.
+        """Send a start, credits or acks in protocol 0, and drop other requests.
 
         Raises:
-            UnavailableError: it cannot be said; the records come again over another stream.
+            UnavailableError: protocol 0 has no nacks; the records come again over another stream.
         """
         kind = request.WhichOneof("kind")
         if kind == "start":
@@ -100,17 +100,17 @@ class _Call:
             await self._call.write(bus_pb2.SubscribeRequest(ack=bus_pb2.Ack(ranges=ranges)))
 
     async def done_writing(self) -> None:
-        """Say no more: the stream ends when all that was acknowledged is durable."""
+        """Close the sending side; the broker ends the stream when all acks are durable."""
         await self._call.done_writing()
 
     def cancel(self) -> bool:
-        """Give the call up."""
+        """Cancel the call."""
         return self._call.cancel()
 
     # -- from the broker ------------------------------------------------------------
 
     async def read(self) -> object:
-        """Give the next message, in the words of protocol 2."""
+        """Return the broker's next message, translated to protocol 2, or the end-of-stream marker."""
         while not self._heard:
             response = await self._call.read()
             if not isinstance(response, bus_pb2.SubscribeResponse):
@@ -159,7 +159,7 @@ class _Call:
         self._heard.append(bus_pb2.SubscribeResponse(assignment=assignment))
 
     async def _deliver(self, delivery: bus_pb2.Delivery) -> None:
-        """Leave out, and acknowledge again, what was acknowledged over an earlier stream."""
+        """Queue a delivery without the records acknowledged on an earlier stream, and ack those again."""
         found = bus_pb2.Delivery()
         again = 0
         for stored in delivery.batches:
@@ -191,7 +191,7 @@ class _Call:
         self._heard.append(bus_pb2.SubscribeResponse(settled=settled))
 
     def _confirm(self) -> None:
-        """Answer the Settles whose acks are durable, as far as no record in front of them is missing."""
+        """Confirm the Settles whose acks are durable up to the first unacknowledged record."""
         partitions = self._memory.partitions
         for number, goals in list(self._waiting.items()):
             if all(

@@ -1,4 +1,4 @@
-"""A Subscribe call that is made again whenever it fails."""
+"""Keeps a Subscribe call to the leader open, and reconnects after retriable failures."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ Stream = grpc.aio.StreamStreamCall[bus_pb2.SubscribeRequest, bus_pb2.SubscribeRe
 
 
 class GroupStream:
-    """Connects to the leader, reads, writes, and begins again; subclasses say what is read and written.
+    """Connects and reconnects to the leader; subclasses read and write the messages.
 
     Args:
-        give_up_after: seconds without a broker after which it fails; None: never.
+        give_up_after: seconds without a broker after which the stream fails; None: never.
         timeout: bound of one search for the leader, in seconds.
     """
 
@@ -63,23 +63,23 @@ class GroupStream:
     # -- for subclasses -----------------------------------------------------------
 
     def _open(self, call: Stream, *, first_protocol: bool) -> Stream:
-        """Give the call over which this one speaks.
+        """Return the call to read and write, which a subclass may wrap in a translator.
 
         Args:
-            first_protocol: it may lead to a broker of release 0.1.
+            first_protocol: the call may lead to a broker of release 0.1.
         """
         return call
 
     async def _read(self, call: Stream, backoff: Backoff) -> None:
-        """Take what the broker says until the call ends; calls ``_connected`` at its first answer."""
+        """Handle the broker's messages until the call ends; call ``_connected`` at the first assignment."""
         raise NotImplementedError
 
     async def _write(self, call: Stream) -> None:
-        """Say hello and go on."""
+        """Send the start message, and then the member's requests until the call ends."""
         raise NotImplementedError
 
     def _disconnected(self) -> None:
-        """The call failed; another one follows."""
+        """Drop the state of a call that has failed."""
         raise NotImplementedError
 
     def _is_idle(self) -> bool:
@@ -87,7 +87,7 @@ class GroupStream:
         raise NotImplementedError
 
     def _wake(self) -> None:
-        """Something that is waited for may have come: records, progress, the end."""
+        """Wake the tasks that wait for records, for confirmations or for the end of the stream."""
         raise NotImplementedError
 
     # -- the connection -------------------------------------------------------------
@@ -127,10 +127,10 @@ class GroupStream:
             await asyncio.sleep(backoff.after(error))
 
     async def _serve(self, endpoint: Endpoint, backoff: Backoff) -> None:
-        """Consume over one call until it fails, or ``_read`` returns.
+        """Consume records over one call until it fails, or ``_read`` returns.
 
         Raises:
-            HoldfastError: why it failed.
+            HoldfastError: the call failed.
         """
         self._term = self._connection.term
         self._server = endpoint.address
@@ -185,7 +185,7 @@ class GroupStream:
             self._turned, unchecked = self._loop.time(), 0
 
     def _stood_still(self, now: float) -> bool:
-        """Whether the program was stopped, or its loop blocked.
+        """Tell whether the program was suspended, or its event loop blocked.
 
         The messages that waited meanwhile may be those of a leader that was replaced, and may give it
         partitions that others have: check the leader before taking them.
@@ -193,12 +193,13 @@ class GroupStream:
         return now - self._turned > _STILL_SECONDS
 
     async def _check_leader(self, *, besides: str = "") -> None:
-        """
+        """Check that no newer leader has been elected.
+
         Args:
-            besides: see ``Connection.newer_leader``.
+            besides: the address of a broker that is not asked; see ``Connection.newer_leader``.
 
         Raises:
-            NoLeaderError: another one was elected.
+            NoLeaderError: a newer leader was elected.
         """
         if await self._connection.newer_leader(self._term, besides=besides):
             raise NoLeaderError("the leader has been replaced")
@@ -208,7 +209,7 @@ class GroupStream:
         self._wake()
 
     def _stopped(self, runner: asyncio.Task[None]) -> None:
-        """The application must not wait for a runner that failed through a fault of ours."""
+        """Fail the stream if its runner crashed, so that the application does not wait forever."""
         if not runner.cancelled() and (failure := runner.exception()) is not None:
             logger.error("a subscription stopped unexpectedly", exc_info=failure)
             self._fail(InternalError(f"the subscription stopped unexpectedly: {failure!r}"))

@@ -1,4 +1,4 @@
-"""Members of defined groups, and handlers: that part of ``Client``."""
+"""Joins defined groups and runs handlers for ``Client``."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _MAX_GRACE = 86_400.0
 
 
 class MemberCalls:
-    """The part of ``Client`` that consumes as a member of a defined group."""
+    """Adds to ``Client`` the methods that join defined groups and run handlers."""
 
     options: ClientOptions
     _effects: Effects
@@ -68,7 +68,7 @@ class MemberCalls:
                     record.ack()
 
         Args:
-            group: its name.
+            group: the group's name.
             definition: makes the group when it is not there; else what it says has to agree
                 with it. None: any definition will do, and a group that is not there is made
                 with the defaults for ``topics``.
@@ -162,7 +162,7 @@ class MemberCalls:
 
     @method_like_function(subscriber)
     def subscriber(self, *topics: Any, **options: Any) -> Subscribe:
-        """A decorator: the function is called with the records of a group while ``run`` runs.
+        """Return a decorator that registers a function as a group's handler, to be called by ``run``.
 
         ::
 
@@ -177,12 +177,12 @@ class MemberCalls:
         are those of ``holdfast.client.handlers.subscriber.Options``.
 
         Raises:
-            InvalidArgumentError: here, or when it decorates: what makes no sense.
+            InvalidArgumentError: an option is invalid, or (from the decorator) the function is.
         """
         return subscriber(*topics, **options).then(self.include)
 
     def include(self, handler: Handler[Any, Any]) -> None:
-        """Run a handler that was decorated with ``holdfast.subscriber``."""
+        """Register a handler that was decorated with ``holdfast.subscriber``, to be called by ``run``."""
         self._host.handlers.append(handler)
 
     async def run(
@@ -195,10 +195,10 @@ class MemberCalls:
     ) -> None:
         """Call the handlers with records until ``stop`` is called.
 
-        Then nothing more is begun, what runs may end, everything is settled, and the groups are left.
+        Then no new calls begin, running ones may finish, their records are settled, and the groups are left.
 
         Args:
-            grace: seconds what runs has to end, before it is cancelled and given back.
+            grace: seconds for running calls to finish; then they are cancelled and their records released.
             signals: SIGTERM and SIGINT stop it, too; a second one at once. False: when something else in the
                 process, a web server say, handles them; it calls ``stop``.
             member_id, static_grace: as of ``join``, for all groups: a program that is restarted under its id
@@ -213,9 +213,9 @@ class MemberCalls:
         await self._host.run(grace=grace, signals=signals, member_id=member_id, static_grace=static_grace)
 
     def stop(self, grace: float = 30.0) -> None:
-        """Make ``run`` return; see there. May be called again, for less: with 0, what runs is cancelled.
+        """Make ``run`` return, giving running handlers ``grace`` seconds to finish.
 
-        By any thread, that of a plain handler, too.
+        A further call can shorten the grace; 0 cancels them. Any thread may call this, also a handler's.
         """
         self._host.stop(grace)
 

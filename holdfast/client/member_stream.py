@@ -1,4 +1,4 @@
-"""The stream of a member of a defined group: what it says to the broker, and what it hears."""
+"""Writes and reads the messages of a group member's Subscribe stream."""
 
 from __future__ import annotations
 
@@ -48,14 +48,14 @@ _REASONS = {
 
 
 class MemberStream(GroupStream):
-    """Keeps what a member was handed, and has said of it, over all its connections.
+    """Tracks a member's deliveries, acks and credits across reconnections.
 
-    ``Membership`` is the application's side of it.
+    ``Membership`` adds the methods that the application calls.
 
     Args:
         max_in_flight: records handed out and not settled, at most.
         queues: the application takes records long before it works on them.
-        claims_work: see ``InFlightRecords``.
+        claims_work: after a reconnection, claim the records that the application is working on.
     """
 
     def __init__(
@@ -116,7 +116,7 @@ class MemberStream(GroupStream):
 
     @property
     def _handed(self) -> InFlightRecords:
-        """What it was handed. Acks are counted when anybody looks: many together cost a third of the time."""
+        """Return the in-flight records after applying the pending acks, which costs a third in bulk."""
         if self._acks:
             acks, self._acks = self._acks, []
             self._all_handed.ack_all(acks)
@@ -125,23 +125,23 @@ class MemberStream(GroupStream):
     # -- for subclasses ------------------------------------------------------------
 
     def _owner(self) -> Acknowledger:
-        """Whom records are told of: what becomes of them goes there."""
+        """Return the object that receives the acks and nacks of delivered records."""
         raise NotImplementedError
 
     def _give_back(self) -> None:
-        """Give back what the application has not begun."""
+        """Give back the records that the application has not begun."""
         raise NotImplementedError
 
     # -- to the broker ---------------------------------------------------------------
 
     def _soon(self) -> None:
-        """Send what was said: with the present turn of the loop, or in a moment, with more."""
+        """Schedule a flush of the pending acks, nacks and credits after this turn of the event loop."""
         if not self._flush_planned:
             self._flush_planned = True
             self._loop.call_soon(self._plan)
 
     def _plan(self) -> None:
-        """The turn is over: send now, or wait for company."""
+        """Flush the pending messages now if few records are in flight; otherwise linger to batch them."""
         if 2 * self._handed.open < self._max_in_flight:
             # The broker may be waiting for it: with few records in flight the linger would be the round trip.
             self._flush_now.set()
@@ -177,7 +177,7 @@ class MemberStream(GroupStream):
                 await self._send(call, bus_pb2.SubscribeRequest(heartbeat=bus_pb2.Heartbeat()))
 
     def _greeting(self) -> bus_pb2.SubscribeRequest:
-        """The first message of a connection."""
+        """Build the first message of a connection, and reset the credits and the pause that were sent."""
         hello = bus_pb2.SubscribeStart()
         hello.CopyFrom(self._hello)
         hello.welcomed = self.definition is not None
@@ -188,7 +188,7 @@ class MemberStream(GroupStream):
         return bus_pb2.SubscribeRequest(start=hello)
 
     def _messages(self) -> Iterator[bus_pb2.SubscribeRequest]:
-        """What there is to say now, each message made when the one before it is sent."""
+        """Yield the pending requests, building each kind only after the one before it has been sent."""
         handed = self._handed
         settles = handed.collect(even_empty=self._awaiting > 0 and self._said_may_wait and handed.unconfirmed)
         if settles:
@@ -210,7 +210,7 @@ class MemberStream(GroupStream):
             yield bus_pb2.SubscribeRequest(credit=bus_pb2.Credit(records=granted, taken=taken))
 
     def _grant(self) -> int:
-        """Further records the broker may send."""
+        """Return how many more records the broker may send, and count them as granted."""
         if self._paused:
             return 0
         room = self._max_in_flight - self._handed.open
@@ -248,7 +248,7 @@ class MemberStream(GroupStream):
                 await asyncio.sleep(0)  # the writer's
 
     def _hear(self, response: bus_pb2.SubscribeResponse) -> str | None:
-        """Take a message; its kind."""
+        """Handle a message from the broker, and return its kind."""
         kind: str | None = response.WhichOneof("kind")
         if kind == "delivery":
             self._take(response.delivery)

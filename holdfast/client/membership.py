@@ -1,4 +1,4 @@
-"""A member of a defined group: consuming with acks, nacks, parks and leases."""
+"""Consumes records as a member of a defined group, with acks, nacks, parks and leases."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ logger = logging.getLogger(__name__)
 
 
 class _Done:
-    """An awaitable that is done. One is enough for all acknowledgements."""
+    """Completes at once when awaited. One instance serves all acknowledgements."""
 
     def __await__(self) -> Generator[None, None, None]:
         return iter(())  # type: ignore[return-value]
@@ -40,11 +40,11 @@ NOTHING: Awaitable[None] = _Done()
 
 
 class Membership(MemberStream):
-    """Records of a defined group, as an async iterator. Made by ``Client.join``.
+    """Yields the records of a defined group, as an async iterator. Made by ``Client.join``.
 
-    Say of each record what became of it: ``ack``, ``nack``, ``park``, ``reject`` or ``release``, in any
-    order and from any task of this loop. All take effect at once, awaited or not; ``settled()`` tells when
-    they are durable. While the process lives and its event loop turns, records stay this member's.
+    Answer each record with ``ack``, ``nack``, ``park``, ``reject`` or ``release``, in any order and from
+    any task of this loop. All take effect at once, awaited or not; ``settled()`` waits until they are
+    durable. The member keeps its leases while the process lives and its event loop runs.
     """
 
     def __init__(
@@ -77,32 +77,35 @@ class Membership(MemberStream):
 
     @property
     def group(self) -> str:
-        """The group's name."""
+        """Return the group's name."""
         return self._hello.group
 
     @property
     def member_id(self) -> str:
-        """Under which the group knows this member, over all its connections."""
+        """Return the id by which the group knows this member, across reconnections."""
         return self._hello.member_id
 
     @property
     def in_order(self) -> bool:
-        """The group's ordering is by partition: when a record fails, those behind it are taken back."""
+        """Tell whether the group is ordered by partition, where a failure takes back later records."""
         return self._handed.in_order
 
     @property
     def settled_before(self) -> bool:
-        """The group's records are settled before they come (at_most_once): what is not handled is lost."""
+        """Tell whether records are settled before delivery (at_most_once), so unhandled ones are lost."""
         return self._handed.settled_before
 
     @property
     def assignment(self) -> frozenset[tuple[str, int]]:
-        """The (topic, partition) pairs this member is handed records of at the moment."""
+        """Return the (topic, partition) pairs that are assigned to this member now."""
         return frozenset(self._handed.by_place)
 
     @property
     def by_place(self) -> bool:
-        """Its records have no leases: it has left, or its leader is a broker of release 0.1."""
+        """Tell whether transactions must name this member's records by place, not by lease.
+
+        That holds only for a ``Subscription`` that is closed, or whose leader runs release 0.1.
+        """
         return False
 
     def _owner(self) -> Membership:
@@ -154,13 +157,14 @@ class Membership(MemberStream):
                 return
 
     async def take(self, limit: int) -> list[Record]:
-        """The next records, at least one and at most ``limit``; none once it is closed: stop then.
+        """Wait for records and return up to ``limit``; an empty list means that the member is closed.
 
-        In a group ordered by partition, what is taken here behind a record that fails is lost with it.
+        In a group ordered by partition, a failed record also takes back the later records of its partition,
+        even those that were already returned.
 
         Raises:
             InvalidArgumentError: ``limit`` is less than 1.
-            HoldfastError: it failed.
+            HoldfastError: the membership failed.
         """
         check_least(limit)
         while True:
@@ -171,7 +175,7 @@ class Membership(MemberStream):
                 return taken
 
     def _take_some(self, most: int) -> list[Record]:
-        """The next records that are here, up to so many of one delivery."""
+        """Take up to ``most`` buffered records, all from one delivery."""
         if self._queue and self._limit is None:
             slot, lease, delivered = self._queue[0]
             end = min(self._at + most, len(delivered.offsets))
@@ -186,7 +190,7 @@ class Membership(MemberStream):
         return [] if record is None else [record]
 
     def take_one(self) -> Record | None:
-        """The next record if one is here."""
+        """Take the next buffered record without waiting; return None if there is none."""
         queue, begin = self._queue, self._handed.begin
         while queue:
             slot, lease, delivered = queue[0]
@@ -206,7 +210,7 @@ class Membership(MemberStream):
         return None
 
     async def _more(self) -> bool:
-        """Wait for records; False when there will be none."""
+        """Wait until records may have arrived; return False if the member is closed."""
         if self._closing or self._failure is not None:
             # A program that asks again and again must not keep its loop from all else, its own end, say.
             await asyncio.sleep(0)
@@ -221,7 +225,7 @@ class Membership(MemberStream):
         return True
 
     def ack(self, record: Record) -> Awaitable[None]:
-        """The record has been handled.
+        """Acknowledge a record as handled.
 
         Raises:
             TransactionRequiredError: the group is an exactly-once one; the record stays as it was.
@@ -235,16 +239,17 @@ class Membership(MemberStream):
         return NOTHING
 
     def ack_through(self, record: Record) -> Awaitable[None]:
-        """All records of its partition up to this one have been handled; raises what ``ack`` does."""
+        """Acknowledge this record and all earlier ones of its partition. Raises the errors of ``ack``."""
         self.check_ack()
         if self._handed.ack_through(record.topic, record.partition, record.offset):
             self._soon()
         return NOTHING
 
     def check_ack(self) -> None:
-        """
+        """Check that the group accepts acks.
+
         Raises:
-            TransactionRequiredError: acks settle nothing here. The broker would refuse them, and leave the
+            TransactionRequiredError: the group is exactly-once. The broker would refuse acks, and leave the
                 records with this member, which would have forgotten them.
         """
         if self._by_transaction:
@@ -253,26 +258,26 @@ class Membership(MemberStream):
             )
 
     def nack(self, record: Record, delay: float | None = None, error: str = "") -> Awaitable[None]:
-        """See ``Record.nack``."""
+        """Report a failed attempt, so that the record is retried or given up. See ``Record.nack``."""
         check_said(delay, error)
         return self._nack(record, Nack(bus_pb2.NACK_KIND_RETRY, _milliseconds(delay), error))
 
     def park(self, record: Record, delay: float | None = None, error: str = "") -> Awaitable[None]:
-        """See ``Record.park``."""
+        """Set a record aside without charging an attempt. See ``Record.park``."""
         check_said(delay, error)
         return self._nack(record, Nack(bus_pb2.NACK_KIND_PARK, _milliseconds(delay), error))
 
     def reject(self, record: Record, error: str = "") -> Awaitable[None]:
-        """See ``Record.reject``."""
+        """Give a record up without further attempts. See ``Record.reject``."""
         check_said(None, error)
         return self._nack(record, Nack(bus_pb2.NACK_KIND_REJECT, None, error))
 
     def release(self, record: Record) -> Awaitable[None]:
-        """See ``Record.release``."""
+        """Give a record back without charging an attempt. See ``Record.release``."""
         return self._nack(record, Nack(bus_pb2.NACK_KIND_RELEASE))
 
     def extend(self, record: Record, seconds: float) -> Awaitable[None]:
-        """See ``Record.extend``."""
+        """Extend a record's lease to ``seconds`` from now. See ``Record.extend``."""
         check_said(seconds, field="seconds")
         by_ms = _milliseconds(seconds) or 0
         if self._handed.extend(record.topic, record.partition, record.offset, by_ms):
@@ -289,36 +294,39 @@ class Membership(MemberStream):
         return NOTHING
 
     def lease(self, record: Record) -> tuple[int, int] | None:
-        """Slot and lease under which the record is this member's, for a transaction; None: it is not."""
+        """Return a record's slot and lease for a transaction, or None if this member does not hold it."""
         return self._handed.lease(record.topic, record.partition, record.offset)
 
     def consumed(self, records: Iterable[Record]) -> None:
-        """A transaction has settled these records."""
+        """Note that a transaction has settled these records."""
         for record in records:
             self._handed.consumed(record.topic, record.partition, record.offset)
         self._soon()
 
     def pause(self) -> None:
-        """Be handed nothing more until ``resume``; what is here stays."""
+        """Stop deliveries until ``resume``. Buffered records can still be taken."""
         if not self._paused:
             self._paused = True
             self._flush_now.set()
 
     def resume(self, limit: int | None = None) -> None:
-        """Be handed records again; at most ``limit`` until the next call, None: as many as agreed."""
+        """Resume deliveries; with a ``limit``, ask for only that many records until the next call."""
         self._limit = limit
         self._paused = False
         self._flush_now.set()
 
     def let_go(self, topic: str, partition: int) -> None:
-        """This partition may go, if it is to; of a member that said it wants to be asked."""
+        """Allow the handover of a partition that is being revoked, if the member joined with ``lets_go``."""
         slot = self._handed.by_place.get((topic, partition))
         if slot is not None:
             self._going.append(slot.number)
             self._flush_now.set()
 
     def release_waiting(self) -> int:
-        """Give back what the application has not begun; how many records."""
+        """Release the records that the application has not begun, and return their number.
+
+        In an at-most-once group they cannot be released, and are logged as lost.
+        """
         waiting = [(slot.place, offset) for slot, offset in self._handed.waiting()]
         released = Nack(bus_pb2.NACK_KIND_RELEASE)
         for place, offset in waiting:
@@ -338,7 +346,7 @@ class Membership(MemberStream):
         return len(waiting)
 
     async def settled(self, timeout: float | None = None) -> None:
-        """Wait until what was said so far is durable on a majority, or refused.
+        """Wait until all acks and nacks so far are durable on a majority, or refused.
 
         Raises:
             DeadlineExceededError: not within ``timeout`` seconds.
@@ -362,17 +370,18 @@ class Membership(MemberStream):
 
     @property
     def committed(self) -> dict[tuple[str, int], int]:
-        """The group's durable offsets as last heard, by (topic, partition).
+        """Return the group's durable offsets as last reported, by (topic, partition).
 
-        Unless the group is ordered by partition, a member hears of those in which it has settled something.
+        Unless the group is ordered by partition, a member learns only the offsets of partitions in which it
+        has settled records.
         """
         return dict(self._committed)
 
     async def close(self) -> None:
-        """Give back what was not begun, make durable what was said, and leave the group.
+        """Release the buffered records, wait until acks and nacks are durable, and leave the group.
 
         Raises:
-            DeadlineExceededError: it did not become durable in time; those records come again.
+            DeadlineExceededError: acks or nacks did not become durable in time; those records come again.
         """
         if self._closing:
             return
@@ -389,7 +398,10 @@ class Membership(MemberStream):
             await self.abandon()
 
     async def _leave(self) -> None:
-        """Send a Leave, and wait until the broker ends the stream: the others get the partitions at once."""
+        """Send a Leave when the client's throttle allows it, and wait until the broker ends the stream.
+
+        After a Leave, other members get the partitions without waiting for this one to come back.
+        """
         until = self._loop.time() + self._timeout
         self._waits_to_leave = True
         async with self._connection.leaving.slot(self._timeout / 2):
@@ -401,7 +413,7 @@ class Membership(MemberStream):
         self.release_waiting()
 
     async def abandon(self) -> None:
-        """End at once, without a word: what was not settled comes again."""
+        """End the stream at once, without a Leave. Unsettled records are delivered again."""
         self._closing = True
         self._queue.clear()
         self._at = 0
@@ -412,9 +424,10 @@ class Membership(MemberStream):
 
 
 def check_said(seconds: float | None, error: str = "", *, field: str = "delay") -> None:
-    """
+    """Check the duration and the error text of a nack or an extension, so that neither ends the stream.
+
     Raises:
-        InvalidArgumentError: it is more than seven days, or no text: the stream would end with it.
+        InvalidArgumentError: ``seconds`` is more than seven days, or ``error`` is not a string.
     """
     if seconds is not None and not seconds <= MAX_DELAY:
         raise InvalidArgumentError(

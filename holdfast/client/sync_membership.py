@@ -1,4 +1,4 @@
-"""A member of a defined group without an event loop of one's own."""
+"""Consumes records as a member of a defined group, for programs without an event loop."""
 
 from __future__ import annotations
 
@@ -17,10 +17,9 @@ _FETCH = 100
 
 
 class SyncMembership(SyncConsumer[Membership], FromThreads):
-    """Records of a defined group as an iterator; leave with ``close()`` or ``with``.
+    """Yields the records of a defined group, as an iterator; leave with ``close()`` or ``with``.
 
-    The loop that says that this process lives runs in a thread of its own: a handler
-    that takes long keeps its records.
+    An event loop in a separate thread sends the heartbeats, so a slow handler keeps its leases.
 
     Args:
         run: runs a coroutine on that loop, and waits for it.
@@ -36,7 +35,7 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
         FromThreads.__init__(self, membership, loop.call)
 
     async def _take(self) -> list[Record]:
-        """Take the records that are here, but only one in an at-most-once group.
+        """Wait for records and take those that are buffered, but only one in an at-most-once group.
 
         The others then stay in the membership, which reports them as lost when it is closed.
         """
@@ -47,7 +46,7 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
         return some
 
     def hear(self, event: SubscriptionEvent) -> None:
-        """On the loop's thread: partitions that go to others do not wait for what is not begun."""
+        """Release buffered records of revoked partitions, and drop lost ones. Runs on the loop's thread."""
         if isinstance(event, Revoking):
             places = event.partitions
             for record in self._fetched.withdraw(lambda record: (record.topic, record.partition) in places):
@@ -57,17 +56,17 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
             self._fetched.withdraw(lambda record: (record.topic, record.partition, record.offset) == lost)
 
     def ack(self, record: Record) -> Awaitable[None]:
-        """See ``Membership.ack``."""
+        """Acknowledge a record as handled, without waiting. See ``Membership.ack``."""
         self._membership.check_ack()  # here: the loop's thread could tell nobody
         return FromThreads.ack(self, record)
 
     def ack_through(self, record: Record) -> Awaitable[None]:
-        """See ``Membership.ack_through``."""
+        """Acknowledge this record and all earlier ones of its partition. See ``Membership.ack_through``."""
         self._membership.check_ack()
         return self._say(self._membership.ack_through, record)
 
     def settled(self, timeout: float | None = None) -> None:
-        """See ``Membership.settled``."""
+        """Wait until all acks and nacks so far are durable or refused. See ``Membership.settled``."""
         self._run(self._membership.settled(timeout))
 
     def _failed(self, what: Callable[..., object], record: Record, *arguments: object) -> Awaitable[None]:

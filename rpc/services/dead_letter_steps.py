@@ -1,4 +1,4 @@
-"""Dead letters page by page, and the steps that take them off the list: what the calls share."""
+"""Reads dead letters page by page, and proposes the steps that take them off the list."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ _TRANSIENT = (
 
 
 class Time:
-    """The event loop's, in seconds; a test's own passes faster."""
+    """Reads the event loop's clock and sleeps, in seconds. Tests replace it with a faster clock."""
 
     def now(self) -> float:
         return asyncio.get_running_loop().time()
@@ -57,12 +57,12 @@ class Time:
 
 
 class Scan:
-    """The dead letters of a topic that a filter means, up to where its log ended when the scan was made.
+    """Reads the dead letters that match a filter, up to the topic's end when the scan was made.
 
     Args:
         reader: to find that end.
         topic: of dead letters.
-        groups: those whose letters are meant; None: all.
+        groups: only letters of these groups are read; None: of all.
 
     Raises:
         InvalidArgumentError: a filter that makes no sense.
@@ -95,7 +95,7 @@ class Scan:
             self._spans.append((PartitionRef(topic.name, topic.id, number), first, end))
 
     async def pages(self, max_records: int, max_bytes: int) -> AsyncGenerator[list[Found], None]:
-        """By partition and offset, in bounded pages.
+        """Yield the matching dead letters in bounded pages, by partition and offset.
 
         Raises:
             UnknownTopicError: the topic was deleted meanwhile.
@@ -128,25 +128,25 @@ class Scan:
 
 
 class Pace:
-    """So many records a second, in steps; the first one goes at once."""
+    """Spaces steps to keep a rate of records a second; the first step goes at once."""
 
     def __init__(self, per_second: int) -> None:
         self._per_second = per_second
         self._free_at = 0.0
 
     def wait(self, records: int, now: float) -> float:
-        """Seconds until a step of so many may go; it is counted."""
+        """Reserve time for a step of ``records`` records, and return the seconds to wait before it."""
         begins = max(self._free_at, now)
         self._free_at = begins + records / self._per_second
         return begins - now
 
 
 class Taken:
-    """What became of a step.
+    """Holds the outcome of a step.
 
     Attributes:
-        found: taken off the list by it.
-        refused: left there, with the last reason.
+        found: the letters that it took off the list.
+        refused: how many letters it left listed; ``error`` holds the last reason.
     """
 
     __slots__ = ("error", "found", "refused")
@@ -158,7 +158,7 @@ class Taken:
 
     @property
     def records(self) -> int:
-        """How many were taken off the list."""
+        """Return how many letters were taken off the list."""
         return len(self.found)
 
 
@@ -168,7 +168,7 @@ class Steps:
     Args:
         topic: of dead letters.
         build: makes a step's operation.
-        time: passes between tries.
+        time: the clock for pauses between tries.
         auditor: notes each step.
         event: what the steps do.
     """
@@ -192,12 +192,12 @@ class Steps:
         self._time = time
 
     async def take(self, chosen: Sequence[Found]) -> Taken:
-        """Take these off the list, but for those that somebody else has taken off meanwhile.
+        """Take dead letters off the list, skipping those that another call has taken off meanwhile.
 
-        A step that is refused is halved until what is at fault stands alone: that stays listed.
+        A refused step is halved until the letter at fault stands alone; that letter stays listed.
 
         Raises:
-            LimitExceededError: too much is settled behind what is listed first.
+            LimitExceededError: too many letters are settled beyond the first one that is still listed.
             HoldfastError: the cluster did not take a step for half a minute.
         """
         taken = Taken()
@@ -225,7 +225,7 @@ class Steps:
         return taken
 
     async def _commit(self, step: Sequence[Found]) -> bool:
-        """Whether the step took its records off the list: all, or none when another call's step did."""
+        """Commit a step, retrying transient errors; return False if another call had committed it."""
         groups = sorted({found.letter.death.group for found in step})
         event = self._event.adding(records=len(step), groups=groups)
         op = self._auditor.encode(event, *self._build(step))
@@ -246,7 +246,7 @@ class Steps:
 
 
 def cut(found: Sequence[Found], max_records: int, max_bytes: int) -> list[list[Found]]:
-    """Pieces of at most so many records and bytes; a larger record stands alone."""
+    """Split dead letters into pieces within both limits; a larger letter gets a piece of its own."""
     pieces: list[list[Found]] = []
     size = 0
     for each in found:

@@ -1,8 +1,7 @@
-"""Dead letters: listed, redriven, discarded. Part of the Groups service; any node serves it.
+"""Lists, redrives and discards dead letters for the Groups service, on any node.
 
-What is listed is read from this node's own rows. Redriving and discarding are
-transactions, one after the other while the call lasts: what was done stays done
-when it ends early, and there is nothing to clean up.
+Lists are read from this node's own rows. A redrive or a discard is a series of transactions: if the call
+ends early, the finished ones stay committed, and there is nothing to clean up.
 """
 
 from __future__ import annotations
@@ -54,7 +53,7 @@ _MAX_CALLS = 64
 
 
 class DeadLetterService:
-    """``ListDeadLetters``, ``RedriveDeadLetters`` and ``DiscardDeadLetters``.
+    """Serves ``ListDeadLetters``, ``RedriveDeadLetters`` and ``DiscardDeadLetters``.
 
     Args:
         store: read in short snapshots.
@@ -62,7 +61,7 @@ class DeadLetterService:
         cache: topics.
         egress: bounds what is on its way to readers.
         emit: where events go; None: nowhere.
-        time: passes; None: as it does.
+        time: the clock for pacing and retries; None: the event loop's.
         permissions: asked for the groups whose letters they are.
     """
 
@@ -88,7 +87,7 @@ class DeadLetterService:
         self._calls = 0
 
     def handlers(self) -> grpc.GenericRpcHandler[bytes, bytes]:
-        """What a server registers; it stands beside the service's other calls."""
+        """Return the handlers that a server registers beside the other calls of the Groups service."""
         return grpc.method_handlers_generic_handler(
             SERVICE,
             {
@@ -101,7 +100,7 @@ class DeadLetterService:
     async def list_letters(
         self, request: groups_pb2.ListDeadLettersRequest, context: Context
     ) -> AsyncIterator[groups_pb2.DeadLetterPage]:
-        """By partition and offset, those of the time of the call.
+        """Yield pages of the matching dead letters that existed at the call, by partition and offset.
 
         Raises:
             UnknownTopicError, UnknownPartitionError: nothing to read from.
@@ -127,10 +126,10 @@ class DeadLetterService:
     async def redrive(
         self, request: groups_pb2.RedriveRequest, context: Context
     ) -> AsyncIterator[groups_pb2.RedriveProgress]:
-        """Progress after each step; the last message says ``done``.
+        """Redrive the matching dead letters, yielding progress after each step and ``done`` at the end.
 
         Raises:
-            RedriveLoopError: they would go to the topic they are in.
+            RedriveLoopError: the target is the dead-letter topic itself.
             UnknownTopicError: no such topic of dead letters, or to redrive to.
             InvalidArgumentError: a filter or a rate that makes no sense.
             OverloadedError: too many such calls on this node.
@@ -174,7 +173,7 @@ class DeadLetterService:
     async def discard(
         self, request: groups_pb2.DiscardRequest, context: Context
     ) -> AsyncIterator[groups_pb2.DiscardProgress]:
-        """Progress after each step; the last message says ``done``.
+        """Discard the matching dead letters, yielding progress after each step and ``done`` at the end.
 
         Raises:
             UnknownTopicError, InvalidArgumentError, OverloadedError: as ``list_letters``.
@@ -254,7 +253,10 @@ class DeadLetterService:
     def _choose(
         self, plan: Redrive, page: Sequence[Found], left: int, progress: groups_pb2.RedriveProgress
     ) -> tuple[list[Found], Mapping[str, GroupFacts]]:
-        """Those of a page that may go, ``left`` at most; the others are counted as refused."""
+        """Return up to ``left`` letters of a page that may be redriven, and facts about their groups.
+
+        The matched and the refused letters are counted in ``progress``.
+        """
         chosen: list[Found] = []
         facts: dict[str, GroupFacts] = {}
         targets: dict[str, TopicRow | None] = {}
@@ -277,10 +279,10 @@ class DeadLetterService:
         return chosen, facts
 
     def _barred(self, target: str, group: GroupFacts) -> HoldfastError | None:
-        """Why the caller may not have a dead letter published there; None: it may.
+        """Return the error that forbids the caller to redrive a letter to ``target``, or None.
 
-        Back into what its group reads it may go. Elsewhere the caller has to be allowed to publish, for the
-        record itself says where it came from.
+        A letter may go back to a topic that its group reads, except the audit topic. Any other target needs
+        the permission to publish, because only the letter's own headers say where it came from.
         """
         need = Need("publish", "topic", target)
         if self._permissions.may(need) or (need != WRITE_TRAIL and group.reads(target)):
@@ -295,7 +297,7 @@ class DeadLetterService:
 
 
 class _Builder:
-    """Makes the operation of a redrive step, for the targets as they are by then."""
+    """Builds the operation of a redrive step from the current rows of its target topics."""
 
     def __init__(self, store: Store, plan: Redrive, facts: Mapping[str, GroupFacts]) -> None:
         self._store = store
@@ -303,7 +305,8 @@ class _Builder:
         self._facts = facts
 
     def __call__(self, step: Sequence[Found]) -> tuple[log_pb2.Op, list[bytes]]:
-        """
+        """Build the operation that redrives these dead letters, and its batches.
+
         Raises:
             UnknownTopicError: a target was deleted meanwhile.
         """
@@ -320,7 +323,7 @@ class _Builder:
 
 
 def to_message(topic: str, found: Found, *, brief: bool = False) -> groups_pb2.DeadLetter:
-    """A dead letter as callers get it."""
+    """Convert a dead letter to its wire message; ``brief`` leaves out the key and the value."""
     letter = found.letter
     death, record = letter.death, letter.record
     return groups_pb2.DeadLetter(
@@ -364,6 +367,6 @@ def _traced(found: Found) -> TracedLetter | None:
 def _show(
     progress: groups_pb2.RedriveProgress | groups_pb2.DiscardProgress, topic: str, chosen: Sequence[Found]
 ) -> None:
-    """Some of what a dry run has found."""
+    """Add dead letters to the sample of a dry run until it is full."""
     room = _SAMPLE - len(progress.sample)
     progress.sample.extend([to_message(topic, found, brief=True) for found in chosen[:room]])

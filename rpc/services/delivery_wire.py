@@ -1,4 +1,4 @@
-"""Responses that carry stored batches, put together from slices of bytes.
+"""Serialises responses that carry stored batches, by joining slices of bytes.
 
 A message class would copy a payload three times on its way to gRPC; here it is
 copied once, by the final join. Tests compare the bytes with protobuf's own.
@@ -20,7 +20,7 @@ Parts = list[bytes]
 
 
 def batches_field(topic: str, slices: Iterable[Slice]) -> tuple[Parts, int]:
-    """``repeated StoredBatch batches = 1`` as byte strings, and their total length."""
+    """Encode ``repeated StoredBatch batches = 1``; return its byte strings and their total length."""
     parts: Parts = []
     total = 0
     for item in slices:
@@ -44,12 +44,12 @@ def batches_field(topic: str, slices: Iterable[Slice]) -> tuple[Parts, int]:
 
 
 def replay_response(batches: Parts, rest: bus_pb2.ReplayResponse) -> bytes:
-    """A serialised ReplayResponse: ``batches`` as ``batches_field`` gives them, and all other fields."""
+    """Serialise a ReplayResponse from the parts of ``batches_field`` and the other fields in ``rest``."""
     return b"".join((*batches, rest.SerializeToString()))
 
 
 def delivery_response(batches: Parts, length: int) -> bytes:
-    """A serialised SubscribeResponse with a Delivery of stored batches."""
+    """Serialise a SubscribeResponse around the encoded parts of a Delivery."""
     return b"".join((b"\x12", varint(length), *batches))
 
 
@@ -68,15 +68,15 @@ _HEARTBEAT = bus_pb2.SubscribeResponse(heartbeat=bus_pb2.Heartbeat()).SerializeT
 
 
 def heartbeat_response() -> bytes:
-    """A serialised SubscribeResponse that only says that the broker is there."""
+    """Return a serialised SubscribeResponse that holds a heartbeat."""
     return _HEARTBEAT
 
 
 def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, slot_of: SlotOf) -> bytes:
-    """A serialised SubscribeResponse with a member's Delivery, in batches.
+    """Serialise a SubscribeResponse that delivers the fetched records as batches.
 
     Args:
-        rest: what else is in it.
+        rest: the Delivery's other fields.
     """
     parts: Parts = []
     length = 0
@@ -102,10 +102,10 @@ def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, slot_of: SlotOf) 
 
 
 def plain_response(fetched: Fetched, rest: bus_pb2.Delivery) -> bytes:
-    """A serialised SubscribeResponse with a member's Delivery, in decoded records.
+    """Serialise a SubscribeResponse that delivers the fetched records decoded.
 
     Args:
-        rest: what else is in it.
+        rest: the Delivery's other fields.
     """
     response = bus_pb2.SubscribeResponse(delivery=rest)
     add_plain(response.delivery, fetched)

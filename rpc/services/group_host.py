@@ -1,7 +1,6 @@
-"""Drives the groups of a leader: proposals, answers, times, and what happens in the log.
+"""Drives a leader's groups with proposals, their answers, timers and changes in the log.
 
-``cluster/delivery`` decides everything; here its effects meet the engine and
-the event loop.
+``cluster/delivery`` makes all decisions; this module connects it to the engine and the event loop.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ _AFTER_A_FAULT_S = 0.1
 
 
 class GroupHost:
-    """The groups of one leader in one term; an ``Audience`` of the bridge.
+    """Runs the groups of one leader in one term, as an ``Audience`` of the bridge.
 
     Args:
         level: gives the feature level of the log.
@@ -88,7 +87,7 @@ class GroupHost:
         bridge.follow_groups(self._changed)
 
     def end(self, error: HoldfastError) -> None:
-        """Leadership is lost, or the broker stops: every stream ends, nothing more is proposed."""
+        """End every stream and stop proposing, because leadership is lost or the broker stops."""
         self.ended = error
         self._bridge.inform(None)
         self._bridge.follow_groups(None)
@@ -98,13 +97,13 @@ class GroupHost:
             task.cancel()
 
     def look(self) -> None:
-        """Before a group is asked for something: what can be read by now."""
+        """Tell the groups up to which log index rows are readable. Call this before using a group."""
         self.live.visible(self._bridge.progress.visible_index)
 
     # -- transactions -----------------------------------------------------------
 
     def claim(self, consumed: bus_pb2.Consumed) -> SessionClaim:
-        """A transaction consumes records of a session.
+        """Claim records of a session for a transaction.
 
         Raises:
             HoldfastError: see ``LiveGroups.claim``.
@@ -113,7 +112,7 @@ class GroupHost:
         return SessionClaim(self, self.live.claim(consumed))
 
     def decided(self, claim: Claim, error: HoldfastError | None) -> None:
-        """What became of the transaction."""
+        """Report a transaction's outcome to the group of its claim; None means committed."""
         if self.ended is None:
             self.look()
             index = self._bridge.progress.applied_index
@@ -123,24 +122,24 @@ class GroupHost:
     # -- an audience ------------------------------------------------------------
 
     def reads(self, keys: Iterable[PartitionKey]) -> bool:
-        """Whether a group has one of these partitions; from any thread."""
+        """Tell whether a group reads one of these partitions. Safe to call from any thread."""
         return self.live.reads(keys)
 
     def touch(self, keys: Iterable[PartitionKey]) -> None:
-        """They have changed."""
+        """Tell the groups that these partitions have changed."""
         self.live.touch(keys)
 
     # -- what happens in the log ----------------------------------------------------
 
     def _changed(self, groups: frozenset[str]) -> None:
-        """Somebody else has changed these groups."""
+        """Have these groups reload their rows, which an operation from elsewhere has changed."""
         if self.ended is not None:
             return
         self.look()
         self.live.changed(sorted(groups), self._bridge.progress.applied_index)
 
     def heard(self, progress: Progress) -> None:
-        """A topic may have come, gone or changed."""
+        """Notify the groups if the engine reports that a topic was created, changed or deleted."""
         if progress.topics_index != self._topics_index and self.ended is None:
             self._topics_index = progress.topics_index
             self.look()
@@ -161,7 +160,7 @@ class GroupHost:
         future.add_done_callback(lambda done: self._answered(token, done.result()))
 
     def _noted(self, framed: bytes, token: Token) -> bytes:
-        """The same operation, with a record of who has joined and so made or changed the group."""
+        """Add an audit record to an operation, naming the caller who defined the group by joining it."""
         op = check_op(framed)
         caller = token.caller if isinstance(token.caller, Caller) else None
         details = op.put_group.definition
@@ -193,7 +192,7 @@ class GroupHost:
             self.look()
 
     def _damaged(self, damage: DamagedRowError) -> None:
-        """A group's rows cannot be read: a leader that is not alone lets another one lead."""
+        """Request the repair of a group's damaged row; a leader that has peers lets another node lead."""
         try:
             self._bridge.check_open().repair(damage, needed=True)
         except HoldfastError as error:
@@ -220,7 +219,7 @@ class GroupHost:
 
 
 class SessionClaim:
-    """Records that a transaction under way consumes of a session; made by ``GroupHost.claim``."""
+    """Holds the records of a session that a pending transaction consumes. Made by ``GroupHost.claim``."""
 
     def __init__(self, host: GroupHost, claim: Claim) -> None:
         self._host = host
@@ -228,18 +227,18 @@ class SessionClaim:
 
     @property
     def term(self) -> int:
-        """The leader's that leased them."""
+        """Return the term of the leader that leased the records."""
         return self._host.term
 
     @property
     def settle(self) -> log_pb2.SettleOp:
-        """They, with the fences under which they were handed out."""
+        """Return the operation that settles the records, with the fences of their deliveries."""
         return self._claim.settle
 
     def renounce(self) -> None:
-        """See ``transact.Claim``."""
+        """Mark the records as given up by the member: any member may get them unless they are settled."""
         self._claim.renounced = True
 
     def ended(self, error: HoldfastError | None) -> None:
-        """What became of the transaction; None: it is committed."""
+        """Report the transaction's outcome to the group; None means committed."""
         self._host.decided(self._claim, error)

@@ -1,4 +1,4 @@
-"""One stream of a member on the leader: what it is sent, and what it says."""
+"""Serves one member's stream on the leader: applies its requests and builds its responses."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _CLOGGED_S = 0.01
 
 
 class Repaired(Protocol):
-    """``EngineBridge.read_repaired``."""
+    """Runs a read, and repeats it after repairing damaged rows, as ``EngineBridge.read_repaired`` does."""
 
     async def __call__(self, read: Callable[[], _T], timeout: float) -> _T: ...
 
@@ -93,7 +93,7 @@ class MemberSession:
         self.garbage = False
 
     def close(self) -> None:
-        """Take the acks that were read, and let go of the timer; before the session leaves its group."""
+        """Apply the deferred acks and cancel the timer. Call this before the session leaves its group."""
         self._alarm.cancel()
         try:
             self._take_deferred()
@@ -103,9 +103,9 @@ class MemberSession:
     # -- from the client ------------------------------------------------------
 
     async def listen(self, requests: AsyncIterator[bytes]) -> None:
-        """Take the client's messages until it has no more to say.
+        """Apply the client's requests until it closes its side of the stream.
 
-        After a Leave what it settled is still confirmed, and the stream ends.
+        After a Leave, its acks and nacks are still confirmed before the stream ends.
         """
         session = self._session
         try:
@@ -153,7 +153,7 @@ class MemberSession:
             self._take(request)
 
     async def _until_read(self) -> None:
-        """Return when the client has read enough of what it was told."""
+        """Wait until the client has read enough of its queued responses, or the session has ended."""
         while self._session.clogged and self._session.ended is None:
             await asyncio.sleep(_CLOGGED_S)
 
@@ -187,10 +187,10 @@ class MemberSession:
     # -- to the client --------------------------------------------------------
 
     async def messages(self) -> AsyncGenerator[bytes, None]:
-        """Serialised SubscribeResponses, until the stream ends.
+        """Yield serialised SubscribeResponses until the stream ends.
 
         Raises:
-            HoldfastError: why it ended, when not by the client.
+            HoldfastError: the stream ended for another reason than an orderly leave.
         """
         session = self._session
         said = self._loop.time()
@@ -226,7 +226,7 @@ class MemberSession:
 
     @property
     def _asks(self) -> bool:
-        """There may be records for it: it takes some, or some are settled already and only to be sent."""
+        """Tell whether to fetch: the member may get new records, or is owed ones that are settled."""
         session = self._session
         takes = session.willing and session.holder.takes
         return (takes and self._live.may_have(session)) or self._live.owes(session)
@@ -246,7 +246,7 @@ class MemberSession:
             self._live.stop_waiting(self._session)
 
     def _news_due(self) -> bool:
-        """What became durable is to be told now: no delivery that could carry it is to be expected soon."""
+        """Tell whether to send confirmations now, because no delivery is expected to carry them soon."""
         session = self._session
         if not session.news:
             self._news_at = None
@@ -268,7 +268,7 @@ class MemberSession:
         return told.SerializeToString()
 
     def _next_told(self, *, news: bool) -> bus_pb2.SubscribeResponse | None:
-        """What its group tells it next, as its client understands it."""
+        """Return the group's next control message for the member, in the client's protocol."""
         while (told := self._live.next_message(self._session, news=news)) is not None:
             self._count_refused(told)
             if self._dialect is None:
@@ -314,9 +314,10 @@ class MemberSession:
 
 
 def check_size(raw: bytes, settings: DeliverySettings) -> None:
-    """
+    """Check the size of a serialised request.
+
     Raises:
-        InvalidArgumentError: more than any client has to say at once.
+        InvalidArgumentError: the request is larger than ``max_request_bytes``.
     """
     if len(raw) > settings.max_request_bytes:
         raise invalid("request", f"a message of {len(raw)} bytes; {settings.max_request_bytes} are allowed")

@@ -1,7 +1,7 @@
 """Translates between clients of protocol 0 and groups, which speak protocol 2.
 
 These clients know partitions by name, acknowledge ranges of offsets that are taken whole or not at all, and
-end their stream by saying nothing more.
+leave by closing their side of the stream.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _STEP = 1_000
 
 
 class PlainDialect:
-    """The translator of one stream."""
+    """Translates the acks and control messages of one stream of protocol 0."""
 
     def __init__(self, live: LiveGroups, session: Session) -> None:
         self._live = live
@@ -34,7 +34,7 @@ class PlainDialect:
         self._slots: dict[tuple[str, int], tuple[int, int]] = {}
 
     def settles(self, ack: bus_pb2.Ack) -> Iterator[bus_pb2.Settle]:
-        """Translate acks, in steps between which others have their turn; refuse those that cannot be."""
+        """Translate an Ack into Settles of bounded size, and refuse its invalid ranges."""
         for start in range(0, len(ack.ranges), _STEP):
             settle = bus_pb2.Settle()
             for item in ack.ranges[start : start + _STEP]:
@@ -45,10 +45,12 @@ class PlainDialect:
             yield settle
 
     def response(self, told: bus_pb2.SubscribeResponse) -> bus_pb2.SubscribeResponse | None:
-        """Translate a message to the client; None: there is nothing in it for this one.
+        """Translate a control message for the client; return None if it is not passed on.
+
+        The refusals in a Settled are queued as separate messages.
 
         Raises:
-            UnknownTopicError: a topic that it reads has been deleted.
+            UnknownTopicError: a topic that the client reads has been deleted.
         """
         kind = told.WhichOneof("kind")
         if kind == "assignment":
@@ -78,9 +80,10 @@ class PlainDialect:
                 self._slots[part.topic, part.partition] = part.slot, part.start_offset
 
     def _runs(self, item: bus_pb2.AckRange) -> bus_pb2.OffsetRuns:
-        """
+        """Convert a range of acknowledged offsets to the runs of a slot.
+
         Raises:
-            HoldfastError: it is no range of records that this client was handed.
+            HoldfastError: the range is empty or was not delivered to this client, or its partition moved.
         """
         first, last = item.first_offset, item.last_offset
         if last < first:

@@ -1,4 +1,4 @@
-"""Receive and Settle: consuming by plain calls, without a stream."""
+"""Serves Receive and Settle, which consume records by unary calls instead of a stream."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _WAY_BACK_S = 0.2
 
 
 class ReceiveService:
-    """``EventBus.Receive`` and ``EventBus.Settle`` on any node; the leader answers.
+    """Serves ``EventBus.Receive`` and ``EventBus.Settle`` on any node; the leader answers.
 
     Args:
         host: gives the groups of this node, which leads.
@@ -62,7 +62,7 @@ class ReceiveService:
         self._calls = 0
 
     def methods(self) -> dict[str, grpc.RpcMethodHandler[bytes, bytes]]:
-        """The calls by name, for the EventBus service."""
+        """Return the handlers of both calls by name, for the EventBus service."""
         return {
             "Receive": self._handler("Receive", bus_pb2.ReceiveRequest, self.receive),
             "Settle": self._handler("Settle", bus_pb2.SettleRequest, self.settle),
@@ -78,9 +78,10 @@ class ReceiveService:
 
     @contextmanager
     def _counted(self) -> Iterator[None]:
-        """
+        """Count a call against the broker's limit while it runs.
+
         Raises:
-            OverloadedError: as many calls as there may be are under way.
+            OverloadedError: ``max_sessions`` calls are running already.
         """
         if self._calls >= self._settings.max_sessions:
             raise OverloadedError(f"{self._calls} calls of Receive and Settle on this broker; try again")
@@ -91,7 +92,7 @@ class ReceiveService:
             self._calls -= 1
 
     async def receive(self, request: bus_pb2.ReceiveRequest, timeout: float) -> bus_pb2.ReceiveResponse:
-        """Give records of a group to a caller.
+        """Lease records of a group to the caller, waiting up to ``wait_ms`` for some.
 
         Raises:
             HoldfastError: the group cannot be joined, or serves no such calls.
@@ -117,11 +118,11 @@ class ReceiveService:
         return await receivers.receive(request, until)
 
     async def settle(self, request: bus_pb2.SettleRequest, timeout: float) -> bus_pb2.SettleResponse:
-        """Take what became of records.
+        """Apply a caller's acks, nacks and lease extensions, and return the refused tokens.
 
         Raises:
-            InvalidArgumentError: a token is none; nothing was done.
-            DeadlineExceededError: nobody knows what became of it in time. Say it again.
+            InvalidArgumentError: a token is malformed, or a limit is exceeded; nothing was done.
+            DeadlineExceededError: the outcome was not known in time; repeat the call.
         """
         items = _items(request)
         by_group: dict[str, list[Item]] = {}
@@ -167,9 +168,10 @@ class ReceiveService:
 
 
 def _items(request: bus_pb2.SettleRequest) -> list[Item]:
-    """
+    """Decode the acks, nacks and lease extensions of a request.
+
     Raises:
-        InvalidArgumentError: one is no token, or they are too many.
+        InvalidArgumentError: a token is malformed, there are too many, or a duration is too long.
     """
     count = len(request.acks) + len(request.nacks) + len(request.extensions)
     if count > MAX_TOKENS:

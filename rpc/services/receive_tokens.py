@@ -1,4 +1,4 @@
-"""The tokens by which programs settle received records."""
+"""Encodes and decodes the tokens by which programs settle received records."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _Large = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One delivery of a record.
+    """Identifies one delivery of a record.
 
     Attributes:
         session: of the receiver that had it; known to its leader only.
@@ -38,7 +38,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def handled(self) -> Handled:
-        """The record as any leader knows it."""
+        """Return the record's identity for a late ack, which any leader understands."""
         return Handled((self.topic_id, self.partition), self.offset, self.fence, self.created_us)
 
     def encode(self) -> str:
@@ -47,10 +47,10 @@ class Token(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def decode(text: str) -> Token:
-    """Read a token.
+    """Parse the text of a token.
 
     Raises:
-        InvalidArgumentError: it is none.
+        InvalidArgumentError: the text is not a token.
     """
     try:
         if len(text) > _LONGEST:

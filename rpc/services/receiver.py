@@ -1,4 +1,4 @@
-"""One receiver: a member of a group that the leader keeps for calls of ``Receive``."""
+"""Implements a receiver: a member of a group that the leader keeps for calls of ``Receive``."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ _REPAIR_S = 1.0
 
 
 class Repaired(Protocol):
-    """``EngineBridge.read_repaired``."""
+    """Runs a read, and repeats it after repairing damaged rows, as ``EngineBridge.read_repaired`` does."""
 
     async def __call__(self, read: Callable[[], _T], timeout: float) -> _T: ...
 
 
 class Item(NamedTuple):
-    """One thing that is said of a record: an ack, a nack or an extension."""
+    """Holds one ack, nack or lease extension, with the token of its record."""
 
     text: str
     token: Token
@@ -47,11 +47,11 @@ class Item(NamedTuple):
 
 
 class Receiver:
-    """One member, whose stream ends here.
+    """Acts as a member of a group inside the leader, and holds the records of one call at a time.
 
     Attributes:
         request_id: of the call that has its records; empty: the caller gave none.
-        answer: what that call was answered.
+        answer: the response to that call.
     """
 
     def __init__(
@@ -73,19 +73,20 @@ class Receiver:
 
     @property
     def idle(self) -> bool:
-        """Whether it may take the records of another call."""
+        """Tell whether the receiver is free to take records for another call."""
         session = self.session
         busy = self._taking or session.holder.in_flight or self._settling
         return session.welcomed and session.ended is None and not busy
 
     def has(self, request_id: str) -> bool:
-        """Tell whether it has the records of the call of this id."""
+        """Tell whether the receiver holds records of the call with this id."""
         return bool(request_id) and self.request_id == request_id and self.session.holder.in_flight > 0
 
     def answer_again(self, partitions: GroupPartitions) -> bus_pb2.ReceiveResponse:
-        """Give the answer once more. Its leases begin anew, for its caller has had nothing of them.
+        """Repeat the last response and renew its leases, because the caller never got it.
 
-        What somebody else has settled meanwhile, by a token of an earlier lease, is left out and let go.
+        Records that were settled meanwhile, by a token of an earlier lease, are left out and their leases
+        end.
         """
         again, settle = bus_pb2.ReceiveResponse(), bus_pb2.Settle()
         if self.answer is not None:
@@ -106,7 +107,7 @@ class Receiver:
     async def take(
         self, records: int, read: Callable[[Session], Fetched | None], repaired: Repaired
     ) -> Fetched | None:
-        """Take up to so many records; None: there are none, and ``changed`` is called when there may be."""
+        """Lease up to ``records`` records, or return None; ``changed`` is called when there may be some."""
         self._taking = True
         try:
             self._live.grant(self.session, records)
@@ -120,7 +121,7 @@ class Receiver:
             self._taking = False
 
     async def settle(self, items: Sequence[Item]) -> list[tuple[Item, HoldfastError]]:
-        """Say what became of its records; gives what is refused once the rest is durable."""
+        """Apply acks, nacks and extensions; return the refused ones once the others are durable."""
         found = []
         for at in range(0, len(items), _ITEMS):
             part = items[at : at + _ITEMS]
@@ -149,28 +150,28 @@ class Receiver:
             self._settling.pop(number, None)
 
     def renew(self) -> None:
-        """Renew its leases if no caller has records of it."""
+        """Send the group a heartbeat if the receiver is idle."""
         if self.idle:
             self._live.hear(self.session)
 
     def rest(self) -> None:
-        """Take no records until the next call."""
+        """Withdraw an idle receiver's credits until the next call."""
         if self.idle:
             self._live.grant(self.session, 0)
 
     def why_ended(self) -> HoldfastError:
-        """Give the error of a call whose receiver has ended."""
+        """Return the error for a call whose receiver has ended."""
         ended = self.session.ended
         if ended is None or isinstance(ended, DamagedRowError):
             return UnavailableError("the group begins anew, maybe at another broker; try again")
         return ended.copy()
 
     def leave(self) -> None:
-        """Leave the group; what it has goes to others."""
+        """Leave the group, which gives the receiver's records and partitions to other members."""
         self._live.leave(self.session, orderly=True)
 
     def _notify(self) -> None:
-        """Listen soon: the group calls this in the middle of its work."""
+        """Schedule the reading of the group's messages: the group calls this in the middle of its work."""
         if not self._listens:
             self._listens = True
             self._loop.call_soon(self._listen)
@@ -192,7 +193,7 @@ class Receiver:
 
 
 def _refusal(token: Token, refusals: Iterable[bus_pb2.Refusal]) -> HoldfastError | None:
-    """Find what is refused of a record."""
+    """Return the error of the refusal that covers a token's record, or None."""
     for refusal in refusals:
         if refusal.slot == token.slot and refusal.first_offset <= token.offset <= refusal.last_offset:
             error = refusal.error

@@ -1,8 +1,8 @@
-"""The members that a leader keeps for calls of ``Receive``: *receivers*.
+"""Manages *receivers*: the members that a leader keeps for calls of ``Receive``.
 
-A receiver has the records of one call at a time. What the caller says, or does not say, is taken as if a
-member had said it: so leases, order, retries and dead letters are those of any member. A group has as many
-receivers as calls have records out. Those that nobody uses leave it, and their partitions go to others.
+A receiver holds the records of one call at a time. The caller's acks, nacks and silence count as that
+member's, so leases, order, retries and dead letters work as for any member. A group has a receiver for each
+call with unsettled records. Unused receivers leave it, and their partitions go to other members.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _PULSE_S = 1.0
 
 
 class Receivers:
-    """The receivers of one group.
+    """Creates, reuses and retires the receivers of one group.
 
     Args:
         name: of the group.
@@ -65,10 +65,10 @@ class Receivers:
     # -- Receive ----------------------------------------------------------------
 
     async def receive(self, request: bus_pb2.ReceiveRequest, until: float) -> bus_pb2.ReceiveResponse:
-        """Give records, as soon as there are some, or none at the time ``until``.
+        """Return records as soon as there are some, or an empty response at the time ``until``.
 
         Raises:
-            OverloadedError: other calls have records of the group, the most that may.
+            OverloadedError: ``max_receivers_per_group`` other calls hold records of the group.
             HoldfastError: the group cannot be joined, or serves no such calls.
         """
         with self._call():
@@ -89,7 +89,7 @@ class Receivers:
                 await self._wait(until if until > now else now + _PULSE_S)
 
     def _again(self, request_id: str) -> bus_pb2.ReceiveResponse | None:
-        """Give the answer of a call that is repeated; None: there is none, or nothing is left of it."""
+        """Return the earlier response to a repeated call, or None if none of its records is still held."""
         known = next((each for each in self._receivers.values() if each.has(request_id)), None)
         answer = None if known is None else known.answer_again(self._state.partitions)
         return answer if answer is not None and answer.records else None
@@ -139,10 +139,10 @@ class Receivers:
     # -- Settle -----------------------------------------------------------------
 
     async def settle(self, items: Sequence[Item]) -> dict[str, HoldfastError]:
-        """Take what is said of records; gives the tokens that are refused, once the rest is durable.
+        """Apply acks, nacks and extensions; return the refused tokens once the others are durable.
 
         Raises:
-            HoldfastError: nobody knows what became of it: say it again.
+            HoldfastError: the outcome is not known, or the group cannot be joined.
         """
         with self._call():
             by_session: dict[str, list[Item]] = {}
@@ -195,14 +195,15 @@ class Receivers:
 
     @property
     def _ready(self) -> bool:
-        """Whether receivers have their partitions: no caller is sent away with nothing before that."""
+        """Tell whether all receivers have their partitions; an empty response waits for that."""
         if not self._receivers or not all(each.session.welcomed for each in self._receivers.values()):
             return False
         state = self._state
         return not (state.gathering or state.rebalance_due or state.rebalance.in_flight)
 
     def _check_host(self) -> None:
-        """
+        """Check that this node still leads.
+
         Raises:
             HoldfastError: this node leads no more.
         """
@@ -210,10 +211,10 @@ class Receivers:
             raise self._host.ended.copy()
 
     def _look(self, request: bus_pb2.ReceiveRequest) -> bool:
-        """See to it that a receiver is idle, or soon will be; True: there may be no more of them.
+        """Add a receiver if none is idle or joining; return True if none is idle and the limit is reached.
 
         Raises:
-            HoldfastError: why there can be none.
+            HoldfastError: leadership is lost, a receiver has ended, or the group does not fit the request.
         """
         self._check_host()
         self._host.look()
@@ -265,7 +266,7 @@ class Receivers:
                     receiver.rest()  # nobody takes what it would be given
 
     def _tick(self) -> None:
-        """Renew the receivers that calls wait for; have those leave that no call has used for a while."""
+        """Keep idle receivers alive while calls run, and retire those that were unused for a while."""
         self._timer = None
         if self._host.ended is not None:
             self._receivers.clear()
@@ -291,7 +292,7 @@ class Receivers:
         return self._settings.receiver_idle if alone else self._settings.receiver_idle_beside_members
 
     def _wake(self, *, everybody: bool = False) -> None:
-        """Have calls look again: one for each idle receiver, for there is nothing for the others."""
+        """Wake one waiting call for each idle receiver; wake all if none is idle or ``everybody`` is set."""
         idle = sum(receiver.idle for receiver in self._receivers.values())
         wanted = len(self._waiting) if everybody or not idle else idle
         for future in list(islice(self._waiting, wanted)):
@@ -322,10 +323,11 @@ def _member(number: int) -> str:
 
 
 def _check(has: Definition, request: bus_pb2.ReceiveRequest) -> None:
-    """
+    """Check that a group's definition fits a call of ``Receive``.
+
     Raises:
-        FailedPreconditionError: records of the group are not acknowledged.
-        GroupConflictError: the caller wants another group.
+        FailedPreconditionError: the group's semantics are not at-least-once.
+        GroupConflictError: the request's definition conflicts with the group's.
     """
     if has.semantics != Semantics.AT_LEAST_ONCE:
         raise FailedPreconditionError(

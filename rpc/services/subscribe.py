@@ -1,4 +1,4 @@
-"""Subscribe: consuming as a member of a group.
+"""Serves Subscribe, the stream over which a member of a group consumes records.
 
 The leader runs every group. A follower pipes the stream to it. When leadership goes, streams end, and clients
 come back to the new leader, which goes on from the log.
@@ -49,7 +49,7 @@ from holdfast.v1 import bus_pb2
 
 
 class SubscribeService:
-    """``EventBus.Subscribe`` on any node; ``close`` it before the server stops.
+    """Serves ``EventBus.Subscribe`` on any node; ``close`` it before the server stops.
 
     Args:
         store: read in short snapshots.
@@ -101,11 +101,11 @@ class SubscribeService:
 
     @property
     def sessions(self) -> int:
-        """Subscriptions on this node, piped ones included."""
+        """Return the number of subscriptions on this node, including those piped to the leader."""
         return self._sessions
 
     def workloads(self) -> dict[str, Workload]:
-        """What the members of each group work on, where this node leads; from any thread."""
+        """Return each group's workload, or nothing on a follower. Safe to call from any thread."""
         host = self._host
         return {} if host is None else host.live.workloads()
 
@@ -119,11 +119,11 @@ class SubscribeService:
         await self._pipe.close()
 
     def claim(self, consumed: bus_pb2.Consumed) -> SessionClaim:
-        """A transaction consumes records of a session that ends here (``transact.Sessions``).
+        """Claim records of a session on this node for a transaction (``transact.Sessions``).
 
         Raises:
             NotDeliveredError: no such session: this node has not led since it began.
-            HoldfastError: the records are not its own, or not any more.
+            HoldfastError: the session does not hold the records.
         """
         host = self._host
         if host is None or host.term != self._bridge.progress.term:
@@ -134,7 +134,7 @@ class SubscribeService:
         return host.claim(consumed)
 
     async def subscribe(self, requests: AsyncIterator[bytes], context: Context) -> AsyncIterator[bytes]:
-        """Serialised SubscribeRequests in, serialised SubscribeResponses out.
+        """Serve one stream: read serialised SubscribeRequests, and yield serialised SubscribeResponses.
 
         A failed call ends with the status of the HoldfastError: unknown topics,
         malformed messages, limits; UNAVAILABLE with the leader when it changed.
@@ -243,10 +243,10 @@ class SubscribeService:
                 self._emit(SessionEnded(start.group, start.consumer_name, reason))
 
     def coordinate(self) -> GroupHost:
-        """Give the groups of this node.
+        """Return the host of this leader's groups, creating it on the first call in a term.
 
         Raises:
-            NoLeaderError: it does not lead.
+            NoLeaderError: this node does not lead, or is stopping.
         """
         progress = self._bridge.progress
         if progress.role is not Role.LEADER or self._closed:
