@@ -3,7 +3,7 @@
 Unary calls beyond the bound are refused at once (the caller backs off);
 streams wait, which is back-pressure, since what is not read fills the
 connection's window. An eighth more is there for what is urgent: critical
-records, and transactions, which settle what was handed out.
+records. Another eighth is for transactions that settle what was handed out.
 """
 
 from __future__ import annotations
@@ -69,9 +69,21 @@ class Admission:
         if self._closed:
             raise _stopping()
         if self._urgent or (self._waiting and not urgent) or not self._has_room(size, urgent=urgent):
-            raise OverloadedError(
-                f"this broker has {self.calls} publishes of {self.bytes} bytes in flight; try again"
-            )
+            raise self._full()
+        self.calls += 1
+        self.bytes += size
+
+    def enter_first(self, size: int) -> None:
+        """Take a request of any size before all that wait, into room that no publish can fill.
+
+        Raises:
+            OverloadedError: other such requests have filled that room.
+            UnavailableError: the node is stopping.
+        """
+        if self._closed:
+            raise _stopping()
+        if self.calls >= self._max_calls * 1.25 or self.bytes >= self._max_bytes * 1.25:
+            raise self._full()
         self.calls += 1
         self.bytes += size
 
@@ -131,6 +143,11 @@ class Admission:
             except TimeoutError:
                 return False
         return True
+
+    def _full(self) -> OverloadedError:
+        return OverloadedError(
+            f"this broker has {self.calls} publishes of {self.bytes} bytes in flight; try again"
+        )
 
     def _has_room(self, size: int, *, urgent: bool) -> bool:
         calls, most = self._max_calls, self._max_bytes

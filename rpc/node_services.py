@@ -19,6 +19,7 @@ from holdfast.rpc.egress import Egress
 from holdfast.rpc.leader_jobs import LeaderJobs
 from holdfast.rpc.leader_waits import LeaderWaits
 from holdfast.rpc.load_shedding import LoadShedder
+from holdfast.rpc.publish_gate import PublishGate
 from holdfast.rpc.quotas import Quotas
 from holdfast.rpc.scrubbing import Scrubbing
 from holdfast.rpc.services import access, bus, cluster, group_lag, group_retries, groups, quotas, topics
@@ -106,17 +107,13 @@ class NodeServices:
             lambda: engine.status().queue,
             logged,
         )
-        self.publish = PublishService(
-            bridge,
-            cache,
-            encoder,
-            self.admission,
-            limits,
-            events,
-            permissions,
+        gate = PublishGate(
             self.shedder,
             self.backlogs,
             Quotas(store, bridge, limits.max_inflight_calls // 4, limits.max_inflight_bytes // 4, logged),
+        )
+        self.publish = PublishService(
+            bridge, cache, encoder, self.admission, limits, events, permissions, gate
         )
         #: Passes calls on to the leader.
         self.leader = LeaderCall(bridge, topology, connect)
@@ -128,6 +125,7 @@ class NodeServices:
             self.admission,
             limits,
             self.leader,
+            gate,
             emit=events,
             permissions=permissions,
         )

@@ -51,7 +51,7 @@ _AT_THE_BOUND = {
     "limits.max_headers": "`RECORD_TOO_LARGE`",
     "limits.max_header_bytes": "`RECORD_TOO_LARGE`",
     "limits.max_inflight_calls": "streams are read later, single calls get `OVERLOADED`; "
-    "critical records and transactions have an eighth more",
+    "critical records have an eighth more, transactions that consume a quarter",
     "limits.max_inflight_bytes": "the same",
     "limits.stream_inflight_requests": "the stream is read later",
     "limits.stream_inflight_bytes": "the same",

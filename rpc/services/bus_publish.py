@@ -26,11 +26,10 @@ from holdfast.errors import (
 from holdfast.priorities import Priority, priority_of
 from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
 from holdfast.rpc.admission import Admission
-from holdfast.rpc.backlog import Backlogs
 from holdfast.rpc.bridge import EngineBridge, unwrap
 from holdfast.rpc.events import PublishHandled, TracedPublish
-from holdfast.rpc.load_shedding import LoadShedder, Usage
-from holdfast.rpc.quotas import Quotas
+from holdfast.rpc.load_shedding import LoadShedder
+from holdfast.rpc.publish_gate import PublishGate
 from holdfast.rpc.services.keyed_publish import KeyedPublish
 from holdfast.rpc.services.publish_request import (
     Parsed,
@@ -54,7 +53,7 @@ _RETRY_S = 0.005
 #: but the last met keys that others had just stored.
 _ROUNDS = 4
 #: Records with idempotency keys under way on this node, beyond which publishes of them are refused:
-#: they cost an entry's apply more than their bytes say.
+#: they cost an entry's apply more than their bytes say. Critical ones have an eighth more.
 _MAX_KEYED = 10_000
 
 
@@ -69,9 +68,7 @@ class PublishService:
         limits: of this broker.
         emit: where events go; None: nowhere, and nothing is measured.
         permissions: asked for each topic.
-        shedder: decides what goes on into the log; None: one that knows nothing of the log's queue.
-        backlogs: holds up publishes to topics whose consumers are behind; None: nothing does.
-        quotas: bounds what each caller may publish; None: nothing does.
+        gate: decides what goes on into the log; None: only by the calls and bytes under way.
     """
 
     def __init__(
@@ -83,13 +80,9 @@ class PublishService:
         limits: Limits,
         emit: EventSink | None = None,
         permissions: Permissions = EVERYTHING,
-        shedder: LoadShedder | None = None,
-        backlogs: Backlogs | None = None,
-        quotas: Quotas | None = None,
+        gate: PublishGate | None = None,
     ) -> None:
-        self._backlogs = backlogs
-        self._quotas = quotas
-        self._shedder = shedder or LoadShedder(limits.max_inflight_calls, limits.max_inflight_bytes)
+        self._gate = gate or PublishGate(LoadShedder(limits.max_inflight_calls, limits.max_inflight_bytes))
         self._bridge = bridge
         self._permissions = permissions
         self._topics = topics
@@ -108,11 +101,7 @@ class PublishService:
 
     def close(self) -> None:
         """Read no more from streams; each ends once what it has read is answered."""
-        if self._backlogs is not None:
-            self._backlogs.close()
-        if self._quotas is not None:
-            self._quotas.close()
-        self._shedder.close()
+        self._gate.close()
         for stream in self._streams:
             stream.close()
 
@@ -169,66 +158,26 @@ class PublishService:
             topic = self._topics.cached(name) or await self._topics.find(name, timeout)
             message = request.message
             priority = priority_of(topic.priority, message.priority)
-            pause_ms = await self._enter(topic, size, priority, timeout, refuse=message.takes_refusals)
+            pause_ms = await self._gate.enter(
+                [(topic, size)], priority, timeout, refuse=message.takes_refusals
+            )
             try:
                 prepared = self._encoder.prepare(request, topic)
-                if topic.backlog and self._backlogs is not None:
-                    self._backlogs.add(topic, prepared.records)
+                self._gate.add_backlog(topic, prepared.records)
                 if prepared.keyed is not None:
-                    response = await self._bounded_keyed(prepared.keyed, timeout, seen)
+                    response = await self._bounded_keyed(prepared.keyed, priority, timeout, seen)
                 else:
                     done = await self._bridge.propose(prepared.op, timeout)
                     response = _response(done, prepared.spread)
                     if seen is not None:
                         seen.done, seen.response = done, response
             finally:
-                self._shedder.leave(size, priority)
+                self._gate.leave(size, priority)
             if pause_ms:
                 response.pause_ms = pause_ms
             return response.SerializeToString()
         finally:
             self._admission.leave(size)
-
-    async def _enter(
-        self,
-        topic: TopicRow,
-        size: int,
-        priority: Priority,
-        timeout: float,
-        *,
-        refuse: bool,
-        own: Usage | None = None,
-    ) -> int:
-        """Let a publish go on into the log, and return the pause to ask its caller for, in milliseconds.
-
-        The shedder counts it from then on, and is to be told when it ends.
-
-        Args:
-            timeout: seconds for which it may be held up, for whatever reasons.
-            refuse: its caller understands refusals.
-            own: what its stream has on its way into the log.
-
-        Raises:
-            OverloadedError: it may not; nothing was done, and no quota used.
-            UnavailableError: the broker is stopping.
-        """
-        time_now = asyncio.get_running_loop().time
-        until = time_now() + timeout
-        quotas = self._quotas if self._quotas is not None and self._quotas.exist else None
-        pause_ms = 0
-        if quotas is not None:
-            pause_ms = await quotas.admit(topic.name, size, priority, timeout, refuse=refuse)
-        try:
-            if topic.backlog and self._backlogs is not None:
-                left = until - time_now()
-                pause_ms = max(pause_ms, await self._backlogs.admit(topic, size, left, takes_refusals=refuse))
-            if not self._shedder.enter(size, priority, own):
-                await self._shedder.wait(size, priority, until - time_now(), refuse=refuse, own=own)
-        except BaseException:
-            if quotas is not None:
-                quotas.give_back(topic.name, size)
-            raise
-        return pause_ms
 
     def _is_critical(self, raw: bytes) -> bool:
         """Whether a request that found no room may use what is kept for critical records."""
@@ -240,9 +189,10 @@ class PublishService:
         return topic is not None and priority_of(topic.priority, message.priority) is Priority.CRITICAL
 
     async def _bounded_keyed(
-        self, keyed: KeyedPublish, timeout: float, seen: _Observed | None
+        self, keyed: KeyedPublish, priority: Priority, timeout: float, seen: _Observed | None
     ) -> bus_pb2.PublishResponse:
-        if self._keyed + keyed.records > _MAX_KEYED:
+        most = _MAX_KEYED + (_MAX_KEYED >> 3 if priority is Priority.CRITICAL else 0)
+        if self._keyed + keyed.records > most:
             raise OverloadedError(f"{self._keyed} records with idempotency keys are under way; try again")
         self._keyed += keyed.records
         try:
@@ -281,9 +231,9 @@ class PublishService:
     async def publish_stream(self, requests: AsyncIterator[bytes], context: Context) -> AsyncIterator[bytes]:
         """Pipelined publishing: serialised requests in, serialised results out, in order."""
         counted = ExitStack()
-        if self._quotas is not None:
+        if self._gate.quotas is not None:
             try:
-                counted.enter_context(self._quotas.stream())
+                counted.enter_context(self._gate.quotas.stream())
             except HoldfastError as error:
                 await abort(context, error)
         stream = Flow(self._limits)
@@ -377,8 +327,8 @@ class PublishService:
         incoming.urgent = priority is Priority.CRITICAL
         refuse = message.takes_refusals
         try:
-            entry.pause_ms = await self._enter(
-                topic, size, priority, self._default_timeout, refuse=refuse, own=stream.usage
+            entry.pause_ms = await self._gate.enter(
+                [(topic, size)], priority, self._default_timeout, refuse=refuse, own=stream.usage
             )
         except OverloadedError as error:
             if refuse:
@@ -389,16 +339,15 @@ class PublishService:
         try:
             await self._propose(request, topic, entry)
         except BaseException:
-            self._shedder.leave(size, priority, stream.usage)
+            self._gate.leave(size, priority, stream.usage)
             raise
         if entry.future is not None:
             # Not when the answer is taken: a caller that reads none would hold the room.
-            entry.future.add_done_callback(lambda _: self._shedder.leave(size, priority, stream.usage))
+            entry.future.add_done_callback(lambda _: self._gate.leave(size, priority, stream.usage))
 
     async def _propose(self, request: Parsed, topic: TopicRow, entry: InFlight) -> None:
         prepared: Prepared = self._encoder.prepare(request, topic, streamed=True)
-        if topic.backlog and self._backlogs is not None:
-            self._backlogs.add(topic, prepared.records)
+        self._gate.add_backlog(topic, prepared.records)
         entry.spread = prepared.spread
         deadline = asyncio.get_running_loop().time() + self._default_timeout
         while True:

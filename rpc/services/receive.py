@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -59,7 +60,7 @@ class ReceiveService:
         self._coordinate = host
         self._host: GroupHost | None = None
         self._groups: dict[str, Receivers] = {}
-        self._calls = 0
+        self._calls = Counter[str]()
 
     def methods(self) -> dict[str, grpc.RpcMethodHandler[bytes, bytes]]:
         """Return the handlers of both calls by name, for the EventBus service."""
@@ -73,23 +74,23 @@ class ReceiveService:
     ) -> grpc.RpcMethodHandler[bytes, bytes]:
         timeout = MAX_WAIT_MS / 1000 + self._settings.call_timeout
         return self._leader.handler(
-            f"/{_SERVICE}/{name}", kind, behaviour, timeout, changes=False, admit=self._counted
+            f"/{_SERVICE}/{name}", kind, behaviour, timeout, changes=False, admit=lambda: self._counted(name)
         )
 
     @contextmanager
-    def _counted(self) -> Iterator[None]:
-        """Count a call against the broker's limit while it runs.
+    def _counted(self, method: str) -> Iterator[None]:
+        """Count a call while it runs; each method by itself, so that polls never keep acks out.
 
         Raises:
             OverloadedError: ``max_sessions`` calls are running already.
         """
-        if self._calls >= self._settings.max_sessions:
-            raise OverloadedError(f"{self._calls} calls of Receive and Settle on this broker; try again")
-        self._calls += 1
+        if self._calls[method] >= self._settings.max_sessions:
+            raise OverloadedError(f"{self._calls[method]} calls of {method} on this broker; try again")
+        self._calls[method] += 1
         try:
             yield
         finally:
-            self._calls -= 1
+            self._calls[method] -= 1
 
     async def receive(self, request: bus_pb2.ReceiveRequest, timeout: float) -> bus_pb2.ReceiveResponse:
         """Lease records of a group to the caller, waiting up to ``wait_ms`` for some.

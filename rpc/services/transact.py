@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Protocol
 
 from holdfast.cluster.commands import encode_op
@@ -30,10 +30,12 @@ from holdfast.errors import (
     OutcomeUnknownError,
     OverloadedError,
 )
+from holdfast.priorities import Priority, priority_of
 from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
 from holdfast.rpc.admission import Admission
 from holdfast.rpc.bridge import EngineBridge, unwrap
 from holdfast.rpc.events import TransactHandled
+from holdfast.rpc.publish_gate import PublishGate
 from holdfast.rpc.services.handlers import Context, parse
 from holdfast.rpc.services.leader_call import LeaderCall
 from holdfast.rpc.services.leader_channel import RemoteStatusError
@@ -108,6 +110,7 @@ class TransactService:
         admission: bounds what this node has in flight; the one of publishes.
         limits: of this broker.
         leader: passes calls on.
+        gate: holds up transactions that only publish; the one of publishes.
         state: bounds of the state.
         emit: where events go; None: nowhere.
 
@@ -124,6 +127,7 @@ class TransactService:
         admission: Admission,
         limits: Limits,
         leader: LeaderCall,
+        gate: PublishGate,
         state: StateLimits | None = None,
         emit: EventSink | None = None,
         permissions: Permissions = EVERYTHING,
@@ -137,6 +141,7 @@ class TransactService:
         self._admission = admission
         self._limits = limits
         self._leader = leader
+        self._gate = gate
         self._state = state or StateLimits()
         self._emit = emit
         #: Ids of the transactions that this node proposes.
@@ -165,9 +170,13 @@ class TransactService:
         size = len(raw)
         if size > self._limits.max_inflight_bytes:
             raise too_large("bytes", size, self._state.max_transaction_bytes)
-        self._admission.enter(size, urgent=True)
+        request = parse(bus_pb2.TransactRequest, raw)
+        if request.consume:
+            self._admission.enter_first(size)
+        else:
+            priority = _priority([self._topics.cached(item.topic) for item in request.appends])
+            self._admission.enter(size, urgent=priority is Priority.CRITICAL)
         try:
-            request = parse(bus_pb2.TransactRequest, raw)
             check_request(request, self._state)
             for item in request.consume:
                 _check_consumed(item)
@@ -199,12 +208,15 @@ class TransactService:
         names += [place.topic for item in request.consume for place in item.places]
         rows: dict[str, TopicRow] = {}
         claims: list[Claim] = []
+        room = ExitStack()
         # What the claims are told when this call itself is cancelled: the operation goes on.
         outcome: HoldfastError | None = OutcomeUnknownError("the caller did not wait for the answer")
         try:
             try:
                 for name in names:
                     rows[name] = self._topics.cached(name) or await self._find(name, deadline)
+                if not request.consume:
+                    await self._pass_gate(request, rows, deadline, room)
                 consume = [self._settle(item, rows, claims) for item in request.consume]
                 transaction = Transaction(request, rows, consume, self._encoder, self._state)
             except HoldfastError as refused:
@@ -215,6 +227,8 @@ class TransactService:
                     raise
                 response = known
             else:
+                for item, records in zip(request.appends, transaction.records, strict=True):
+                    self._gate.add_backlog(rows[item.topic], records)
                 with self._at_work(request.transaction_id):
                     response = await self._propose(transaction, claims[0].term if claims else 0, deadline)
             outcome = None
@@ -229,8 +243,25 @@ class TransactService:
             outcome = error
             raise
         finally:
+            room.close()
             for claim in claims:
                 claim.ended(outcome)
+
+    async def _pass_gate(
+        self, request: bus_pb2.TransactRequest, rows: Mapping[str, TopicRow], deadline: float, room: ExitStack
+    ) -> None:
+        """Hold up a transaction that consumes nothing as a publish would be: it is new work, too.
+
+        Args:
+            room: keeps its room in the log's queue.
+
+        Raises:
+            OverloadedError: after half of its time, so that its caller still hears that nothing was done.
+        """
+        parts = [(rows[item.topic], item.ByteSize()) for item in request.appends]
+        priority = _priority(rows.values())
+        await self._gate.enter(parts, priority, _until(deadline) / 2, refuse=False)
+        room.callback(self._gate.leave, sum(size for _, size in parts), priority)
 
     @contextmanager
     def _at_work(self, transaction_id: bytes) -> Iterator[None]:
@@ -320,6 +351,11 @@ class TransactService:
         claim = self.sessions.claim(consumed)
         claims.append(claim)
         return claim.settle
+
+
+def _priority(topics: Iterable[TopicRow | None]) -> Priority:
+    """Return the highest priority of the topics that are known."""
+    return min((priority_of(topic.priority) for topic in topics if topic), default=Priority.NORMAL)
 
 
 def _recall(

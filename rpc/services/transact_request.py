@@ -101,6 +101,11 @@ class Transaction:
             raise too_large("bytes", size, limits.max_transaction_bytes)
 
     @property
+    def records(self) -> list[int]:
+        """Return the number of records for each of its topics."""
+        return [keyed.records for keyed in self._keyed]
+
+    @property
     def left(self) -> bool:
         """There is something to propose."""
         return bool(self._consume) or bool(self._waiting())

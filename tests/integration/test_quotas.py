@@ -16,6 +16,7 @@ def test_commands(holdfast: Holdfast) -> None:
     assert "billing" in shown
     assert "10.0 MiB" in shown or "10 MiB" in shown
     assert "logs" in shown
+    assert "auth disallow" in holdfast("quota", "set", "billing", "--requests", "0", status=2).stderr
     assert "--bytes" in holdfast("quota", "set", "billing", status=2).stderr
     assert (
         "for all topics"

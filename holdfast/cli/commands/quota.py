@@ -47,7 +47,10 @@ def set_quota(
     """Set a quota for each broker, such as: holdfast quota set billing --bytes 10MiB --requests 1000."""
     most = 0 if size is None else parse_size(size, "--bytes")
     if not (most or requests or streams):
-        raise typer.BadParameter("nothing to set: give --bytes, --requests or --streams.")
+        raise typer.BadParameter(
+            "nothing to set: give --bytes, --requests or --streams above 0. "
+            "To forbid publishing, use `holdfast auth disallow`."
+        )
     from holdfast.cli.output import print_json
     from holdfast.cli.session import with_client
     from holdfast.client.quota_calls import Quota

@@ -19,6 +19,8 @@ from holdfast.rpc import server
 from holdfast.rpc.admission import Admission
 from holdfast.rpc.bridge import EngineBridge
 from holdfast.rpc.clock import SystemClock
+from holdfast.rpc.load_shedding import LoadShedder
+from holdfast.rpc.publish_gate import PublishGate
 from holdfast.rpc.services import bus, cluster, group_lag, group_retries, groups, topics
 from holdfast.rpc.services.bus_publish import PublishService
 from holdfast.rpc.services.publish_request import PublishEncoder
@@ -139,9 +141,9 @@ class Served:
         engine, limits = self.engine, self.limits
         cache = TopicCache(engine.store, engine.bridge)
         encoder = PublishEncoder(limits, SystemClock())
-        publish = PublishService(
-            engine.bridge, cache, encoder, self.admission, limits, self.emit, **self.parts
-        )
+        shedder = LoadShedder(limits.max_inflight_calls, limits.max_inflight_bytes)
+        gate = PublishGate(**{"shedder": shedder} | self.parts)
+        publish = PublishService(engine.bridge, cache, encoder, self.admission, limits, self.emit, gate=gate)
         self.topology = Topology(make())
         self.server = server.create()
         self.server.add_generic_rpc_handlers(

@@ -24,6 +24,8 @@ from holdfast.records import decode_batch, encode_batch, partition_for
 from holdfast.rpc.admission import Admission
 from holdfast.rpc.clock import SystemClock
 from holdfast.rpc.events import TransactHandled
+from holdfast.rpc.load_shedding import LoadShedder
+from holdfast.rpc.publish_gate import PublishGate
 from holdfast.rpc.services.leader_call import LeaderCall
 from holdfast.rpc.services.publish_request import PublishEncoder
 from holdfast.rpc.services.topic_cache import TopicCache
@@ -116,6 +118,7 @@ class Node:
             admission,
             Limits(),
             self.leader,
+            PublishGate(LoadShedder(100, 100 << 20)),
             StateLimits(**limits),
             self.events.append,  # type: ignore[arg-type]
         )
