@@ -169,9 +169,9 @@ class Client(
             idempotency_key: of at most 256 bytes; text is encoded as UTF-8. Whoever publishes
                 the same key to the topic again within its ``idempotency_ttl_ms`` is answered with
                 the place of the first record (``Ack.duplicate``), and nothing is stored: what
-                makes a program that starts again safe. Records with keys of one topic leave in
-                order, those of one turn of the event loop together; one request is under way at
-                a time. They are not ordered with those without.
+                makes a program that starts again safe. Records with keys of one topic and priority
+                leave in order, those of one turn of the event loop together; one request of them is
+                under way at a time. They are not ordered with those without.
             priority: `critical`, `normal` or `bulk`; None: the topic's, and a higher one counts as the
                 topic's. Brokers with too much to do refuse bulk records first. Each priority has a stream
                 and a buffer of its own, so records of a key keep their order among those published with the
@@ -237,8 +237,9 @@ class Client(
     ) -> PublishSummary:
         """Publish many records and wait for all of them; the fastest way.
 
-        Waits for room in the buffer by itself. Not atomic: when it fails, some
-        may be stored. ``values`` are encoded as by ``publish``; ``headers`` go onto every record.
+        Waits for room in the buffer by itself, also with ``when_refused="fail"``, until a broker refuses.
+        Not atomic: when it fails, some may be stored. ``values`` are encoded as by ``publish``;
+        ``headers`` go onto every record.
 
         Raises:
             HoldfastError: the first failure, as ``publish``.

@@ -1,4 +1,4 @@
-"""Publishing with idempotency keys: a unary call at a time per topic, repeated as it is until it is answered.
+"""Publishing with idempotency keys: a call at a time per topic and priority, repeated until it is answered.
 
 The key makes a repeat harmless, whoever sends it: there is no producer id, no
 sequence and no epoch, and a program that starts again may repeat what it was at.
@@ -40,7 +40,7 @@ from holdfast.errors import (
     RecordTooLargeError,
     UnknownTopicError,
 )
-from holdfast.priorities import parse_priority
+from holdfast.priorities import Priority, parse_priority
 from holdfast.records import Headers
 from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
 
@@ -50,6 +50,8 @@ MAX_RECORDS = 1000
 _MAX_RECORD_BYTES = 60 << 20
 #: Seconds by which a publish outlives its call: the call's end says what may have become of the record.
 _LAST_WORD = 0.5
+#: Seconds; a timer that fires just before a deadline must not make a sender spin.
+_SHORTEST_SLEEP = 0.001
 
 logger = logging.getLogger(__name__)
 
@@ -68,8 +70,16 @@ class _Item:
 
 
 @dataclass(eq=False, slots=True)
+class _Lane:
+    """Tracks the pauses and the buffered bytes of one priority, so that it holds up no other."""
+
+    pauses: Pauses
+    buffered: int = 0
+
+
+@dataclass(eq=False, slots=True)
 class _Queue:
-    """The records of one topic.
+    """Holds the records of one topic and priority.
 
     Attributes:
         under_way: those of the call that is not answered.
@@ -78,10 +88,16 @@ class _Queue:
     """
 
     topic: str
+    lane: _Lane
     waiting: deque[_Item] = field(default_factory=deque)
     under_way: list[_Item] = field(default_factory=list)
     window: float = 0.0
     sender: asyncio.Task[None] | None = None
+
+    def put_back(self) -> None:
+        """Return the records that were taken, and not sent, to the front of the queue."""
+        self.waiting.extendleft(reversed(self.under_way))
+        self.under_way = []
 
 
 class KeyedProducer:
@@ -93,18 +109,27 @@ class KeyedProducer:
         self.loop = self._loop = asyncio.get_running_loop()
         self._spans = PublishSpans(enabled=bool(options.trace_context), unsampled=options.propagate_unsampled)
         self._metrics = client_metrics()
-        self._queues: dict[str, _Queue] = {}
+        self._queues: dict[tuple[str, _Lane], _Queue] = {}
         self._expiry = Expiry(self._loop)
-        self.pauses = Pauses(self._loop.time, connection.effects.jitter)
+        #: By priority, as on the wire; 0: of records without one, unless their topic is in ``_by_topic``.
+        self._lanes = {
+            rank: _Lane(Pauses(self._loop.time, connection.effects.jitter)) for rank in (0, *Priority)
+        }
+        #: Of topics found to be critical or bulk. They stay: later records must not pass earlier ones.
+        self._by_topic: dict[str, _Lane] = {}
         self._fails_at_once = options.when_refused == "fail"
-        self._buffered = 0
         self._room: deque[asyncio.Future[None]] = deque()
         self._closed = False
 
     @property
     def buffered(self) -> int:
         """Bytes of records that were handed in and are not settled."""
-        return self._buffered
+        return sum(lane.buffered for lane in self._lanes.values())
+
+    @property
+    def pauses(self) -> list[Pauses]:
+        """Return the pauses of each priority."""
+        return [lane.pauses for lane in self._lanes.values()]
 
     @property
     def waiting(self) -> int:
@@ -165,27 +190,21 @@ class KeyedProducer:
                 metadata={"size": str(size), "limit": str(_MAX_RECORD_BYTES)},
             )
         future: AckFuture = self._loop.create_future()
-        if self._fails_at_once and (refusal := self.pauses.refusal(topic)) is not None:
+        lane = self._lanes[priority] if priority else self._by_topic.get(topic, self._lanes[0])
+        if self._fails_at_once and (refusal := lane.pauses.refusal(topic)) is not None:
             future.set_exception(refusal)
             return future
         bound = self._options.max_buffered_bytes
-        if self._buffered + size > bound and self._buffered > bound // 2:
+        if lane.buffered + size > bound and lane.buffered > bound // 2:
             future.set_exception(
-                OverloadedError(f"{self._buffered} bytes wait already: await drain() between publishes")
+                OverloadedError(f"{lane.buffered} bytes wait already: await drain() between publishes")
             )
             return future
         wait = self._options.delivery_timeout if timeout is None else timeout
         patience = max(wait, self._options.delivery_timeout)
         item = _Item(record, token, future, size, self._loop.time() + patience, patience, priority)
-        if not self._buffered:
-            leftovers().hold(self)
-        self._buffered += size
         self._expiry.watch(future, wait if wait < patience else wait + _LAST_WORD)
-        queue = self._queues.setdefault(topic, _Queue(topic))
-        queue.waiting.append(item)
-        if queue.sender is None:
-            # It begins after this turn of the loop: what is handed in together travels together.
-            queue.sender = self._loop.create_task(self._send_all(queue))
+        self._enqueue(topic, lane, item)
         return future
 
     async def flush(self) -> None:
@@ -200,7 +219,7 @@ class KeyedProducer:
             OverloadedError: the buffer did not empty in time.
         """
         deadline = self._loop.time() + self._options.delivery_timeout
-        while self._buffered > self._options.max_buffered_bytes // 2:
+        while any(lane.buffered > self._options.max_buffered_bytes // 2 for lane in self._lanes.values()):
             future = self._loop.create_future()
             self._room.append(future)
             try:
@@ -213,9 +232,9 @@ class KeyedProducer:
 
     def forget(self, topic: str) -> None:
         """What was known of a topic holds no longer."""
-        queue = self._queues.get(topic)
-        if queue is not None:
-            queue.window = 0.0
+        for lane in self._lanes.values():
+            if (queue := self._queues.get((topic, lane))) is not None:
+                queue.window = 0.0
 
     async def close(self) -> None:
         """Send what waits, then stop."""
@@ -230,32 +249,76 @@ class KeyedProducer:
             sender.cancel()
         await settle(senders)
         for queue in self._queues.values():
-            self._fail([*queue.under_way, *queue.waiting], error)
+            self._fail(queue, [*queue.under_way, *queue.waiting], error)
             queue.waiting.clear()
             queue.sender = None  # somebody may be in flush()
         self._expiry.close()
 
     # -- sending -------------------------------------------------------------------
 
+    def _enqueue(self, topic: str, lane: _Lane, item: _Item) -> _Queue:
+        """Append a record to the topic's queue in this lane, and return that queue."""
+        if not lane.buffered:
+            leftovers().hold(self)
+        lane.buffered += item.size
+        queue = self._queues.setdefault((topic, lane), _Queue(topic, lane))
+        queue.waiting.append(item)
+        if queue.sender is None:
+            # It begins after this turn of the loop: what is handed in together travels together.
+            queue.sender = self._loop.create_task(self._send_all(queue))
+        return queue
+
     async def _send_all(self, queue: _Queue) -> None:
         try:
             while items := self._take(queue):
-                await self._send(queue, items)
+                if not queue.window:
+                    await self._route(queue, items)
+                elif pause := queue.lane.pauses.left(queue.topic):
+                    await self._hold_back(queue, items, pause)
+                else:
+                    await self._send(queue, items)
                 queue.under_way = []
-                if queue.waiting and (pause := self.pauses.left(queue.topic)):
-                    await asyncio.sleep(pause)
         except Exception as failure:
             # Nothing may wait for a sender that has failed through a fault of ours.
             logger.exception("publishing to %s stopped unexpectedly", queue.topic)
             error = InternalError(f"the producer stopped unexpectedly: {failure!r}")
-            self._fail([*queue.under_way, *queue.waiting], error)
+            self._fail(queue, [*queue.under_way, *queue.waiting], error)
             queue.waiting.clear()
         finally:
             # Also when it was cancelled, as all tasks are at the end of a program: flush() waits for it.
             queue.sender = None
         if not queue.window:
             # Never found, or forgotten: topics that are not there take no memory.
-            self._queues.pop(queue.topic, None)
+            self._queues.pop((queue.topic, queue.lane), None)
+
+    async def _route(self, queue: _Queue, items: Sequence[_Item]) -> None:
+        """Look up the topic, and move records without a priority to the lane of the topic's."""
+        try:
+            priority = await self._look_up(queue, max(item.deadline for item in items))
+        except HoldfastError as error:
+            self._fail(queue, items, error)
+            self._measure(queue, items, error)
+            return
+        queue.put_back()
+        if queue.lane is not self._lanes[0] or priority not in (Priority.CRITICAL, Priority.BULK):
+            return
+        lane = self._by_topic[queue.topic] = self._lanes[priority]
+        while queue.waiting:
+            item = queue.waiting.popleft()
+            queue.lane.buffered -= item.size
+            self._enqueue(queue.topic, lane, item).window = queue.window
+        queue.window = 0.0
+        self._make_room()
+
+    async def _hold_back(self, queue: _Queue, items: Sequence[_Item], pause: float) -> None:
+        """Wait until the pause ends or a record is late; after a refusal, fail at once if so chosen."""
+        if self._fails_at_once and (refusal := queue.lane.pauses.refusal(queue.topic)) is not None:
+            self._fail(queue, items, refusal)
+            self._measure(queue, items, refusal)
+            return
+        left = min(item.deadline for item in items) - self._loop.time()
+        queue.put_back()
+        await asyncio.sleep(max(min(pause, left), _SHORTEST_SLEEP))
 
     def _take(self, queue: _Queue) -> list[_Item]:
         """What leaves next; its deadlines are not over."""
@@ -269,7 +332,7 @@ class KeyedProducer:
             item = waiting.popleft()
             if item.deadline <= now:
                 late = f"topic {queue.topic}: not acknowledged within {item.timeout:g} s; nothing was stored"
-                self._fail([item], DeadlineExceededError(late))
+                self._fail(queue, [item], DeadlineExceededError(late))
                 continue
             size += item.size
             items.append(item)
@@ -305,21 +368,24 @@ class KeyedProducer:
                 await self._send(queue, items[middle:])
                 return
             failed = error
-            self._fail(items, error)
+            self._fail(queue, items, error)
         except HoldfastError as error:
             if isinstance(error, UnknownTopicError | FailedPreconditionError):
                 queue.window = 0.0
             failed = error
-            self._fail(items, error)
+            self._fail(queue, items, error)
         else:
             for item, place in zip(items, response.positions, strict=True):
-                self._settled(item)
+                self._settled(queue, item)
                 if not item.future.done():
                     item.future.set_result(Ack(queue.topic, place.partition, place.offset, place.duplicate))
             self._make_room()
-            self.pauses.served(queue.topic)
+            queue.lane.pauses.served(queue.topic)
             if response.pause_ms:
-                self.pauses.hint(queue.topic, response.pause_ms)
+                queue.lane.pauses.hint(queue.topic, response.pause_ms)
+        self._measure(queue, items, failed)
+
+    def _measure(self, queue: _Queue, items: Sequence[_Item], failed: HoldfastError | None) -> None:
         if self._metrics is not None:
             since = min([item.deadline - item.timeout for item in items])
             server = self._connection.address
@@ -335,7 +401,9 @@ class KeyedProducer:
             OutcomeUnknownError: it may be stored, and a repeat might not be known as one any more.
             HoldfastError: refused.
         """
-        window = queue.window or await self._look_up(queue, last.deadline)
+        if not queue.window:  # forgotten between the halves of a refused call
+            await self._look_up(queue, last.deadline)
+        window = queue.window
         backoff = self._connection.backoff()
         tries = Tries()
         until = last.deadline
@@ -348,7 +416,7 @@ class KeyedProducer:
             if not error.retriable and not isinstance(error, InternalError):
                 raise error
             if isinstance(error, OverloadedError):
-                self.pauses.refused(error)
+                queue.lane.pauses.refused(error)
                 if self._fails_at_once and not tries.uncertain:
                     raise error
             if tries.uncertain:
@@ -369,8 +437,8 @@ class KeyedProducer:
                     f"{error.message}"
                 )
 
-    async def _look_up(self, queue: _Queue, deadline: float) -> float:
-        """Seconds for which the topic remembers keys.
+    async def _look_up(self, queue: _Queue, deadline: float) -> int:
+        """Note for how long the topic remembers keys, and return its priority.
 
         Brokers that do not know keys would pass over them: their topics have no such window.
 
@@ -387,23 +455,23 @@ class KeyedProducer:
                 metadata={"field": "idempotency_key", "topic": queue.topic},
             )
         queue.window = found.limits.idempotency_ttl_ms / 1000
-        return queue.window
+        return found.limits.priority
 
     # -- settling ------------------------------------------------------------------
 
-    def _fail(self, items: Sequence[_Item], error: HoldfastError) -> None:
+    def _fail(self, queue: _Queue, items: Sequence[_Item], error: HoldfastError) -> None:
         for item in items:
-            self._settled(item)
+            self._settled(queue, item)
             if not item.future.done():
                 item.future.set_exception(error)
         self._make_room()
 
-    def _settled(self, item: _Item) -> None:
-        self._buffered -= item.size
+    def _settled(self, queue: _Queue, item: _Item) -> None:
+        queue.lane.buffered -= item.size
         item.size = 0
 
     def _make_room(self) -> None:
-        if not self._buffered:
+        if not self.buffered:
             leftovers().release(self)
         waiting, self._room = self._room, deque()
         for future in waiting:

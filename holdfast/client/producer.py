@@ -252,9 +252,11 @@ class Producer:
             part = contents[cut]
             size = sum(map(len, part)) + RECORD_OVERHEAD * len(part)
             if self._batcher.buffered + size > self._batcher.max_buffered:
-                await self._wait_room(size, deadline)
+                await self._wait_room(size, deadline, topic)
             if queue is not self._batcher.topics.get(topic):
                 queue = await self._topic(topic, deadline)
+            if self._fails_at_once:
+                self._check_refusal(topic)
             self._batcher.add_columns(
                 queue,
                 part,
@@ -472,9 +474,11 @@ class Producer:
 
     # -- room ----------------------------------------------------------------------------
 
-    async def _wait_room(self, size: int, deadline: float) -> None:
+    async def _wait_room(self, size: int, deadline: float, topic: str | None = None) -> None:
         batcher = self._batcher
         while batcher.buffered and batcher.buffered + size > batcher.max_buffered:
+            if self._fails_at_once and topic is not None:
+                self._check_refusal(topic)
             future = self._loop.create_future()
             self._room.append(future)
             try:

@@ -50,7 +50,7 @@ class Session:
 
     def health(self) -> ClientHealth:
         """See ``Client.health``."""
-        pauses = [self.keyed.pauses, *[producer.pauses for producer in self.producers.all]]
+        pauses = [*self.keyed.pauses, *[producer.pauses for producer in self.producers.all]]
         return ClientHealth(
             buffered_bytes=self.producers.buffered + self.keyed.buffered,
             waiting_records=self.producers.waiting + self.keyed.waiting,

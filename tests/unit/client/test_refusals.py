@@ -175,3 +175,20 @@ async def test_a_broker_that_fails_is_left_for_another() -> None:
         assert bus.health().circuit_openings >= 1
         assert bus.health().retries >= 2
         assert cluster.values("t") == [[b"0"]]
+
+
+async def test_many_records_wait_for_the_buffer_but_not_for_a_broker_that_refuses() -> None:
+    async with (
+        FakeCluster(1) as cluster,
+        holdfast.connect(
+            cluster.endpoints, when_refused="fail", max_buffered_bytes=1000, batch_bytes=500
+        ) as bus,
+    ):
+        await bus.create_topic("t")
+        values = [bytes(200)] * 20
+        assert (await bus.publish_many("t", values)).count == 20
+        cluster.refusals["t"] = refusal("t", retry_after_ms=30_000)
+        with pytest.raises(QuotaExceededError) as caught:
+            await bus.publish_many("t", values, timeout=10)
+        assert caught.value.retry_after_ms > 0
+        assert bus.health().waiting_records == 0
