@@ -223,6 +223,19 @@ async def test_members_of_a_plain_group_read_their_own_topics_from_their_own_sta
                 assert taken == [b"0", b"1", b"2", b"new in c"]
 
 
+async def test_a_member_that_adds_a_topic_to_its_group_may_start_at_the_end(tmp_path: Path) -> None:
+    """The leader may read the new definition before it hears that its own proposal of it was stored."""
+    async with single(tmp_path) as node, holdfast.connect(node.broker.client_address) as bus:
+        for topic in "abcdefgh":
+            await node.create(topic)
+            await node.publish([b"old"], topic=topic)
+            events: asyncio.Queue[Any] = asyncio.Queue()
+            bus.subscribe(topic, "g", initial="latest", on_event=events.put_nowait)
+            while not (starts := getattr(await events.get(), "partitions", None)):
+                pass
+            assert starts == {(topic, 0): 1}
+
+
 async def test_the_initial_position_is_kept_even_when_nothing_is_acked(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         await node.create()

@@ -193,7 +193,8 @@ class Proposing:
         state = self._state
         topic = state.topics[key[0]]
         definition, late = state.definition, bool(state.topics_seen)
-        for session in state.members.sessions.values():
+        # The stream that added the topic is still queued if the rows were read before its answer came.
+        for session in (*state.members.sessions.values(), *self._admission.queue.waiting):
             if session.hello.definition is None and topic.name in session.hello.topics:
                 # The member that names a topic chooses where the group starts in it.
                 definition, late = starting_at(definition, session.hello.start), False
