@@ -199,8 +199,8 @@ class MemberStream(GroupStream):
         if self._going:
             yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=self._going))
             self._going = []
-        # A Leave pauses, too. An idle member can wait for that, unless records that it is sent would be lost.
-        idle = self._waits_to_leave and not settles and not handed.settled_before
+        # A Leave pauses, too: a member can wait for that until it is sent records.
+        idle = self._waits_to_leave and not settles
         if self._paused_there != self._paused and not (self._leaving or idle):
             self._paused_there = self._paused
             yield bus_pb2.SubscribeRequest(pause=bus_pb2.PauseRequest(paused=self._paused_there))

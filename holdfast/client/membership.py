@@ -387,24 +387,31 @@ class Membership(MemberStream):
             return
         try:
             if self._failure is None:
+                handed = self._handed
+                idle = not (handed.open or handed.unconfirmed or handed.settled_before)
                 self.pause()
                 self._ending = True
                 self._give_back()
                 await self.settled()
                 if self.by_place:
                     return
-                await self._leave()
+                await self._leave(in_turn=idle)
         finally:
             await self.abandon()
 
-    async def _leave(self) -> None:
+    async def _leave(self, *, in_turn: bool) -> None:
         """Send a Leave when the client's throttle allows it, and wait until the broker ends the stream.
 
         After a Leave, other members get the partitions without waiting for this one to come back.
+
+
+        Args:
+            in_turn: wait for others of this client that leave. Not for a member whose records others wait
+                for, nor for one that would lose what it is sent meanwhile (at most once).
         """
         until = self._loop.time() + self._timeout
         self._waits_to_leave = True
-        async with self._connection.leaving.slot(self._timeout / 2):
+        async with self._connection.leaving.slot(self._timeout / 2 if in_turn else 0):
             self._leaving = True
             self._flush_now.set()
             await asyncio.wait([self._runner], timeout=until - self._loop.time())
