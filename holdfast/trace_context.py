@@ -45,4 +45,4 @@ def sampled_context(headers: Iterable[tuple[str, bytes]]) -> TraceContext | None
 def trace_id_of(headers: Iterable[tuple[str, bytes]]) -> str:
     """Return the id of a record's trace, sampled or not; empty: it has none."""
     parent = dict(headers).get(TRACEPARENT, b"")
-    return parent[3:35].decode("ascii", "replace") if len(parent) >= _LENGTH else ""
+    return parent[3:35].decode() if len(parent) >= _LENGTH and parent[3:35].isalnum() else ""

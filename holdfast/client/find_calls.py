@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 from holdfast.client.group_calls import GroupCalls
 from holdfast.client.groups import FoundRecord
-from holdfast.client.inputs import to_whole
+from holdfast.client.inputs import to_key, to_whole
 from holdfast.client.positions import Place
 from holdfast.client.reading_calls import ReadingCalls
 from holdfast.errors import InvalidArgumentError
@@ -35,7 +35,7 @@ class FindCalls(ReadingCalls, GroupCalls):
         Args:
             trace_id: up to 32 hexadecimal digits; Jaeger leaves out leading zeros.
             start: as in ``replay``, but a time is that of the append; None: an hour ago.
-            limit: the search ends after so many records.
+            limit: the search ends after so many records; of several partitions, not always the oldest.
             timeout: of each call to a broker, in seconds.
 
         Raises:
@@ -46,7 +46,7 @@ class FindCalls(ReadingCalls, GroupCalls):
             raise InvalidArgumentError("give either key or trace_id", metadata={"field": "key"})
         if to_whole(limit, "limit") < 1:
             raise InvalidArgumentError("limit must be at least 1", metadata={"field": "limit"})
-        wanted = key.encode() if isinstance(key, str) else key
+        wanted = None if key is None else to_key(key)
         trace = None if trace_id is None else _to_trace_id(trace_id)
         if start is None:
             start = datetime.now(UTC) - timedelta(hours=1)

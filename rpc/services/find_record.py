@@ -93,17 +93,17 @@ class FindRecordService:
         fill_place(answer.place, place)
         answer.append_time_us = 0 if record is None else record.append_time_us
         trail = RecordTrail(self._store, self._bridge, self._clock, place, record, timeout / 2)
-        maybe_dead: dict[TopicRow, list[groups_pb2.RecordInGroup]] = {}
+        maybe_dead: dict[TopicRow, list[tuple[groups_pb2.RecordInGroup, int]]] = {}
         for at in range(0, len(names), _STEP):
             with self._store.read() as reader:
                 for name in names[at : at + _STEP]:
-                    found = find(reader, name, place, record, self._clock.wall_us())
+                    found = find(reader, name, place, record)
                     if found is None:
                         continue
                     each = answer.groups.add(group=name)
                     self._fill(each, place, found)
                     if found.dead_topic is not None:
-                        maybe_dead.setdefault(found.dead_topic, []).append(each)
+                        maybe_dead.setdefault(found.dead_topic, []).append((each, found.created_us))
             await asyncio.sleep(0)
         for dead_topic, those in maybe_dead.items():
             await trail.follow(dead_topic, those)

@@ -44,8 +44,12 @@ class RecordTrail:
         self._record = record
         self._until = clock.monotonic() + seconds
 
-    async def follow(self, dead: TopicRow, groups: list[groups_pb2.RecordInGroup]) -> None:
-        """Mark the record as dead in those of these groups that have a letter of it in this topic."""
+    async def follow(self, dead: TopicRow, groups: list[tuple[groups_pb2.RecordInGroup, int]]) -> None:
+        """Mark the record as dead in those of these groups that have a letter of it in this topic.
+
+        Args:
+            groups: each with the time of its creation; older letters are of a deleted group of that name.
+        """
         searches = letter_searches(dead, self._place, self._record)
         latest: dict[str, Found] = {}
         for search in searches:
@@ -55,8 +59,8 @@ class RecordTrail:
                 letter = letters.read(hit.record)
                 latest[letter.death.group] = Found(hit.partition, hit.offset, hit.append_time_us, letter)
         is_whole = all(search.done for search in searches)
-        for each in groups:
-            if each.group in latest:
+        for each, created_us in groups:
+            if each.group in latest and latest[each.group].dead_us >= created_us:
                 await self._mark_dead(each, dead, latest[each.group])
             elif not is_whole:
                 each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT

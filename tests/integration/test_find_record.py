@@ -161,7 +161,16 @@ async def test_the_command_follows_a_redriven_event(bus, tmp_path):
     assert "parking parked" in event
     assert "other done" in event
     assert "deathly done" in copy
-    assert "other settled handlers skip it" in copy
+    assert "other settled it was redriven for another group" in copy
+
+
+async def test_the_letter_of_a_deleted_group_does_not_count_for_a_new_one(bus):
+    while (await bus.group("deathly")).members:
+        pass
+    await bus.delete_group("deathly")
+    await bus.put_group("deathly", DEATHLY)
+    await consume(bus, "deathly")
+    assert (await stage(bus, "deathly")).stage == "done"
 
 
 async def test_a_discarded_letter_has_no_copy(bus):
@@ -196,6 +205,8 @@ async def test_a_record_before_the_start_of_a_group_has_a_caveat(bus, start):
 async def test_a_dead_letter_that_is_gone_leaves_a_caveat(bus):
     await bus.update_topic("t.dead", retention_ms=1)
     assert (await until(bus, "deathly", "done")).caveat == "dead letters removed"
+    await bus.update_topic("t.dead", retention_ms=86_400_000)
+    assert (await stage(bus, "deathly")).caveat == "dead letters removed"
     await bus.publish("t", b"later", key=b"ada")
     await consume(bus, "deathly")
     assert (await stage(bus, "deathly", 1)).caveat is None
@@ -229,7 +240,13 @@ async def test_programs_find_records_by_key_and_trace(bus):
     assert [each.offset for each in await bus.find_records("t", key="ada")] == [0, 2]
     assert [each.offset for each in await bus.find_records("t", key=b"ada", limit=1)] == [0]
     assert [each.offset for each in await bus.find_records("t", trace_id="ABC")] == [1]
-    for wrong in ({}, {"key": "a", "trace_id": "1"}, {"trace_id": "00-ab"}, {"key": "a", "limit": 0}):
+    for wrong in (
+        {},
+        {"key": 17},
+        {"key": "a", "trace_id": "1"},
+        {"trace_id": "00-ab"},
+        {"key": "a", "limit": 0},
+    ):
         with pytest.raises(InvalidArgumentError):
             await bus.find_records("t", **wrong)
 

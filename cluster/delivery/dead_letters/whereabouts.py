@@ -45,12 +45,14 @@ class Whereabouts(NamedTuple):
     Attributes:
         retry: the record failed, and waits or is parked.
         dead_topic: where the dead letter of a settled record would be.
+        created_us: when the group was made.
         caveat: why a settled record without a dead letter may not have been handled.
     """
 
     settled: bool
     retry: RetryRow | None = None
     dead_topic: TopicRow | None = None
+    created_us: int = 0
     caveat: groups_pb2.RecordCaveat = groups_pb2.RECORD_CAVEAT_UNSPECIFIED
 
 
@@ -67,9 +69,7 @@ def read_record(reader: Reader, place: Place) -> StoredRecord | None:
     return StoredRecord(place, row.append_time_us, letters.column(batch, place.offset - row.base_offset))
 
 
-def find(
-    reader: Reader, group: str, place: Place, record: StoredRecord | None, now_us: int
-) -> Whereabouts | None:
+def find(reader: Reader, group: str, place: Place, record: StoredRecord | None) -> Whereabouts | None:
     """Read the state of a record in a group; None: the group does not read its partition.
 
     Args:
@@ -95,9 +95,9 @@ def find(
         caveat = groups_pb2.RECORD_CAVEAT_FOR_ANOTHER_GROUP
     elif _is_before_start(definition, created_us, record):
         caveat = groups_pb2.RECORD_CAVEAT_BEFORE_START
-    elif definition.dead_letter_topic and _lacks_letters(reader, dead, record, created_us, now_us):
+    elif definition.dead_letter_topic and _lacks_letters(reader, dead, record, created_us):
         caveat = groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED
-    return Whereabouts(settled=True, dead_topic=dead, caveat=caveat)
+    return Whereabouts(settled=True, dead_topic=dead, created_us=created_us, caveat=caveat)
 
 
 def letter_searches(dead: TopicRow, place: Place, record: StoredRecord | None) -> list[Search]:
@@ -132,9 +132,7 @@ def _is_before_start(definition: Definition, created_us: int, record: StoredReco
     return record.record.timestamp_us < definition.start_us
 
 
-def _lacks_letters(
-    reader: Reader, dead: TopicRow | None, record: StoredRecord, created_us: int, now_us: int
-) -> bool:
+def _lacks_letters(reader: Reader, dead: TopicRow | None, record: StoredRecord, created_us: int) -> bool:
     """Tell whether dead letters may be gone that a group made after it could first have had a record."""
     since_us = max(record.append_time_us, created_us)
     if dead is None or dead.created_at_us > since_us:
@@ -142,7 +140,5 @@ def _lacks_letters(
     number = letters.partition_of(record.record, record.place.partition, dead.partitions)
     state = partitions.read_state(reader, dead.id, number)
     if state is None or not state.start_offset or state.last_append_us < since_us:
-        return False
-    if not dead.retention_bytes and now_us - since_us < dead.retention_ms * 1_000:
         return False
     return partitions.offset_at_time(reader, dead.id, number, since_us, "append") == state.start_offset

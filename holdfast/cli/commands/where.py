@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 #: Events of one key or trace that are shown.
 _MOST = 20
 _CAVEATS = {
-    "before start": "the group started after it, and had it only if it was sent back",
-    "for another group": "handlers skip it: it was redriven for another group",
+    "before start": "it may have been skipped: it is older than the group's start",
+    "for another group": "it was redriven for another group: handlers skip it, other members do not",
     "record removed": "retention may have removed it before the group had it",
     "dead letters removed": "it may be dead: the dead-letter topic does not reach back so far",
     "search timed out": "it may be dead: the search timed out, try `holdfast dead-letter list`",
@@ -61,7 +61,7 @@ def where(
             topic, key=key, trace_id=trace, start=begin, limit=_MOST, timeout=timeout
         )
         if len(found) == _MOST:
-            note(f"the first {_MOST} events; --since shows later ones")
+            note(f"the search ended after {_MOST} events; Client.find_records(limit=…) finds more")
         return found
 
     found = with_client(endpoints, look)
@@ -125,8 +125,7 @@ def _details(each: holdfast.RecordInGroup) -> str:
         topic, partition, offset = each.redriven_as
         parts.append(f"its copy is {topic} {partition}:{offset}")
     elif each.taken_off:
-        unknown = f"which was redriven or discarded ({each.caveat})"
-        parts.append(unknown if each.caveat else "which was discarded, or redriven to another topic")
+        parts.append(f"which was redriven or discarded ({each.caveat or 'no copy found in this topic'})")
     elif each.caveat is not None:
         parts.append(_CAVEATS[each.caveat])
     return "; ".join(parts)
