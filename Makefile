@@ -28,6 +28,9 @@ $(VENV)/.flights: $(READY)
 demo: $(VENV)/.flights ## three brokers, a real event stream, a killed leader, nothing lost
 	@$(BIN)/python -m holdfast.chaos.demo
 
+# Tests start many processes. Without cached bytecode, each of them compiles all that it imports.
+unexport PYTHONDONTWRITEBYTECODE
+
 test: check ## all checks, then all tests; some of them again on secure brokers
 	$(BIN)/python -m pytest -n $(JOBS) $(PYTEST_ARGS)
 	$(if $(PYTEST_ARGS),,$(BIN)/python -m pytest --secure -n $(JOBS) $(SECURE_SAMPLE))
