@@ -62,7 +62,7 @@ class Report(msgspec.Struct):
         failed: records that their callers gave up: they may be stored or not.
         turned_away: records that failed at once, because there was no room; nothing was stored.
         refusals, retries: as the clients of the library count them.
-        received: records that members of groups were given.
+        received, received_at: records that members of groups were given; when the last one came.
         subscriptions, disconnections: members that were connected in the end; how often one was cut off.
         silence: the longest one of a member's stream, in heartbeat intervals.
     """
@@ -74,6 +74,7 @@ class Report(msgspec.Struct):
     refusals: int = 0
     retries: int = 0
     received: int = 0
+    received_at: float = 0.0
     subscriptions: int = 0
     disconnections: int = 0
     silence: float = 0.0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import AsyncExitStack
 
 import holdfast
@@ -66,6 +67,7 @@ class Subscribers:
         async with subscription:
             while records := await subscription.take(_TAKE):
                 self._report.received += len(records)
+                self._report.received_at = time.monotonic()
                 for record in records:
                     subscription.ack(record)
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Literal
 
 from holdfast.chaos.crowd.plan import Plan, Report
+from holdfast.chaos.drills.critical_probe import CriticalProbe
 from holdfast.chaos.drills.crowds import Crowds, latency_ms, rate_of, steady_acks, steady_time
 from holdfast.chaos.drills.gauges import Gauges
 from holdfast.chaos.drills.scene import Scene
@@ -34,6 +35,7 @@ _CRITICAL_MS, _CRITICAL_MOST_MS = 1_000, 5_000
 _LEFT = 0.9
 #: The slowest hundredth of admitted publishes takes at most so many times as long as with the calm load.
 _SLOWER = 3.0
+_GROUPS_BEHIND = 20
 
 
 class Overload(UnderLoad):
@@ -50,30 +52,67 @@ class Overload(UnderLoad):
         for priority in _PRIORITIES:
             await bus.create_topic(f"crowd-{priority}", partitions=4, priority=priority)
         idle = max(scene.target.memory(node) for node in scene.target.nodes) / _MIB
-        fitting = await crowds.run(*_plans(scene, "fitting", _FITS, _FITTING_SECONDS))
-        best = rate_of(fitting)
-        rate = _CALM * best / (len(_PRIORITIES) * _CLIENTS)
-        calm = await crowds.run(*_plans(scene, "calm", _TOO_MANY, _CALM_SECONDS, rate=rate))
-        began = scene.now()
-        async with watched(gauges):
-            with scene.fault("overload", "brokers", "ten times what fits", recovers=False):
-                reports = await crowds.run(*_plans(scene, "flood", _TOO_MANY, _SECONDS))
-                # What waits in a client has not been admitted: these clients let nothing wait.
-                admitted = await crowds.run(
-                    *_plans(scene, "admitted", _TOO_MANY, _CALM_SECONDS, when_refused="fail")
-                )
-        everything = [*fitting, *calm, *reports, *admitted]
-        crowds.plot(everything)
-        critical = [ack for ack in scene.load.acks if ack[0] >= began]
-        begun, ended = (moment - crowds.zero() for moment in steady_time(reports))
-        _check_critical(scene, gauges, critical, [ack for ack in critical if begun <= ack[0] < ended])
-        _check_throughput(scene, gauges, best, reports)
-        _check_latency(scene, gauges, calm, admitted)
-        _check_order(scene, *reports)
+        probe = CriticalProbe(scene)
+        async with watched(gauges), probe.running():
+            everything = await _flood(scene, crowds, gauges)
+            await _catch_up(scene, crowds)
+        _check_probe(scene, gauges, probe)
         gauges.check_memory(idle + _SLACK * _allowed_bytes(len(_PRIORITIES) * _CLIENTS) / _MIB)
         gauges.check_answers()
         gauges.check_elections()
         await crowds.judge(everything)
+
+
+async def _flood(scene: Scene, crowds: Crowds, gauges: Gauges) -> list[Report]:
+    """Compare loads that fit with ten times as much, and return the reports of all crowds."""
+    fitting = await crowds.run(*_plans(scene, "fitting", _FITS, _FITTING_SECONDS))
+    # As many records under way, in the flood's large publishes: the flood has ten times these clients.
+    few = await crowds.run(*_plans(scene, "few", _TOO_MANY, _FITTING_SECONDS, clients=_CLIENTS // 10))
+    best = max(rate_of(fitting), rate_of(few))
+    rate = _CALM * best / (len(_PRIORITIES) * _CLIENTS)
+    # What waits in a client has not been admitted: crowds whose latencies are compared let nothing wait.
+    calm = await crowds.run(*_plans(scene, "calm", _TOO_MANY, _CALM_SECONDS, rate=rate, when_refused="fail"))
+    began = scene.now()
+    with scene.fault("overload", "brokers", "ten times what fits", recovers=False):
+        reports = await crowds.run(*_plans(scene, "flood", _TOO_MANY, _SECONDS))
+        admitted = await crowds.run(*_plans(scene, "admitted", _TOO_MANY, _CALM_SECONDS, when_refused="fail"))
+    everything = [*fitting, *few, *calm, *reports, *admitted]
+    crowds.plot(everything)
+    critical = [ack for ack in scene.load.acks if ack[0] >= began]
+    begun, ended = (moment - crowds.zero() for moment in steady_time(reports))
+    _check_critical(scene, gauges, critical, [ack for ack in critical if begun <= ack[0] < ended])
+    _check_throughput(scene, gauges, best, reports)
+    _check_latency(scene, gauges, calm, admitted)
+    _check_order(scene, *reports)
+    return everything
+
+
+async def _catch_up(scene: Scene, crowds: Crowds) -> None:
+    """Have new groups read the flood's records as fast as they can."""
+    plan = Plan(
+        name="behind",
+        endpoints=list(scene.target.endpoints.values()),
+        topic="crowd-normal",
+        clients=_GROUPS_BEHIND,
+        groups=_GROUPS_BEHIND,
+        under_way=0,
+        seconds=_SECONDS,
+    )
+    with scene.fault("backlog", "brokers", f"{_GROUPS_BEHIND} groups catch up", recovers=False):
+        (report,) = await crowds.run(plan)
+    scene.facts["caught_up"] = report.received
+    scene.require(report.received > 0, "groups-catch-up", "no record of the backlog was delivered")
+
+
+def _check_probe(scene: Scene, gauges: Gauges, probe: CriticalProbe) -> None:
+    for name, times in (("delivery", probe.deliveries), ("transaction", probe.transactions)):
+        slow, slowest = latency_ms(times), latency_ms(times, 1.0)
+        scene.facts |= {f"{name}_p99_ms": round(slow), f"{name}_most_ms": round(slowest)}
+        scene.require(
+            bool(times) and slowest <= _CRITICAL_MOST_MS,
+            f"critical-{name}-goes-on",
+            f"the slowest of {len(times)} took {slowest:.0f} ms; {gauges.others()}",
+        )
 
 
 def _allowed_bytes(streams: int) -> int:
@@ -89,6 +128,7 @@ def _plans(
     under_way: int,
     seconds: float,
     *,
+    clients: int = _CLIENTS,
     rate: float = 0.0,
     when_refused: Literal["wait", "fail"] = "wait",
 ) -> list[Plan]:
@@ -97,7 +137,7 @@ def _plans(
             name=f"{name}-{priority}",
             endpoints=list(scene.target.endpoints.values()),
             topic=f"crowd-{priority}",
-            clients=_CLIENTS,
+            clients=clients,
             under_way=1,
             together=under_way,
             value_bytes=_BYTES,
@@ -136,6 +176,7 @@ def _check_throughput(scene: Scene, gauges: Gauges, best: float, reports: Sequen
 
 def _check_latency(scene: Scene, gauges: Gauges, calm: Sequence[Report], admitted: Sequence[Report]) -> None:
     before, after = latency_ms(steady_acks(calm)), latency_ms(steady_acks(admitted))
+    scene.facts["calm_per_s"] = round(rate_of(calm))
     scene.facts |= {"calm_p99_ms": round(before), "admitted_p99_ms": round(after)}
     scene.require(
         after <= _SLOWER * before,
@@ -153,7 +194,7 @@ def _check_order(scene: Scene, normal: Report, bulk: Report) -> None:
     ]
     scene.facts |= dict(zip(_PRIORITIES, counts, strict=True))
     scene.require(
-        counts[1] <= 1.25 * counts[0],
+        counts[1] <= counts[0] / 2,
         "bulk-makes-way",
         f"{counts[1]} bulk records were stored in the time of {counts[0]} normal ones",
     )

@@ -62,14 +62,19 @@ class ReconnectStorm(UnderLoad):
         }
         away = _CROWDS * _CLIENTS - len(served)
         slowest = max(served.values(), default=0.0)
-        received = sum(report.received for report in reports)
+        members = sum(report.subscriptions for report in reports)
+        silent = [report.plan.name for report in reports if report.received_at - zero < killed + _BACK_S]
         scene.facts |= {"clients_back_s": round(slowest, 2), "elections": gauges.elections()}
         scene.require(
             not away and slowest <= _BACK_S,
             "every-client-comes-back",
             f"{away} did not, and the last of the others after {slowest:.1f} s; {gauges.others()}",
         )
-        scene.require(received > 0, "groups-go-on", "no member of any group was given a record")
+        scene.require(
+            members == _CROWDS * _CLIENTS and not silent,
+            "groups-go-on",
+            f"{members} members came back; crowds that got no records in the end: {silent}",
+        )
         gauges.check_answers(within=_BACK_S)
         gauges.check_elections(most=1)
         await crowds.judge(reports)

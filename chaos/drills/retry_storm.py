@@ -15,6 +15,8 @@ _SECONDS = 18.0
 _BEFORE, _STOPPED = 3.0, 3.0
 #: All is as before the fault this long after it.
 _RECOVERY = 4.0
+#: The share of the earlier rate that counts as that: rates over two seconds differ by a fifth.
+_RECOVERED = 0.8
 _CLIENTS = 15
 #: What a client of the library has saved up before the fault.
 _SAVED = 100
@@ -86,7 +88,7 @@ class RetryStorm(UnderLoad):
         }
         scene.require(reports[0].retries > 0, "storm-there-is", "no call was repeated")
         scene.require(
-            after >= before / 2,
+            after >= _RECOVERED * before,
             "storm-ends",
             f"{before:.0f} records/s before, {after:.0f} from {_RECOVERY:g} s after it on; {gauges.others()}",
         )

@@ -106,7 +106,8 @@ async def _push_back(scene: Scene, crowds: Crowds) -> None:
     scene.curves.append(Curve("records that the slow group is behind", {_GROUP: backlog}, bound=_LIMIT))
     most = max((behind for _, behind in backlog), default=0.0)
     late = [moment for moment in stored if moment > stored[-1] - _SECONDS / 3] if stored else []
-    scene.facts |= {"most_behind": round(most), "paced_to": round(len(late) / (_SECONDS / 3))}
+    pace = len(late) / (_SECONDS / 3)
+    scene.facts |= {"most_behind": round(most), "paced_to": round(pace), "refusals": report.refusals}
     scene.require(
         most >= _LIMIT / 2,
         "backlog-is-reached",
@@ -116,7 +117,11 @@ async def _push_back(scene: Scene, crowds: Crowds) -> None:
     scene.require(
         most <= 1.5 * _LIMIT, "backlog-is-bounded", f"{most:.0f} records behind; the limit is {_LIMIT}"
     )
-    scene.require(bool(late), "producers-go-on", "nothing was stored in the last third of the time")
+    scene.require(
+        _PACE / 2 <= pace <= 1.5 * _PACE and report.refusals <= _PRODUCERS,
+        "producers-are-paced",
+        f"{pace:.0f} records/s in the last third of the time, and {report.refusals} refusals",
+    )
     await crowds.judge(reports)
 
 

@@ -222,7 +222,8 @@ def test_a_peer_is_let_in_once_there_is_a_descriptor_for_it(caplog: pytest.LogCa
     assert short.refused == 2
     assert b.seen == [PeerConnected("a", "client-of-a")]
     assert [r.message for r in caplog.records if r.levelno >= logging.WARNING] == [
-        "no new links to other brokers for now: Too many open files; check the limit of open files (ulimit -n)"
+        "no new links to other brokers for now: Too many open files; "
+        "check the limit of open files (ulimit -n)"
     ]
     a.transport.close()
     transport.close()
