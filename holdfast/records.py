@@ -249,7 +249,11 @@ class BatchCutter:
     def __init__(self, batch: DecodedBatch) -> None:
         make, whole = records_pb2.Records, batch._records
         #: Values and keys as they are on the wire, and where those of each record begin.
-        self._columns = [(make(values=batch.values).SerializeToString(), _starts(batch.values))]
+        self._columns = [
+            (make(values=batch.values).SerializeToString(), _starts(batch.values))
+            if batch._column is None
+            else batch._column.encoded()
+        ]
         if batch.has_keys:
             self._columns.append((make(keys=batch.keys).SerializeToString(), _starts(batch.keys)))
         self._base = make(base_timestamp_us=whole.base_timestamp_us).SerializeToString()

@@ -131,6 +131,9 @@ class ValueColumn(Protocol):
     def sizes(self) -> list[int]:
         """Bytes of each."""
 
+    def encoded(self) -> tuple[bytes, Sequence[int]]:
+        """Return the bytes that hold the column, where each entry begins, and where the last one ends."""
+
 
 class _Even:
     """Values of one size: each after a head of the same few bytes."""
@@ -149,6 +152,9 @@ class _Even:
 
     def sizes(self) -> list[int]:
         return [self._size] * self._count
+
+    def encoded(self) -> tuple[bytes, Sequence[int]]:
+        return self._data, range(0, self.end + 1, self._head + self._size)
 
 
 @lru_cache(maxsize=64)
@@ -174,6 +180,9 @@ class _Uneven:
 
     def sizes(self) -> list[int]:
         return list(map(int.__sub__, self._ends, self._starts))
+
+    def encoded(self) -> tuple[bytes, Sequence[int]]:
+        return self._data, [0, *self._ends]
 
 
 def find_values(data: bytes, count: int) -> ValueColumn | None:

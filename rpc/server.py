@@ -44,6 +44,8 @@ OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.server_handshake_timeout_ms", 10_000),
     # Without a call, by default for ever. Clients of gRPC leave by themselves after half an hour.
     ("grpc.max_connection_idle_ms", 3_600_000),
+    # Statistics for a debugging service that nobody serves here: a few percent of a bare round trip.
+    ("grpc.enable_channelz", 0),
 )
 
 #: What a broker with too much to do answers all the same. Members send acks and heartbeats over open streams.

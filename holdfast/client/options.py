@@ -41,6 +41,8 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.dns_min_time_between_resolutions_ms", 1000),
     # Clients of one process must not share the state of failed connections.
     ("grpc.use_local_subchannel_pool", 1),
+    # Statistics for a debugging service that nobody serves here: a few percent of a bare round trip.
+    ("grpc.enable_channelz", 0),
 )
 
 

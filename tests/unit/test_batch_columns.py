@@ -43,6 +43,14 @@ def test_a_cut_has_the_records_of_its_range(rows, data) -> None:
     assert list(found) == rows[first:end]
 
 
+@pytest.mark.parametrize("step", [0, 1], ids=["even", "uneven"])
+@pytest.mark.parametrize(("first", "end"), [(0, 1), (3, 7), (9, 10)])
+def test_values_that_are_read_in_place_are_cut_in_place(step, first, end) -> None:
+    values = [bytes([index]) * (5_000 + step * index) for index in range(10)]
+    cut = BatchCutter(decode_batch(encode_batch(values, [b"key"] * 10))).cut(first, end)
+    assert decode_batch(cut).values == values[first:end]
+
+
 def test_a_long_batch_keeps_the_headers_of_each_record() -> None:
     headers = [(("n", b"%d" % (index // 2)),) for index in range(20_000)]
     batch = decode_batch(encode_batch([b""] * len(headers), None, None, headers))
