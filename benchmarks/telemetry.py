@@ -13,6 +13,7 @@ import asyncio
 import gc
 import json
 import logging
+import math
 import os
 import statistics
 import subprocess
@@ -22,6 +23,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -75,15 +77,15 @@ async def publish_in_spans(bus: holdfast.Client, count: int) -> None:
         await asyncio.gather(*futures)
 
 
-async def serve_requests(bus: holdfast.Client, count: int) -> None:
+async def serve_requests(bus: holdfast.Client, count: int, at_once: int = REQUESTS) -> None:
     """Publish as a web application does: each request has a span, and waits for the acknowledgement."""
 
     async def requests() -> None:
-        for _ in range(count // REQUESTS):
+        for _ in range(count // at_once):
             with TRACER.start_as_current_span("request"):
                 await bus.publish("t", VALUE)
 
-    await asyncio.gather(*[requests() for _ in range(REQUESTS)])
+    await asyncio.gather(*[requests() for _ in range(at_once)])
 
 
 async def bare_spans(bus: holdfast.Client, count: int) -> None:
@@ -121,8 +123,9 @@ async def handle(bus: holdfast.Client, count: int) -> None:
 
 
 FLOOR = "bare spans"
-WORK: dict[str, tuple[Callable[[holdfast.Client, int], Awaitable[None]], int]] = {
+WORK: dict[str, tuple[Callable[[holdfast.Client, int], Awaitable[None]], float]] = {
     "publish": (publish, 4),
+    "publish in single requests": (partial(serve_requests, at_once=1), 0.02),
     "publish in requests": (serve_requests, 1),
     "publish in spans": (publish_in_spans, 4),
     "publish_many": (publish_many, 20),
@@ -241,13 +244,13 @@ def main() -> None:
         for name, (_, times) in WORK.items():
             if given.only not in ("", name):
                 continue
+            count = math.ceil(given.records * times)
             if name == FLOOR:
-                costs = [within.measure(name, given.records * times).time for _ in range(given.rounds)]
+                costs = [within.measure(name, count).time for _ in range(given.rounds)]
                 print(f"{name}: OpenTelemetry's SDK alone takes {statistics.median(costs):.2f} µs a record")
                 continue
             found: list[tuple[Cost, Cost]] = []
             for round_ in range(given.rounds + 1):
-                count = given.records * times
                 if round_ % 2:
                     off, on = without.measure(name, count), within.measure(name, count)
                 else:
