@@ -196,6 +196,15 @@ class Broker:
         finally:
             unlisten()
 
+    async def wait_level(self) -> None:
+        """Return when a new cluster has reached its feature level; an upgrade is not waited for.
+
+        Raises:
+            HoldfastError: no leader has confirmed the level.
+        """
+        assert self._services is not None
+        await self._services.level.wait()
+
     async def stop(self) -> None:
         """Refuse new calls, finish those in flight, end streams, stop the engine, close the data."""
         if self._stopped:

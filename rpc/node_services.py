@@ -9,13 +9,13 @@ import grpc
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.ports import Clock, EventSink
 from holdfast.rpc.access.audit import Auditor, Trail
-from holdfast.rpc.access.level import FeatureLevel
 from holdfast.rpc.access.policy import EVERYTHING, Permissions, Policy
 from holdfast.rpc.access.refusals import Refusals
 from holdfast.rpc.admission import Admission
 from holdfast.rpc.backlog import Backlogs
 from holdfast.rpc.bridge import EngineBridge
 from holdfast.rpc.egress import Egress
+from holdfast.rpc.feature_level import FeatureLevel
 from holdfast.rpc.leader_jobs import LeaderJobs
 from holdfast.rpc.leader_waits import LeaderWaits
 from holdfast.rpc.load_shedding import LoadShedder
@@ -79,7 +79,8 @@ class NodeServices:
         limits = settings.limits
         logged = logged_events or events
         is_secure = bool(settings.tls.cert) or settings.auth.required
-        level = FeatureLevel(
+        #: Waits for the feature level of a new cluster.
+        self.level = level = FeatureLevel(
             store, lambda: engine.status().level, lambda: bridge.barrier(limits.default_deadline_ms / 1000)
         )
         trail = Trail(store, clock, settings.node_id, level)
@@ -172,7 +173,7 @@ class NodeServices:
             ).handlers(),
             topics.TopicsService(store, bridge, cache, permissions, auditor, level).handlers(timeout),
             groups.GroupsService(
-                store, bridge, cache, clock, limits.max_record_bytes, permissions, auditor
+                store, bridge, cache, clock, limits.max_record_bytes, permissions, auditor, level
             ).handlers(timeout),
             group_retries.GroupRetriesService(store, bridge, clock, auditor).handlers(timeout),
             FindRecordService(

@@ -43,6 +43,7 @@ async def embedded_broker(
         overrides = {"data_dir": str(data_dir), "listen": "127.0.0.1:0", **(settings or {})}
         broker = await stack.enter_async_context(Broker(load(env={}, overrides=overrides)))
         await broker.wait_ready()
+        await broker.wait_level()
         yield broker.client_address
 
 

@@ -18,8 +18,8 @@ from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.records import encode_batch
 from holdfast.rpc.access.caller import CALLER, Caller
-from holdfast.rpc.access.level import FeatureLevel
 from holdfast.rpc.bridge import EngineBridge, Outcome
+from holdfast.rpc.feature_level import FeatureLevel
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
 

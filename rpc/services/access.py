@@ -14,9 +14,9 @@ from holdfast.errors import NoLeaderError
 from holdfast.identities import check_identity
 from holdfast.rpc.access.audit import AuditEvent, Auditor
 from holdfast.rpc.access.caller import CALLER
-from holdfast.rpc.access.level import FeatureLevel
 from holdfast.rpc.access.policy import ADMINISTER, CLUSTER, WRITE_TRAIL, Action, Need, Policy, refusal
 from holdfast.rpc.bridge import EngineBridge
+from holdfast.rpc.feature_level import FeatureLevel
 from holdfast.rpc.services.handlers import unary
 from holdfast.rpc.status import invalid
 from holdfast.storage import journal, topics

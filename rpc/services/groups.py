@@ -27,6 +27,7 @@ from holdfast.rpc.access.audit import AuditEvent, Auditor
 from holdfast.rpc.access.consuming import to_define
 from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
 from holdfast.rpc.bridge import EngineBridge
+from holdfast.rpc.feature_level import FeatureLevel
 from holdfast.rpc.services.handlers import unary
 from holdfast.rpc.services.topic_cache import TopicCache, unknown_topic
 from holdfast.rpc.status import invalid
@@ -59,7 +60,9 @@ class GroupsService:
         max_record_bytes: int,
         permissions: Permissions = EVERYTHING,
         auditor: Auditor | None = None,
+        level: FeatureLevel | None = None,
     ) -> None:
+        self._level = level
         self._auditor = auditor or Auditor(bridge)
         self._store = store
         self._permissions = permissions
@@ -99,6 +102,8 @@ class GroupsService:
             raise invalid("definition", "a group needs a definition: at least its topics or patterns")
         definition = group_definition.check(request.definition)
         await self._permissions.demand(to_define(self._permissions, request.name, definition))
+        if definition.fair_by and self._level is not None:
+            await self._level.wait()
         await self._bridge.barrier(timeout)
         with self._store.read() as reader:
             group_definition.check_level(definition, applied_level(reader))

@@ -6,8 +6,8 @@ import grpc
 
 from holdfast.cluster.state.quotas import check_level, read_quotas
 from holdfast.rpc.access.audit import AuditEvent, Auditor
-from holdfast.rpc.access.level import FeatureLevel
 from holdfast.rpc.bridge import EngineBridge
+from holdfast.rpc.feature_level import FeatureLevel
 from holdfast.rpc.services.handlers import unary
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2, quotas_pb2

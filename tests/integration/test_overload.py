@@ -51,6 +51,7 @@ async def running(tmp_path):
         single(tmp_path, limits={"default_deadline_ms": 200}) as (broker, client),
         holdfast.connect(broker.client_address) as bus,
     ):
+        await broker.wait_level()
         await client.publish(b"first")
         yield broker._services, client, bus
 
@@ -153,3 +154,13 @@ async def test_a_broker_sets_up_its_queues_and_bounds(tmp_path, monkeypatch):
         async with asyncio.timeout(30):
             while not broker._services.shedder._queue().entries:  # the log's waits reach the shedder
                 await client.publish(b"x")
+
+
+async def test_a_cluster_that_has_just_started_keeps_priorities_and_fair_groups(tmp_path):
+    async with single(tmp_path / "a") as (broker, _), holdfast.connect(broker.client_address) as bus:
+        assert (await bus.create_topic("urgent", priority="critical")).priority == "critical"
+    async with single(tmp_path / "b") as (broker, _), holdfast.connect(broker.client_address) as bus:
+        group = await bus.create_group(
+            "g", holdfast.GroupDefinition(topics=["t"], ordering="key", fair_by="key")
+        )
+        assert group.definition.fair_by == "key"

@@ -460,7 +460,7 @@ class LiveGroups:
         if self.groups.get(group.name) is not group:
             return
         if group.state.outdated:
-            cut = UnavailableError(f"group {group.name!r} has another fair_by now; join it again")
+            cut = UnavailableError(f"group {group.name!r} {group.state.outdated}; join it again")
             group = self._replace(group, cut, now)
         if group.waits_for_rows:
             self._unread[group.name] = group

@@ -20,6 +20,7 @@ from holdfast.cluster.delivery.log.group_rows import (
 )
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settling.settling import Settling
+from holdfast.cluster.state.backlog_limits import from_stored
 from holdfast.errors import (
     FencedError,
     HoldfastError,
@@ -100,8 +101,8 @@ class Loading:
                 except (UnknownTopicError, LimitExceededError) as error:
                     found = error
         self.wanted_at = None
-        if self._outdates(rows):
-            state.outdated = True
+        state.outdated = self._outdates(rows, {} if isinstance(found, HoldfastError) else found)
+        if state.outdated:
             return
         state.defined = rows is not None and rows.definition is not None
         if rows is None or rows.definition is None:
@@ -123,11 +124,19 @@ class Loading:
             self._admission.close(state.broken)
         state.rebalance_due = True
 
-    def _outdates(self, rows: GroupRows | None) -> bool:
-        """Tell whether ``fair_by`` has changed, so that the group's flows have to be rebuilt."""
-        known = self.state.defined and len(self.state.partitions.by_key) > 0
+    def _outdates(self, rows: GroupRows | None, topics: dict[int, TopicRow]) -> str:
+        """Return the change for which the group has to be rebuilt; empty: there is none."""
+        state = self.state
+        # Brokers apply a backlog limit only to groups whose members they find in the rows.
+        if state.unstored is not None and any(
+            limit.group == state.name for topic in topics.values() for limit in from_stored(topic.backlog)
+        ):
+            return "has a backlog limit now"
+        known = state.defined and len(state.partitions.by_key) > 0
         wanted = None if rows is None else rows.definition
-        return known and wanted is not None and wanted.fair_by != self.state.definition.fair_by
+        if known and wanted is not None and wanted.fair_by != state.definition.fair_by:
+            return "has another fair_by now"
+        return ""
 
     def _read_group(self, reader: Reader) -> GroupRows | None:
         """Read the group's rows, overlaid with those that cannot be stored yet."""

@@ -39,7 +39,7 @@ class GroupState:
             an earlier one handed them.
         rebalance_due: owners or members may have to change.
         throughput: records that members settle in a second.
-        outdated: it was redefined so that its flows have to be of another kind; ``LiveGroups`` rebuilds it.
+        outdated: the change for which ``LiveGroups`` has to rebuild it; empty: there is none.
     """
 
     def __init__(self, name: str, context: GroupContext) -> None:
@@ -61,7 +61,7 @@ class GroupState:
         self.members = Members(context.settings.rejoin)
         self.rebalance = Rebalance(name, self.members, context.settings.handover, self.read_by)
         self.rebalance_due = False
-        self.outdated = False
+        self.outdated = ""
         self.throughput = Throughput()
 
     @property

@@ -20,6 +20,7 @@ from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import Completed
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.machine import StateMachine
@@ -77,6 +78,8 @@ class World:
         self.counts: dict[str, int] = {}
         self.values: dict[Place, bytes] = {}
         self.term = 0
+        #: The feature level that groups are told.
+        self.level = LATEST
         self.show_at_once = True
         for name, number in ({"t": 3} if topics is None else topics).items():
             self.create(name, number)
@@ -171,6 +174,7 @@ class World:
             letters=DeadLetterMaker(cache),
             emit=self.events.append,
             visible=self.index,
+            level=lambda: self.level,
             damaged=self.damage.append,
         )
         self.leader = LiveGroups(self.term, context, lambda: self.now)

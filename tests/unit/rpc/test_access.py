@@ -28,10 +28,10 @@ from holdfast.errors import (
 from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
 from holdfast.rpc.access.caller import CALLER, NOBODY, Caller, Port, as_told, at_port
 from holdfast.rpc.access.identify import Identifier, passed_on
-from holdfast.rpc.access.level import FeatureLevel
 from holdfast.rpc.access.policy import ADMINISTER, Need, Policy, refusal
 from holdfast.rpc.access.refusals import Refusals
 from holdfast.rpc.access.tokens import TokenBook
+from holdfast.rpc.feature_level import FeatureLevel
 from holdfast.rpc.services.access import AccessService
 from holdfast.rpc.settings import Auth, Tls
 from holdfast.storage import configuration
@@ -296,7 +296,7 @@ async def test_long_details_are_left_out_of_the_trail_but_grants_are_not() -> No
 
 
 async def test_an_upgrade_is_waited_for_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("holdfast.rpc.access.level._RISES_S", 0.1)
+    monkeypatch.setattr("holdfast.rpc.feature_level._RISES_S", 0.1)
     engine, looks = rpc_fakes.make_engine(), []
 
     def status() -> LevelStatus:
@@ -326,7 +326,7 @@ async def test_callers_with_short_deadlines_do_not_begin_to_wait_anew(
             raise TimeoutError
 
     monkeypatch.setattr(
-        "holdfast.rpc.access.level.asyncio", SimpleNamespace(sleep=sleep, get_running_loop=lambda: clock)
+        "holdfast.rpc.feature_level.asyncio", SimpleNamespace(sleep=sleep, get_running_loop=lambda: clock)
     )
     clock = SimpleNamespace(time=lambda: now)
     level = level_of(rpc_fakes.make_engine(), lambda: LevelStatus(2, 3))

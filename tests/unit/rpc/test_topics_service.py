@@ -128,7 +128,10 @@ async def test_few_topics_are_deleted_at_a_time() -> None:
         assert not (await service.list_topics(topics_pb2.ListTopicsRequest(), 5)).topics
 
 
-async def test_limits_of_a_later_level_wait_for_a_cluster_that_has_just_begun() -> None:
+@pytest.mark.parametrize(
+    "limits", [{"backlog": [{"group": "g", "max_records": 1}]}, {"priority": "PRIORITY_CRITICAL"}]
+)
+async def test_limits_of_a_later_level_wait_for_a_cluster_that_has_just_begun(limits) -> None:
     engine = make_engine()
     waited = []
 
@@ -141,7 +144,7 @@ async def test_limits_of_a_later_level_wait_for_a_cluster_that_has_just_begun() 
     await service.create_topic(create("plain"), 5)
     assert not waited
     request = create("limited")
-    request.limits.backlog.add(group="g", max_records=1)
+    request.limits.CopyFrom(topics_pb2.TopicLimits(**limits))
     with pytest.raises(FailedPreconditionError, match="feature level 3"):
         await service.create_topic(request, 5)
     assert waited

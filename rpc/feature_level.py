@@ -1,4 +1,4 @@
-"""The feature level that grants and the audit trail need."""
+"""Waits for feature level 3, which a new cluster reaches a moment after its start."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _LOOK_S = 0.05
 
 
 class FeatureLevel:
-    """Whether the cluster keeps grants and a trail.
+    """Tells whether the cluster keeps grants, quotas, priorities and the other rows of level 3.
 
     Args:
         status: how the level stands, as this node sees it.
