@@ -134,6 +134,8 @@ class Proposing:
                 state.unstored = state.unstored or UnstoredRows(state.definition)
                 state.unstored.definition = check(wanted.definition)
                 self._loading.load(now)
+                if state.outdated:
+                    return  # the definition was not taken: the newcomer joins the rebuilt group
                 has = state.definition
             else:
                 break

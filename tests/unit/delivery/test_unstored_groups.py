@@ -49,3 +49,14 @@ def test_the_backlog_limit_of_another_group_ends_no_stream():
     world, client = upgraded()
     limit_backlog(world, "other")
     assert (client.error, len(client.handed)) == (None, 2)
+
+
+def test_a_newcomer_may_add_a_topic_that_limits_the_group():
+    world, first = upgraded()
+    world.create("u", backlog=[{"group": GROUP, "max_records": 1}])
+    second = Client(world, "n", plain=True, topics=["u"])
+    world.run()
+    first.connect()
+    second.connect()
+    world.advance(1)
+    assert world.members() == ["m", "n"]
