@@ -108,11 +108,10 @@ class NodeServices:
             lambda: engine.status().queue,
             logged,
         )
-        gate = PublishGate(
-            self.shedder,
-            self.backlogs,
-            Quotas(store, bridge, limits.max_inflight_calls // 4, limits.max_inflight_bytes // 4, logged),
+        counted = Quotas(
+            store, bridge, limits.max_inflight_calls // 4, limits.max_inflight_bytes // 4, logged
         )
+        gate = PublishGate(self.shedder, self.backlogs, counted)
         self.publish = PublishService(
             bridge, cache, encoder, self.admission, limits, events, permissions, gate
         )
@@ -144,9 +143,12 @@ class NodeServices:
             egress=egress,
             permissions=permissions,
             auditor=auditor,
+            level=level,
         )
         self.transact.sessions = self.subscribe
-        receive = ReceiveService(store, bridge, self.leader, bounds, self.subscribe.coordinate, permissions)
+        receive = ReceiveService(
+            store, bridge, self.leader, bounds, self.subscribe.coordinate, permissions, level
+        )
         maintenance = settings.maintenance
         self.leader_jobs = LeaderJobs(
             store,
@@ -183,7 +185,7 @@ class NodeServices:
             group_lag.GroupLagService(store, bridge, clock, permissions=permissions).handlers(timeout),
             info.handlers(timeout),
             access.AccessService(store, bridge, self.policy, auditor, level).handlers(timeout),
-            quotas.QuotaService(store, bridge, auditor, level).handlers(timeout),
+            quotas.QuotaService(store, bridge, auditor, level, counted).handlers(timeout),
             BackupService(store, bridge, topology, egress, version, clock, events).handlers(),
         )
 

@@ -59,14 +59,13 @@ class PublishGate:
         now = asyncio.get_running_loop().time
         until = now() + timeout
         quotas = self.quotas if self.quotas is not None and self.quotas.exist else None
-        pause_ms = total = counted = 0
+        pause_ms = total = 0
+        if quotas is not None:
+            named = [(topic.name, size) for topic, size in parts]
+            pause_ms = await quotas.admit(named, priority, timeout, refuse=refuse)
         try:
             for topic, size in parts:
                 total += size
-                if quotas is not None:
-                    asked = await quotas.admit(topic.name, size, priority, until - now(), refuse=refuse)
-                    pause_ms = max(pause_ms, asked)
-                    counted += 1
                 if topic.backlog and self._backlogs is not None:
                     asked = await self._backlogs.admit(topic, size, until - now(), takes_refusals=refuse)
                     pause_ms = max(pause_ms, asked)
@@ -74,8 +73,7 @@ class PublishGate:
                 await self._shedder.wait(total, priority, until - now(), refuse=refuse, own=own)
         except BaseException:
             if quotas is not None:
-                for topic, size in parts[:counted]:
-                    quotas.give_back(topic.name, size)
+                quotas.give_back(named)
             raise
         return pause_ms
 

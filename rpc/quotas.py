@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from holdfast.cluster.ports import EventSink
@@ -34,6 +34,9 @@ LONGEST_S = 30.0
 _MOST_BUCKETS = 10_000
 _READ_S = 10.0
 _STREAM_PAUSE_MS = 1_000
+
+#: The topics of a request, each with its bytes.
+Parts = Sequence[tuple[str, int]]
 
 
 class Bucket:
@@ -95,11 +98,17 @@ class Quotas:
             self._read_soon()
         return bool(self._quotas)
 
-    async def admit(self, topic: str, size: int, priority: Priority, timeout: float, *, refuse: bool) -> int:
-        """Count a publish; the milliseconds for which its caller should pause.
+    async def catch_up(self) -> None:
+        """Return when publishes are counted by the quotas that this broker has stored."""
+        self._read_soon()
+        assert self._reading is not None
+        await asyncio.shield(self._reading)
+
+    async def admit(self, parts: Parts, priority: Priority, timeout: float, *, refuse: bool) -> int:
+        """Count a request, and return the milliseconds for which its caller should pause.
 
         Args:
-            size: of the request, in bytes.
+            parts: judged together, so that none is refused for what another one uses.
             timeout: seconds for which the call may be held.
             refuse: the caller understands refusals.
 
@@ -108,9 +117,10 @@ class Quotas:
         """
         identity = CALLER.get().identity
         now = asyncio.get_running_loop().time()
-        costs = list(self._costs(identity, topic, size))
+        costs = list(self._costs(identity, parts))
         if not costs:
             return 0
+        size = sum(size for _, size in parts)
         used, scope = max((bucket.used(now), name) for bucket, _, name in costs)
         late = used - BURST_S
         if late >= 0 and (refuse or not self._may_hold(size, late, timeout)):
@@ -126,9 +136,9 @@ class Quotas:
         most = max(bucket.used(now) for bucket, _, _ in costs)
         return round(max(0.0, most - _FREE_S) * 1000)
 
-    def give_back(self, topic: str, size: int) -> None:
+    def give_back(self, parts: Parts) -> None:
         """Count a publish no longer that was refused after ``admit``, by somebody else."""
-        for bucket, seconds, _ in self._costs(CALLER.get().identity, topic, size):
+        for bucket, seconds, _ in self._costs(CALLER.get().identity, parts):
             bucket.full_at -= min(seconds, LONGEST_S)
 
     @contextmanager
@@ -154,9 +164,9 @@ class Quotas:
             if not self._streams[identity]:
                 del self._streams[identity]
 
-    def _costs(self, identity: str, topic: str, size: int) -> Iterator[tuple[Bucket, float, str]]:
-        """What a publish uses of each quota that counts for it, in seconds, and the topic that it is for."""
-        for name in ("", topic):
+    def _costs(self, identity: str, parts: Parts) -> Iterator[tuple[Bucket, float, str]]:
+        """Yield what each part uses of each quota that counts for it, in seconds, with the quota's topic."""
+        for name, size in ((name, size) for topic, size in parts for name in ("", topic)):
             quota = self._find(identity, name)
             if quota is None:
                 continue

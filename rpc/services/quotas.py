@@ -8,6 +8,7 @@ from holdfast.cluster.state.quotas import check_level, read_quotas
 from holdfast.rpc.access.audit import AuditEvent, Auditor
 from holdfast.rpc.bridge import EngineBridge
 from holdfast.rpc.feature_level import FeatureLevel
+from holdfast.rpc.quotas import Quotas
 from holdfast.rpc.services.handlers import unary
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2, quotas_pb2
@@ -20,9 +21,13 @@ class QuotaService:
 
     Args:
         level: of the cluster.
+        quotas: counts the publishes at this broker.
     """
 
-    def __init__(self, store: Store, bridge: EngineBridge, auditor: Auditor, level: FeatureLevel) -> None:
+    def __init__(
+        self, store: Store, bridge: EngineBridge, auditor: Auditor, level: FeatureLevel, quotas: Quotas
+    ) -> None:
+        self._quotas = quotas
         self._store = store
         self._bridge = bridge
         self._auditor = auditor
@@ -77,3 +82,4 @@ class QuotaService:
         target = f"identity:{op.quota.identity}"
         event = AuditEvent(action, target, op.quota)
         await self._auditor.submit(event, log_pb2.Op(change_quota=op), timeout)
+        await self._quotas.catch_up()

@@ -17,6 +17,7 @@ from holdfast.errors import DeadlineExceededError, HoldfastError, OverloadedErro
 from holdfast.rpc.access.consuming import to_consume
 from holdfast.rpc.access.policy import EVERYTHING, HELD, Need, Permissions
 from holdfast.rpc.bridge import EngineBridge
+from holdfast.rpc.feature_level import FeatureLevel
 from holdfast.rpc.services.group_host import GroupHost
 from holdfast.rpc.services.handlers import Req, Unary
 from holdfast.rpc.services.leader_call import LeaderCall
@@ -51,7 +52,9 @@ class ReceiveService:
         settings: DeliverySettings,
         host: Callable[[], GroupHost],
         permissions: Permissions = EVERYTHING,
+        level: FeatureLevel | None = None,
     ) -> None:
+        self._level = level
         self._permissions = permissions
         self._store = store
         self._bridge = bridge
@@ -105,6 +108,8 @@ class ReceiveService:
             raise invalid("request_id", f"the request_id has more than {MAX_REQUEST_ID} characters")
         loop = asyncio.get_running_loop()
         until = loop.time() + max(0.0, min(request.wait_ms / 1000, timeout - _WAY_BACK_S))
+        if request.definition.fair_by and self._level is not None:
+            await self._level.wait()
         receivers = await self._receivers(request.group)
         if self._permissions.required:
             wanted = request.definition if request.HasField("definition") else None

@@ -36,6 +36,7 @@ from holdfast.rpc.access.identify import FORWARDED
 from holdfast.rpc.access.policy import EVERYTHING, HELD, Need, Permissions
 from holdfast.rpc.bridge import EngineBridge
 from holdfast.rpc.egress import Egress, EgressStream
+from holdfast.rpc.feature_level import FeatureLevel
 from holdfast.rpc.services.broker_channels import ChannelFactory, insecure_channel
 from holdfast.rpc.services.group_host import GroupHost, SessionClaim
 from holdfast.rpc.services.handlers import Context, parse
@@ -78,7 +79,9 @@ class SubscribeService:
         group_emit: EventSink | None = None,
         permissions: Permissions = EVERYTHING,
         auditor: Auditor | None = None,
+        level: FeatureLevel | None = None,
     ) -> None:
+        self._level = level
         self._auditor = auditor
         self._permissions = permissions
         self._store = store
@@ -202,6 +205,8 @@ class SubscribeService:
             start, max_credits=settings.max_credits, max_topics=settings.max_topics_per_member
         )
         hello = replace(hello, caller=CALLER.get())
+        if start.definition.fair_by and self._level is not None:
+            await self._level.wait()
         # Everything the leaders before this one committed must be visible.
         await self._bridge.barrier(settings.call_timeout)
         if self._permissions.required:

@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
+import threading
 
 import grpc
 import pytest
 
 import holdfast
 from holdfast.chaos import released
+from holdfast.cluster.raft.upkeep import Upkeep
 from holdfast.errors import InvalidArgumentError
 from holdfast.priorities import Priority
 from holdfast.rpc import call_intake, server
+from holdfast.rpc.feature_level import FeatureLevel
 from holdfast.rpc.settings import Limits
 from holdfast.v1 import bus_pb2, records_pb2
 
@@ -59,12 +62,19 @@ async def running(tmp_path):
 async def test_a_transaction_that_only_publishes_uses_the_quota(running):
     _, client, bus = running
     await bus.set_quota((await bus.check_access()).identity, bytes_per_second=1_000)
-    await client.publish(b"after this the broker has read the quota")
     large = transaction("t", size=100_000)
     await client.bus.Transact(large, timeout=20)
     assert (await refusal(client.bus.Transact(transaction("t"))))[0] == "QUOTA_EXCEEDED"
     await client.replay()  # the first one is applied
     assert (await client.bus.Transact(large)).repeated_call, "what was done is not refused"
+
+
+async def test_no_topic_of_a_transaction_is_refused_for_the_quota_that_another_one_uses(running):
+    _, client, bus = running
+    await bus.create_topic("audit")
+    await bus.set_quota((await bus.check_access()).identity, bytes_per_second=1_000)
+    await client.bus.Transact(transaction("t", "audit", size=100_000), timeout=20)
+    assert (await refusal(client.bus.Transact(transaction("audit"))))[0] == "QUOTA_EXCEEDED"
 
 
 async def test_a_quota_of_zero_is_refused(running):
@@ -156,11 +166,37 @@ async def test_a_broker_sets_up_its_queues_and_bounds(tmp_path, monkeypatch):
                 await client.publish(b"x")
 
 
-async def test_a_cluster_that_has_just_started_keeps_priorities_and_fair_groups(tmp_path):
-    async with single(tmp_path / "a") as (broker, _), holdfast.connect(broker.client_address) as bus:
-        assert (await bus.create_topic("urgent", priority="critical")).priority == "critical"
-    async with single(tmp_path / "b") as (broker, _), holdfast.connect(broker.client_address) as bus:
-        group = await bus.create_group(
-            "g", holdfast.GroupDefinition(topics=["t"], ordering="key", fair_by="key")
-        )
-        assert group.definition.fair_by == "key"
+FAIR = holdfast.GroupDefinition(topics=["t"], ordering="key", fair_by="key")
+
+
+async def create_critical_topic(bus, client):
+    assert (await bus.create_topic("urgent", priority="critical")).priority == "critical"
+
+
+async def create_fair_group(bus, client):
+    assert (await bus.create_group("g", FAIR)).definition.fair_by == "key"
+
+
+async def join_fair_group(bus, client):
+    async with bus.join("g", FAIR) as member:
+        await anext(aiter(member))
+
+
+async def receive_of_fair_group(bus, client):
+    definition = {"topics": ["t"], "ordering": "ORDERING_KEY", "fair_by": "key"}
+    request = bus_pb2.ReceiveRequest(group="g", wait_ms=60_000, definition=definition)
+    assert (await client.bus.Receive(request)).records
+
+
+@pytest.mark.not_with_secure("grants wait for the feature level")
+@pytest.mark.parametrize(
+    "call", [create_critical_topic, create_fair_group, join_fair_group, receive_of_fair_group]
+)
+async def test_calls_wait_for_the_feature_level_of_a_new_cluster(tmp_path, monkeypatch, call):
+    """The level is held back until the call waits for it."""
+    awaited, wait, is_new = threading.Event(), FeatureLevel.wait, Upkeep._is_new
+    monkeypatch.setattr(FeatureLevel, "wait", lambda level: awaited.set() or wait(level))
+    monkeypatch.setattr(Upkeep, "_is_new", lambda upkeep, level: awaited.is_set() and is_new(upkeep, level))
+    async with single(tmp_path) as (broker, client), holdfast.connect(broker.client_address) as bus:
+        await client.publish(b"x")
+        await call(bus, client)

@@ -226,6 +226,7 @@ async def test_members_of_a_plain_group_read_their_own_topics_from_their_own_sta
 async def test_a_member_that_adds_a_topic_to_its_group_may_start_at_the_end(tmp_path: Path) -> None:
     """The leader may read the new definition before it hears that its own proposal of it was stored."""
     async with single(tmp_path) as node, holdfast.connect(node.broker.client_address) as bus:
+        await node.broker.wait_level()  # below it the definition is not proposed
         for topic in "abcdefgh":
             await node.create(topic)
             await node.publish([b"old"], topic=topic)

@@ -56,7 +56,7 @@ def run(work: Work, *given: quotas_pb2.Quota, max_calls: int = 10) -> float:
 
 
 async def publish(quotas: Quotas, topic: str = "t", size: int = 100, *, refuse: bool = True) -> int:
-    return await quotas.admit(topic, size, Priority.NORMAL, 10, refuse=refuse)
+    return await quotas.admit([(topic, size)], Priority.NORMAL, 10, refuse=refuse)
 
 
 def test_first_a_hint_then_a_refusal() -> None:
