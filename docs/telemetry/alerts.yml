@@ -12,7 +12,8 @@ groups:
 
       - alert: HoldfastNoLeader
         expr: max(holdfast_leader) < 1 or absent(holdfast_leader)
-        for: 15s
+        # Two scrapes: one can be too early after a start, or fall into an election.
+        for: 30s
         labels: {severity: critical}
         annotations:
           summary: 'No broker leads: nothing is published or delivered'
@@ -125,7 +126,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Records of group {{ $labels.group }} became dead letters'
-          description: 'List them with: holdfast dead-letter list TOPIC'
+          description: '"holdfast group describe {{ $labels.group }}" names its dead-letter topic. List them with: holdfast dead-letter list DEAD_TOPIC'
 
       - alert: HoldfastDeadLettersWait
         # A new leader shows them after a moment: that must not begin the day anew.

@@ -1,6 +1,7 @@
 # Prometheus, Grafana and Jaeger beside the three brokers:
 #   docker compose -f docker-compose.yml -f docs/telemetry/compose.yml up -d --build
 # Grafana: http://127.0.0.1:3000 (dashboard "Holdfast"), Prometheus: 9090, Jaeger: 16686.
+# Programs send their spans to http://127.0.0.1:4317. Alerts: http://127.0.0.1:9090/alerts; nobody is notified.
 # Paths are relative to the folder of docker-compose.yml.
 x-telemetry: &telemetry
   HOLDFAST_TELEMETRY_ENABLED: "true"
@@ -37,3 +38,5 @@ services:
     image: jaegertracing/all-in-one:1.62.0
     restart: unless-stopped
     ports: ["127.0.0.1:16686:16686", "127.0.0.1:4317:4317"]
+    # Jaeger keeps traces in memory, by default without a limit.
+    command: ["--memory.max-traces=100000"]

@@ -64,6 +64,7 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         },
         {"HoldfastNoLeader"},
     ),
+    "the new leader is not scraped yet": ({'holdfast_leader{instance="n1"}': "1x478 0 0"}, set()),
     "a broker is cut off": ({'holdfast_has_leader{instance="n2"}': "0x480"}, {"HoldfastBrokerCutOff"}),
     "no room": ({'holdfast_storage_writable{instance="n1"}': "0x480"}, {"HoldfastStorageFull"}),
     "a dead letter before the group's first scrape": (
@@ -193,6 +194,40 @@ def test_queries_of_the_dashboard_parse(tmp_path: Path) -> None:
 
 
 @needs_promtool
+@pytest.mark.parametrize(
+    ("title", "legend", "labels", "value"),
+    [
+        ("Brokers down or without a leader", "down", "{}", 1),
+        ("Brokers down or without a leader", "without a leader", "{}", 0),
+        ("Refused calls per second", "all", "{}", 0),
+        # With the leader's name in it, each change of leader would begin another line.
+        ("Largest topics", "{{topic}}", '{topic="t"}', 500),
+    ],
+)
+def test_panels_after_the_leader_was_killed(
+    title: str, legend: str, labels: str, value: int, tmp_path: Path
+) -> None:
+    stored = {
+        'up{job="holdfast",instance="n1"}': "1 0 0",
+        'up{job="holdfast",instance="n2"}': "1 1 1",
+        'holdfast_has_leader{instance="n1"}': "1 stale",
+        'holdfast_has_leader{instance="n2"}': "1 1 1",
+        'holdfast_topic_bytes{instance="n1",topic="t"}': "400 stale",
+        'holdfast_topic_bytes{instance="n2",topic="t"}': "_ 500 500",
+    }
+    (panel,) = (each for each in json.loads(DASHBOARD.read_text())["panels"] if each["title"] == title)
+    (query,) = (each["expr"] for each in panel["targets"] if each["legendFormat"] == legend)
+    shown = {
+        "expr": query.replace("$__rate_interval", "1m"),
+        "eval_time": "30s",
+        "exp_samples": [{"labels": labels, "value": value}],
+    }
+    series = [{"series": name, "values": values} for name, values in stored.items()]
+    test = {"interval": "15s", "input_series": series, "promql_expr_test": [shown]}
+    _promtool("test", tmp_path, {"evaluation_interval": "15s", "tests": [test]})
+
+
+@needs_promtool
 @pytest.mark.parametrize("trouble", TROUBLE)
 def test_alerts_fire_when_they_should(trouble: str, tmp_path: Path) -> None:
     changed, alerts = TROUBLE[trouble]
@@ -243,6 +278,7 @@ def test_the_compose_file_names_files_and_settings_that_exist() -> None:
     telemetry = load(env=settings).telemetry
     assert telemetry.enabled
     assert not telemetry.otlp_metrics, "Jaeger takes no metrics"
+    assert "--memory.max-traces=" in compose, "Jaeger would fill the memory"
     port = telemetry.prometheus.rpartition(":")[2]
     targets = re.findall(r"(n\d):(\d+)", (DOCS / "telemetry" / "prometheus.yml").read_text())
     assert targets == [(node, port) for node in ("n1", "n2", "n3")]
