@@ -67,7 +67,7 @@ class Receiver:
         self._number = 0
         self._settling: dict[int, asyncio.Future[Sequence[bus_pb2.Refusal]]] = {}
         hello = msgspec.structs.replace(
-            check_start(start, max_credits=0), seat_ms=seat_ms, caller=CALLER.get()
+            check_start(start, max_credits=0), seat_ms=seat_ms, by_calls=True, caller=CALLER.get()
         )
         self.session: Session = host.live.join(hello, self._notify)
 

@@ -92,6 +92,25 @@ async def test_what_fails_comes_again_and_others_wait_for_its_key(tmp_path: Path
         assert list(await worker.receive()) == [b"a2"]
 
 
+async def test_the_records_of_an_expired_answer_come_again_one_at_a_time(tmp_path):
+    """Any of them may have killed the caller, and must not take the others with it."""
+    async with single(tmp_path) as (_, client):
+        for key in (b"a", b"b", b"c"):
+            await publish(client, key, key)
+        definition = bus_pb2.GroupDefinition(
+            topics=["t"], ordering=bus_pb2.ORDERING_KEY, ack_timeout_ms=5_000, retry={"initial_ms": 0}
+        )
+        worker = Worker(client.channel, definition)
+        assert len(await worker.receive()) == 3
+        answers = []
+        while len(answers) < 3:
+            if again := await worker.receive():
+                answers.append(list(again))
+                assert len(again) == 1
+                await worker.settle(*again.values())
+        assert sorted(answers) == [[b"a"], [b"b"], [b"c"]]
+
+
 async def test_callers_share_a_group_with_members(tmp_path: Path) -> None:
     """Two calls have records at once; nobody is given what another one has."""
     async with single(tmp_path) as (_, client):

@@ -202,7 +202,9 @@ class Admission:
         for session in self.timeouts.over(now, definition):
             session.silent = True
             state.keep(session, keeps=False)  # no handover waits for a silent member
-            self.take_back(session, now, expired, _EXPIRED.format(timeout), keep=now)
+            # A lost member's records come again one at a time, so that the one that kills it dies alone.
+            cause = log_pb2.RETRY_CAUSE_LOST if session.hello.by_calls else expired
+            self.take_back(session, now, cause, _EXPIRED.format(timeout), keep=now)
         if longest:
             for session in list(state.members.sessions.values()):
                 through = session.holder.ages.over(now, longest / 1_000)

@@ -52,6 +52,8 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
         prefetch_bytes: see ``Load``; 0: any number.
         welcomed: it was in the group before its stream broke, and accepts changes made since.
         plain: it is neither timed nor charged with failures: its records stay with it while its stream lives.
+        by_calls: it stands for callers of ``Receive``. These settle a delivery as a whole, and have no stream
+            whose end would tell of their death.
         caller: the identity that joins, for the audit record if it defines the group.
     """
 
@@ -71,6 +73,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     lets_go: bool = False
     welcomed: bool = False
     plain: bool = False
+    by_calls: bool = False
     caller: object = None
 
     def reads(self, topic: str) -> bool:

@@ -56,6 +56,7 @@ class Session:
             credits=hello.credits,
             concurrency=hello.concurrency,
             whole_only=not hello.protocol,
+            settles_whole=hello.by_calls,
             load=Load(hello.prefetch_bytes, hello.concurrency),
         )
         self.renewed = now

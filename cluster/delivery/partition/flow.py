@@ -401,6 +401,7 @@ def suspects_of(holder: Holder, flows: Iterable[Flow]) -> dict[PartitionKey, set
     known = list(flows)
     held = [(number, flow.suspected(holder)) for number, flow in enumerate(known)]
     found: dict[PartitionKey, set[int]] = {}
-    for number, offset in in_delivery_order(held, holder.concurrency):
+    begun = holder.in_flight if holder.settles_whole else holder.concurrency
+    for number, offset in in_delivery_order(held, begun):
         found.setdefault(known[number].key, set()).add(offset)
     return found

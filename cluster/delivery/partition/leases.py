@@ -67,6 +67,8 @@ class Holder:
     concurrency: int = 1
     #: It is sent stored batches only: a client of protocol 0.
     whole_only: bool = False
+    #: It settles a delivery as a whole, so any record of it may be to blame when it dies.
+    settles_whole: bool = False
     #: Its stream has ended, or it wants no more.
     gone: bool = False
     #: It stands for a transaction of this member: nothing but its outcome ends its leases.
