@@ -8,6 +8,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/manual"
 )
 
 // retries has gRPC repeat Receive and Settle for about 20 seconds, which outlasts a change of leader.
@@ -23,18 +25,32 @@ var retries = grpc.WithDefaultServiceConfig(`{"methodConfig": [{
 	}
 }]}`)
 
-// connect reaches a broker in plain text or, with HOLDFAST_CA and HOLDFAST_TOKEN_FILE, by TLS and with a token.
-func connect(address string) (*grpc.ClientConn, error) {
+// brokers makes a resolver of addresses with commas between them. gRPC uses the first that answers.
+func brokers(addresses string) grpc.DialOption {
+	var state resolver.State
+	for address := range strings.SplitSeq(addresses, ",") {
+		state.Addresses = append(state.Addresses, resolver.Address{Addr: address, ServerName: address})
+	}
+	list := manual.NewBuilderWithScheme("brokers")
+	list.InitialState(state)
+	return grpc.WithResolvers(list)
+}
+
+// connect reaches brokers in plain text or, with HOLDFAST_CA and HOLDFAST_TOKEN_FILE, by TLS and with a token.
+func connect(addresses string) (*grpc.ClientConn, error) {
+	const target = "brokers:///"
 	ca := os.Getenv("HOLDFAST_CA")
 	if ca == "" {
-		return grpc.NewClient(address, retries, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		return grpc.NewClient(target, brokers(addresses), retries, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	}
 	tls, err := credentials.NewClientTLSFromFile(ca, "")
 	if err != nil {
 		return nil, err
 	}
 	token := tokenFile(os.Getenv("HOLDFAST_TOKEN_FILE"))
-	return grpc.NewClient(address, retries, grpc.WithTransportCredentials(tls), grpc.WithPerRPCCredentials(token))
+	return grpc.NewClient(
+		target, brokers(addresses), retries, grpc.WithTransportCredentials(tls), grpc.WithPerRPCCredentials(token),
+	)
 }
 
 // tokenFile is read for each call, so that a token that is renewed in its file counts at once.

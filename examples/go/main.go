@@ -1,6 +1,6 @@
 // Works off a group by plain calls: no stream, no heartbeats, nothing to keep between two runs.
 //
-//	go run . ADDRESS TOPIC GROUP
+//	go run . ADDRESS[,ADDRESS…] TOPIC GROUP
 //
 // Prints the value of each record. A record whose first try fails comes again; here every first try does.
 package main
@@ -17,8 +17,11 @@ import (
 )
 
 func main() {
-	address, topic, group := os.Args[1], os.Args[2], os.Args[3]
-	bus := holdfastv1.NewEventBusClient(must(connect(address)))
+	if len(os.Args) != 4 {
+		log.Fatal("arguments: ADDRESS[,ADDRESS…] TOPIC GROUP")
+	}
+	addresses, topic, group := os.Args[1], os.Args[2], os.Args[3]
+	bus := holdfastv1.NewEventBusClient(must(connect(addresses)))
 	definition := &holdfastv1.GroupDefinition{
 		Topics:   []string{topic},
 		Ordering: holdfastv1.Ordering_ORDERING_KEY,                // what fails holds up nothing but its key

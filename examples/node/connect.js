@@ -19,6 +19,9 @@ function credentials({ HOLDFAST_CA, HOLDFAST_CERT, HOLDFAST_KEY, HOLDFAST_TOKEN_
   return grpc.credentials.combineChannelCredentials(tls, token);
 }
 
+// Makes a gRPC target of one address, or of several IPv4 addresses with commas: gRPC uses the first that answers.
+const target = (addresses) => (addresses.includes(',') ? `ipv4:${addresses}` : addresses);
+
 // Channel options that have gRPC repeat Receive and Settle for about 20 seconds, which outlasts a change of leader.
 const retries = {
   'grpc.service_config': JSON.stringify({
@@ -33,4 +36,4 @@ const retries = {
   }),
 };
 
-module.exports = { credentials, retries };
+module.exports = { credentials, retries, target };

@@ -1,6 +1,6 @@
 // Works off a group by plain calls: no stream, no heartbeats, nothing to keep between two runs.
 //
-//   node receive.js ADDRESS TOPIC GROUP
+//   node receive.js ADDRESS[,ADDRESS…] TOPIC GROUP
 //
 // Prints the value of each record. A record whose first try fails comes again; here every first try does.
 'use strict';
@@ -10,7 +10,7 @@ const path = require('path');
 const { promisify } = require('util');
 const grpc = require('@grpc/grpc-js');
 const protoLoader = require('@grpc/proto-loader');
-const { credentials, retries } = require('./connect');
+const { credentials, retries, target } = require('./connect');
 
 const proto = protoLoader.loadSync('holdfast/v1/bus.proto', {
   includeDirs: [path.join(__dirname, '..', '..', 'proto')], keepCase: true, longs: Number, enums: String, defaults: true,
@@ -49,8 +49,8 @@ async function consume(bus, request) {
   }
 }
 
-async function main([address, topic, group]) {
-  const bus = new EventBus(address, credentials(), retries);
+async function main([addresses, topic, group]) {
+  const bus = new EventBus(target(addresses), credentials(), retries);
   // By key, what fails holds up nothing but later records of its key. The second try follows at once.
   const definition = { topics: [topic], ordering: 'ORDERING_KEY', retry: { initial_ms: 0 } };
   await consume(bus, { group, max_records: 100, wait_ms: 1000, definition });

@@ -168,12 +168,14 @@ def test_lost_answers_are_retried_and_refusals_reported(tmp_path: Path, receiver
 
 
 @pytest.mark.timeout(700)
-def test_plain_calls_outlast_the_loss_of_the_leader(tmp_path: Path, receiver: list[str]) -> None:
+@pytest.mark.parametrize("asks_leader", [False, True])
+def test_plain_calls_outlast_the_loss_of_the_leader(tmp_path, receiver, asks_leader) -> None:
     with LocalCluster(tmp_path) as cluster:
         publish(cluster)
         leader = cluster.wait_leader()
         follower = next(broker for name, broker in cluster.brokers.items() if name != leader)
-        command = [*receiver, follower.client_address, "t", "g"]
+        asked = [cluster.brokers[leader], follower] if asks_leader else [follower]
+        command = [*receiver, ",".join(broker.client_address for broker in asked), "t", "g"]
         with subprocess.Popen(command, cwd=EXAMPLE, stdout=subprocess.PIPE, text=True) as program:
             assert program.stdout is not None
             first = program.stdout.readline()
