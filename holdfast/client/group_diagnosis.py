@@ -39,7 +39,7 @@ class GroupDiagnosis:
             * "delivery": records are on their way; if it stays so, brokers or the network are too slow.
             * "unknown": the broker is of a later release.
         lag: records that are not settled.
-        waiting: those of them that no member has.
+        waiting: those of them that no handler works on, also in the buffers of busy members.
         handlers: records that all members can work on at once; ``busy``: how many they do.
         records_per_second: settled over the last half minute or so; None: not known.
         seconds_per_record: how long a handler works on a record, on average; None: not known.

@@ -77,8 +77,14 @@ def diagnose(reader: Reader, name: str, group: LiveGroup | None, now: float) -> 
     if found.records_per_second:
         # Little's law: how many are at work is how many come, times how long each takes.
         found.seconds_per_record = work.busy / found.records_per_second
-    found.waiting = max(found.lag - work.in_flight, 0)
-    waiting = {place.key: lags.get(place.key, 0) - _held(place) for place in group.state.partitions}
+    # Records that members have fetched ahead wait, too, unless a free handler is about to take them.
+    queue = group.state.owned or _are_busy(found)
+    prefetched = sum(max(0, it.holder.in_flight - it.holder.concurrency) for it in members) if queue else 0
+    found.waiting = max(found.lag - work.in_flight + prefetched, 0)
+    waiting = {
+        place.key: lags.get(place.key, 0) - (place.leased if prefetched else _held(place))
+        for place in group.state.partitions
+    }
     behind = [place for place in group.state.partitions if waiting[place.key] > 0]
     behind.sort(key=lambda place: -waiting[place.key])
     if found.waiting and behind:
@@ -112,7 +118,8 @@ def _judge_shared(
 ) -> None:
     """Find the bottleneck of a keyed or unordered group, whose members share all partitions."""
     key = _largest_key(behind)
-    if 4 * found.busy < 3 * found.handlers:
+    stamp_us = group.state.context.stamp_us()
+    if not _are_busy(found) or sum(_blocked(place, stamp_us) for place in behind) >= found.waiting:
         limited = _largest_tenant(behind, set(group.state.partitions.limits.waiting))
         causes = [limited, key, *map(_first_that_waits, behind)]
         largest = max((it for it in causes if it is not None), key=lambda it: it.records, default=None)
@@ -132,7 +139,24 @@ def _judge_shared(
         _tell(found, reader, group, most._replace(bottleneck=groups_pb2.BOTTLENECK_WORKERS), behind)
 
 
+def _are_busy(found: groups_pb2.Diagnosis) -> bool:
+    """Tell whether all handlers work, but for those that are between two records."""
+    return 4 * found.busy >= 3 * found.handlers
+
+
 # -- what records wait for ----------------------------------------------------
+
+
+def _blocked(partition: GroupPartition, stamp_us: int) -> int:
+    """Count the records that no worker could take: parked, not due again yet, or behind one of these."""
+    flow = partition.flow
+    rows = ((offset, flow.retrying.get(offset)) for offset in flow.retrying)
+    blocked = {offset for offset, row in rows if row is not None and (row.parked or row.due_us > stamp_us)}
+    if isinstance(flow, KeyedFlow):
+        for queue_id, first in flow.key_queues.waiting.items():
+            if first in blocked:
+                blocked.update(flow.key_queues.queues[queue_id] or ())
+    return len(blocked)
 
 
 def _largest_tenant(behind: list[GroupPartition], among: set[int] | None) -> _Cause | None:

@@ -37,12 +37,32 @@ def group(partitions: int = 1, members: int = 1, credits: int = 1, concurrency: 
 
 
 def test_nothing_waits():
-    world, _ = group(credits=9, ordering=NONE)
+    world, _ = group(credits=9, concurrency=2, ordering=NONE)
     assert cause(world) == "NONE"
     world.publish("t", 0, b"", b"")
     world.run()
     found = look(world)
     assert (found.bottleneck, found.lag, found.waiting) == (Bottleneck.BOTTLENECK_NONE, 2, 0)
+
+
+@pytest.mark.parametrize("ordering", [KEY, NONE, bus_pb2.ORDERING_PARTITION])
+def test_records_wait_in_the_buffer_of_a_busy_member(ordering):
+    world, (client,) = group(partitions=4, credits=1_000, ordering=ordering)
+    for partition in range(4):
+        world.publish("t", partition, *[b"%d" % n for n in range(10)])
+    world.advance(0.1)
+    assert len(client.handed) == 40
+    assert (cause(world), look(world).waiting) == ("WORKERS", 39)
+
+
+@pytest.mark.parametrize(("due", "expected"), [(False, "RECORD"), (True, "WORKERS")])
+def test_more_workers_help_only_with_retries_that_are_due(due, expected):
+    world, (client,) = group(credits=9, ordering=KEY, retry={"initial_ms": 2_000, "max_ms": 2_000})
+    world.publish("t", 0, b"fails", b"runs", b"fails")
+    world.run()
+    client.nack(("t", 0, 0))
+    world.advance(4 if due else 0.1)
+    assert (cause(world), look(world).busy, look(world).waiting) == (expected, 1, 2)
 
 
 def test_no_members():
