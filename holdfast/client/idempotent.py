@@ -38,6 +38,7 @@ from holdfast.errors import (
     OutcomeUnknownError,
     OverloadedError,
     RecordTooLargeError,
+    StorageFullError,
     UnknownTopicError,
 )
 from holdfast.priorities import Priority, parse_priority
@@ -417,8 +418,9 @@ class KeyedProducer:
                 raise error
             if isinstance(error, OverloadedError):
                 queue.lane.pauses.refused(error)
-                if self._fails_at_once and not tries.uncertain:
-                    raise error
+            no_room = isinstance(error, OverloadedError | StorageFullError)
+            if no_room and self._fails_at_once and not tries.uncertain:
+                raise error
             if tries.uncertain:
                 # For so long after the first try that may have been stored, a repeat is known as one.
                 until = min(until, began + window)

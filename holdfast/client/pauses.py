@@ -11,6 +11,8 @@ from holdfast.errors import OverloadedError
 #: refusal also ends the stream for the requests behind it. Seconds.
 _FIRST = 0.05
 _LONGEST = 2.0
+#: A longer hint counts as a refusal for callers that chose to fail at once: their quota is overdrawn.
+_LONG_HINT_MS = 1_000
 #: Timers of event loops may fire so much early, in seconds.
 _EARLY = 0.002
 
@@ -37,7 +39,11 @@ class Pauses:
 
     def hint(self, topic: str, pause_ms: int) -> float:
         """The broker is near a bound: nothing more of the topic leaves for so long; seconds."""
-        return self._pause(topic, longest_wait(pause_ms))
+        wait = self._pause(topic, longest_wait(pause_ms))
+        if pause_ms > _LONG_HINT_MS:
+            asked = f"the broker has asked for a pause of {pause_ms} ms in publishes to topic {topic}"
+            self._refusals[topic] = (self._until[topic], OverloadedError(asked, metadata={"topic": topic}))
+        return wait
 
     def refused(self, error: OverloadedError) -> float:
         """The broker has refused records of a topic, or of all; the seconds until it may be asked again."""

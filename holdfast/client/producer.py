@@ -37,6 +37,7 @@ from holdfast.errors import (
     NoLeaderError,
     OverloadedError,
     PermissionDeniedError,
+    StorageFullError,
     UnauthenticatedError,
     UnavailableError,
 )
@@ -524,6 +525,8 @@ class Producer:
                 self._batcher.on_break()
                 if is_of_stream and isinstance(error, UnauthenticatedError | PermissionDeniedError):
                     self._batcher.refuse_all(error)
+                if self._fails_at_once and isinstance(error, StorageFullError):
+                    self._batcher.refuse("", error)
                 self._make_room()
                 if isinstance(error, ClosedError):
                     self._batcher.fail_all(error)

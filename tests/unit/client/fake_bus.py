@@ -292,6 +292,7 @@ class FakeNode:
                 await fail(context, OutcomeUnknownError("who knows", retry_after_ms=1))
             if fault == "internal, stored":
                 await fail(context, InternalError("oh"))
+            response.pause_ms = cluster.pauses.get(request.topic, 0)
             return response
         finally:
             cluster.under_way -= 1

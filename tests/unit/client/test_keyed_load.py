@@ -98,13 +98,13 @@ class Rig:
 @in_virtual_time
 async def test_a_hint_slows_down_publishes_that_are_awaited_one_at_a_time(when_refused: str) -> None:
     rig = Rig(when_refused=when_refused)
-    rig.pause_ms = 2000
+    rig.pause_ms = 1000
     for number in range(3):
         await rig.publish("orders", b"%d" % number)
-        assert rig.seconds == 2 * number
+        assert rig.seconds == number
     await rig.publish("logs", b"another topic")
     await rig.producer.close()
-    assert rig.seconds == 4
+    assert rig.seconds == 2
 
 
 @pytest.mark.parametrize("end", ["flush", "close"])

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import holdfast
-from holdfast.errors import OverloadedError, PermissionDeniedError, QuotaExceededError
+from holdfast.errors import OverloadedError, PermissionDeniedError, QuotaExceededError, StorageFullError
 
 from .fake_bus import FakeCluster
 
@@ -111,6 +111,24 @@ async def test_a_caller_may_choose_to_fail_at_once(key: str | None) -> None:
         assert (cluster.requests, len(cluster.calls)) == asked
         await bus.publish("free", b"3", idempotency_key=key, timeout=PATIENCE)
         assert cluster.values("full") == [[b"0"]]
+
+
+@pytest.mark.parametrize("key", [None, "once"])
+async def test_a_caller_that_fails_at_once_waits_for_no_long_pause_and_no_full_disk(key):
+    async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints, when_refused="fail") as bus:
+        await bus.create_topic("slow")
+        await bus.create_topic("full")
+        cluster.pauses["slow"] = 60_000
+        await bus.publish("slow", b"0", idempotency_key=key and "first", timeout=PATIENCE)
+        with pytest.raises(OverloadedError, match="pause of 60000 ms") as caught:
+            await bus.publish("slow", b"1", idempotency_key=key)
+        assert caught.value.retry_after_ms > 1_000
+        cluster.refusals["full"] = StorageFullError("no room")
+        with pytest.raises(StorageFullError):
+            await bus.publish("full", b"2", idempotency_key=key)
+        cluster.refusals.clear()
+        await bus.publish("full", b"3", idempotency_key=key, timeout=PATIENCE)
+        assert cluster.values("full") == [[b"3"]]
 
 
 async def test_all_ways_to_publish_fail_at_once() -> None:
