@@ -103,7 +103,7 @@ class ClusterService:
             uptime_seconds=self._clock.monotonic() - self._started,
             data_bytes=usage.used,
             quota_bytes=usage.quota,
-            accepting_writes=status.accepting_writes,
+            accepting_writes=status.accepting_writes and status.has_room,
             joining=status.joining,
             level=status.level.level,
             highest_level=status.level.highest,

@@ -117,7 +117,8 @@ class FindRecordService:
             digest = digest_of(topic.id, request.idempotency_key)
             mark = marks.read(reader, topic.id, digest, self._clock.wall_us())
             if mark is None:
-                raise invalid("idempotency_key", f"{request.topic} remembers no record of this key")
+                why = "remembers no record of this key" if topic.idempotency_ttl_ms else "takes no such keys"
+                raise invalid("idempotency_key", f"{request.topic} {why}")
             return Place(topic, mark.partition, mark.offset)
         check_number(topic, request.partition)
         state = partitions.read_state(reader, topic.id, request.partition)

@@ -344,9 +344,10 @@ async def test_full_storage_refuses_publishes_and_nothing_else(tmp_path: Path) -
         async with asyncio.timeout(60):
             while await fill(large, 4):
                 pass
+            assert not (await client.cluster.GetStatus(CLUSTER_STATUS, timeout=10)).accepting_writes
             # What is left is room for smaller ones; then for none.
-            while (await client.cluster.GetStatus(CLUSTER_STATUS, timeout=10)).accepting_writes:
-                await fill(small, 1)
+            while await fill(small, 1):
+                pass
         assert set(refusals) == {("RESOURCE_EXHAUSTED", "STORAGE_FULL", 1000)}
         assert len(await client.replay("fill")) == written  # reads go on
         assert await client.replay() == client.acked

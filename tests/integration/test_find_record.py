@@ -156,7 +156,7 @@ async def test_the_command_follows_a_redriven_event(bus, tmp_path):
     await consume(bus, "other", 2)
     event, copy = (await where(bus, tmp_path, "t", "0", "0")).split("\nt 0:1 ")
     assert re.search(r"deathly redriven its dead letter is t.dead \d:0; its copy is t 0:1", event)
-    assert re.search(r"patient retrying failed 1 times since .*; due .*; .*the till.* is shut", event)
+    assert re.search(r"patient retrying failed once at .*; due .*; .*the till.* is shut", event)
     assert "\x1b" not in event
     assert "parking parked" in event
     assert "other done" in event

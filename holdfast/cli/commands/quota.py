@@ -44,14 +44,14 @@ def set_quota(
     timeout: Timeout = _TIMEOUT,
     as_json: Json = False,
 ) -> None:
-    """Set a quota for each broker, such as: holdfast quota set billing --bytes 10MiB --requests 1000."""
+    """Set or replace a quota for each broker: holdfast quota set billing --bytes 10MiB --requests 1000."""
     most = 0 if size is None else parse_size(size, "--bytes")
     if not (most or requests or streams):
         raise typer.BadParameter(
             "nothing to set: give --bytes, --requests or --streams above 0. "
             "To forbid publishing, use `holdfast auth disallow`."
         )
-    from holdfast.cli.output import print_json
+    from holdfast.cli.output import human_bytes, print_json
     from holdfast.cli.session import with_client
     from holdfast.client.quota_calls import Quota
 
@@ -69,7 +69,11 @@ def set_quota(
     if as_json:
         print_json(asdict(Quota(identity, topic, most, requests, streams)))
     else:
-        say(f"{identity} has a quota" + (f" for {topic}" if topic else ""))
+        limits = (
+            f"{human_bytes(most) if most else 'any number of bytes'} and {requests or 'any number of'} "
+            f"requests a second, {streams or 'any number of'} streams"
+        )
+        say(f"{identity} may publish {limits}" + (f", to {topic}" if topic else ""))
 
 
 @app.command("remove")

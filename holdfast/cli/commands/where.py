@@ -113,7 +113,8 @@ def _details(each: holdfast.RecordInGroup) -> str:
         parts.append(f"{readable(each.member.encode())} works on it")
     retry = each.retry
     if retry is not None:
-        parts.append(f"failed {retry.attempts} times since {_time(retry.first_failed_at)}")
+        since = {0: "since", 1: "failed once at"}.get(retry.attempts, f"failed {retry.attempts} times since")
+        parts.append(f"{since} {_time(retry.first_failed_at)}")
         if retry.due_at is not None:
             parts.append(f"due {_time(retry.due_at)}")
         if retry.errors:
