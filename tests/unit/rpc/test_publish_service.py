@@ -334,6 +334,7 @@ async def test_critical_records_find_room_on_a_full_node() -> None:
     async with Served(make_engine(), Limits(max_inflight_calls=8)) as served:
         level = Configuration((Member("n1"),), LATEST)
         write_applied(served.engine.store.writer(), StoredConfiguration(1, level.encode()))
+        served.engine.store.commit()
         limits = topics_pb2.TopicLimits(priority=records_pb2.PRIORITY_CRITICAL)
         await served.topics.CreateTopic(topics_pb2.CreateTopicRequest(name="t", partitions=4, limits=limits))
         served.engine.hold = True
