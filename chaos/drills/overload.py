@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import chain
+from statistics import fmean
 from typing import Literal
 
 from holdfast.chaos.crowd.plan import Plan, Report
@@ -21,6 +23,9 @@ _CLIENTS, _BYTES = 30, 4_000
 #: Records of each client that wait for their answer: as many as fit, and ten times that.
 _FITS, _TOO_MANY = 20, 200
 _FITTING_SECONDS, _SECONDS = 6.0, 8.0
+#: Both loads whose throughputs are compared run so often, in turn: a single pair differs by a quarter with
+#: the speed of a shared machine.
+_ROUNDS = 4
 #: Of both loads whose latencies are compared. In 8 s a slow machine's slowest hundredth is a single publish.
 _CALM_SECONDS = 20.0
 #: The load to compare latencies with, as a share of that throughput. Its publishes are as large as those of
@@ -43,7 +48,7 @@ class Overload(UnderLoad):
     summary = (
         "ten times the load that fits, normal and bulk records; as much is stored, and critical ones go on"
     )
-    limit_seconds = 360.0
+    limit_seconds = 480.0
 
     async def press(self, scene: Scene, crowds: Crowds, gauges: Gauges) -> None:
         bus = await scene.load.connect()
@@ -66,25 +71,33 @@ class Overload(UnderLoad):
 async def _flood(scene: Scene, crowds: Crowds, gauges: Gauges) -> list[Report]:
     """Compare loads that fit with ten times as much, and return the reports of all crowds."""
     fitting = await crowds.run(*_plans(scene, "fitting", _FITS, _FITTING_SECONDS))
-    # As many records under way, in the flood's large publishes: the flood has ten times these clients.
-    few = await crowds.run(*_plans(scene, "few", _TOO_MANY, _FITTING_SECONDS, clients=_CLIENTS // 10))
-    best = max(rate_of(fitting), rate_of(few))
-    rate = _CALM * best / (len(_PRIORITIES) * _CLIENTS)
+    few = [await _run_few(scene, crowds, "few")]
+    rate = _CALM * max(rate_of(fitting), rate_of(few[0])) / (len(_PRIORITIES) * _CLIENTS)
     # What waits in a client has not been admitted: crowds whose latencies are compared let nothing wait.
     calm = await crowds.run(*_plans(scene, "calm", _TOO_MANY, _CALM_SECONDS, rate=rate, when_refused="fail"))
     began = scene.now()
     with scene.fault("overload", "brokers", "ten times what fits", recovers=False):
         reports = await crowds.run(*_plans(scene, "flood", _TOO_MANY, _SECONDS))
         admitted = await crowds.run(*_plans(scene, "admitted", _TOO_MANY, _CALM_SECONDS, when_refused="fail"))
-    everything = [*fitting, *few, *calm, *reports, *admitted]
+    floods = [reports]
+    for number in range(2, _ROUNDS + 1):
+        few.append(await _run_few(scene, crowds, f"few{number}"))
+        with scene.fault("overload", "brokers", "ten times what fits", recovers=False):
+            floods.append(await crowds.run(*_plans(scene, f"flood{number}", _TOO_MANY, _SECONDS)))
+    everything = list(chain(fitting, calm, admitted, *few, *floods))
     crowds.plot(everything)
     critical = [ack for ack in scene.load.acks if ack[0] >= began]
     begun, ended = (moment - crowds.zero() for moment in steady_time(reports))
     _check_critical(scene, gauges, critical, [ack for ack in critical if begun <= ack[0] < ended])
-    _check_throughput(scene, gauges, best, reports)
+    _check_throughput(scene, gauges, max(rate_of(fitting), fmean(map(rate_of, few))), floods)
     _check_latency(scene, gauges, calm, admitted)
     _check_order(scene, *reports)
     return everything
+
+
+async def _run_few(scene: Scene, crowds: Crowds, name: str) -> list[Report]:
+    """Run a load that fits, in the flood's large publishes: the flood has ten times these clients."""
+    return await crowds.run(*_plans(scene, name, _TOO_MANY, _FITTING_SECONDS, clients=_CLIENTS // 10))
 
 
 async def _catch_up(scene: Scene, crowds: Crowds) -> None:
@@ -162,9 +175,9 @@ def _check_critical(
     )
 
 
-def _check_throughput(scene: Scene, gauges: Gauges, best: float, reports: Sequence[Report]) -> None:
-    rate = rate_of(reports)
-    refusals = sum(report.refusals for report in reports)
+def _check_throughput(scene: Scene, gauges: Gauges, best: float, floods: Sequence[Sequence[Report]]) -> None:
+    rate = fmean(map(rate_of, floods))
+    refusals = sum(report.refusals for report in chain(*floods))
     scene.facts |= {"fitting_per_s": round(best), "overload_per_s": round(rate), "refusals": refusals}
     scene.require(refusals > 0, "load-does-not-fit", "no publish was refused: the load has to grow")
     scene.require(
