@@ -19,9 +19,9 @@ _Ts = TypeVarTuple("_Ts")
 #: Callbacks in one moment beyond which somebody runs in circles.
 MAX_PER_MOMENT = 200_000
 #: Rounds of cancelling a dead process's tasks may need: each ``finally`` may wait anew.
-_BURIAL_ROUNDS = 32
+_CLEANUP_ROUNDS = 32
 #: Callbacks in one of them.
-_BURIAL_CALLBACKS = 10_000
+_CLEANUP_CALLBACKS = 10_000
 
 
 class Spinning(AssertionError):
@@ -173,7 +173,7 @@ class Loops:
         sys.set_asyncgen_hooks(finalizer=self._finalize)
         self._running = loop
         try:
-            loop.run_once(_BURIAL_CALLBACKS)
+            loop.run_once(_CLEANUP_CALLBACKS)
         finally:
             self._running = running
             sys.set_asyncgen_hooks(*hooks)
@@ -355,7 +355,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             return
         self._burying = True
         self.stopped = False
-        for _ in range(_BURIAL_ROUNDS):
+        for _ in range(_CLEANUP_ROUNDS):
             self._ready = deque(handle for handle in self._ready if not isinstance(handle, Timer))
             # By age: a set has no order.
             tasks = sorted((task for task in self._ages if not task.done()), key=self._ages.__getitem__)
