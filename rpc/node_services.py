@@ -108,10 +108,10 @@ class NodeServices:
             lambda: engine.status().queue,
             logged,
         )
-        counted = Quotas(
+        publish_quotas = Quotas(
             store, bridge, limits.max_inflight_calls // 4, limits.max_inflight_bytes // 4, logged
         )
-        gate = PublishGate(self.shedder, self.backlogs, counted)
+        gate = PublishGate(self.shedder, self.backlogs, publish_quotas)
         self.publish = PublishService(
             bridge, cache, encoder, self.admission, limits, events, permissions, gate
         )
@@ -185,7 +185,7 @@ class NodeServices:
             group_lag.GroupLagService(store, bridge, clock, permissions=permissions).handlers(timeout),
             info.handlers(timeout),
             access.AccessService(store, bridge, self.policy, auditor, level).handlers(timeout),
-            quotas.QuotaService(store, bridge, auditor, level, counted).handlers(timeout),
+            quotas.QuotaService(store, bridge, auditor, level, publish_quotas).handlers(timeout),
             BackupService(store, bridge, topology, egress, version, clock, events).handlers(),
         )
 

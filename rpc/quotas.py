@@ -166,17 +166,11 @@ class Quotas:
 
     def _costs(self, identity: str, parts: Parts) -> Iterator[tuple[Bucket, float, str]]:
         """Yield what each part uses of each quota that counts for it, in seconds, with the quota's topic."""
-        for name, size in ((name, size) for topic, size in parts for name in ("", topic)):
-            quota = self._find(identity, name)
-            if quota is None:
-                continue
-            seconds = 0.0
-            if quota.bytes_per_second:
-                seconds = size / quota.bytes_per_second
-            if quota.requests_per_second:
-                seconds = max(seconds, 1 / quota.requests_per_second)
-            if seconds:
-                yield self._bucket(identity, name), seconds, name
+        for topic, size in parts:
+            for name in ("", topic):
+                quota = self._find(identity, name)
+                if quota is not None and (seconds := _seconds(quota, size)):
+                    yield self._bucket(identity, name), seconds, name
 
     def _find(self, identity: str, topic: str) -> quotas_pb2.Quota | None:
         quotas = self._quotas
@@ -238,6 +232,13 @@ class Quotas:
     def _load(self) -> Mapping[tuple[str, str], quotas_pb2.Quota]:
         with self._store.read() as reader:
             return {(quota.identity, quota.topic): quota for quota in read_quotas(reader)}
+
+
+def _seconds(quota: quotas_pb2.Quota, size: int) -> float:
+    """Return the seconds of a quota that one request of this size uses."""
+    by_bytes = size / quota.bytes_per_second if quota.bytes_per_second else 0.0
+    by_requests = 1 / quota.requests_per_second if quota.requests_per_second else 0.0
+    return max(by_bytes, by_requests)
 
 
 def _exceeded(identity: str, topic: str, seconds: float) -> QuotaExceededError:

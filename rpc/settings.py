@@ -262,7 +262,7 @@ class Settings(Section, frozen=True):
     #: An empty data directory waits to be added to a cluster (`holdfast cluster add`), and founds none.
     join: bool = False
     data_dir: str = "./holdfast-data"
-    #: Publishes are refused when the data would grow past this; 64 MiB at least.
+    #: Publishes are refused when the data would grow past this. The minimum is 64 MiB.
     quota_bytes: int = 64 * GIB
     limits: Limits = Limits()
     raft: Raft = Raft()

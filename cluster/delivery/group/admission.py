@@ -202,7 +202,7 @@ class Admission:
         for session in self.timeouts.over(now, definition):
             session.silent = True
             state.keep(session, keeps=False)  # no handover waits for a silent member
-            # A lost member's records come again one at a time, so that the one that kills it dies alone.
+            # Silence is the only sign that a caller of Receive died. As lost, its records come again singly.
             cause = log_pb2.RETRY_CAUSE_LOST if session.hello.by_calls else expired
             self.take_back(session, now, cause, _EXPIRED.format(timeout), keep=now)
         if longest:

@@ -78,8 +78,9 @@ def diagnose(reader: Reader, name: str, group: LiveGroup | None, now: float) -> 
         # Little's law: how many are at work is how many come, times how long each takes.
         found.seconds_per_record = work.busy / found.records_per_second
     # Records that members have fetched ahead wait, too, unless a free handler is about to take them.
-    queue = group.state.owned or _are_busy(found)
-    prefetched = sum(max(0, it.holder.in_flight - it.holder.concurrency) for it in members) if queue else 0
+    prefetched = 0
+    if group.state.owned or _are_busy(found):
+        prefetched = sum(max(0, it.holder.in_flight - it.holder.concurrency) for it in members)
     found.waiting = max(found.lag - work.in_flight + prefetched, 0)
     waiting = {
         place.key: lags.get(place.key, 0) - (place.leased if prefetched else _held(place))

@@ -101,7 +101,8 @@ class Loading:
                 except (UnknownTopicError, LimitExceededError) as error:
                     found = error
         self.wanted_at = None
-        state.outdated = self._outdates(rows, {} if isinstance(found, HoldfastError) else found)
+        topics = {} if isinstance(found, HoldfastError) else found
+        state.outdated = self._rebuild_reason(rows, topics)
         if state.outdated:
             return
         state.defined = rows is not None and rows.definition is not None
@@ -116,7 +117,7 @@ class Loading:
         if missing != state.missing:
             state.missing = missing
             state.reassign()
-        self._take_flows({} if isinstance(found, HoldfastError) else found, rows, now)
+        self._take_flows(topics, rows, now)
         self._dead_lettering.look_for_room()
         state.partitions.stir()
         self._admission.seat(opened=True, now=now)
@@ -124,7 +125,7 @@ class Loading:
             self._admission.close(state.broken)
         state.rebalance_due = True
 
-    def _outdates(self, rows: GroupRows | None, topics: dict[int, TopicRow]) -> str:
+    def _rebuild_reason(self, rows: GroupRows | None, topics: dict[int, TopicRow]) -> str:
         """Return the change for which the group has to be rebuilt; empty: there is none."""
         state = self.state
         # Brokers apply a backlog limit only to groups whose members they find in the rows.
