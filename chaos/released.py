@@ -16,6 +16,10 @@ from pathlib import Path
 FIRST_RELEASE = "d3debdc"
 #: The last commit whose newest feature level is 2.
 SECOND_LEVEL = "da7ed9b"
+#: Release 0.3, whose newest feature level is 3: its clients, wire and data are kept working.
+THIRD_LEVEL = "644e557"
+#: For each earlier feature level, a commit whose newest level it is.
+OF_LEVEL = {1: FIRST_RELEASE, 2: SECOND_LEVEL, 3: THIRD_LEVEL}
 
 _ROOT = Path(__file__).resolve().parents[1]
 

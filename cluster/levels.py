@@ -42,6 +42,7 @@ LEVELS = (
     Level(1, "0.1.0"),
     Level(2, "0.2.0"),
     Level(3, "0.3.0"),
+    Level(4, "0.4.0"),
 )
 FIRST = LEVELS[0].number
 LATEST = LEVELS[-1].number

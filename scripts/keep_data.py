@@ -42,6 +42,8 @@ def main(commit: str, archive: Path) -> None:
             holdfast("publish", "orders", "--format", "ndjson", "--key", "key", "-", stdin=rows)
             holdfast("consume", "orders", "--group", "billing", "--limit", str(SETTLED))
             broker.kill()
+        # An unpacked directory is a copy. With this file it would pass for the copy of a running broker.
+        (broker.data_dir / "LOCK").unlink(missing_ok=True)
         archive.parent.mkdir(parents=True, exist_ok=True)
         with tarfile.open(archive, "w:xz") as tar:
             tar.add(broker.data_dir, arcname=".")

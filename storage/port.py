@@ -43,6 +43,7 @@ class Table(Enum):
     TOKENS = "tokens"  # access.py: id -> hash of the secret, identity, expiry
     TOKEN_AGES = "token_ages"  # access.py: expiry, id
     QUOTAS = "quotas"  # quotas.py: how much each identity may publish; empty below feature level 3
+    DEFINITIONS = "definitions"  # definitions.py: kind, name -> definition; empty below feature level 4
 
     # Enum hashes by name in Python code; members are singletons, and every
     # store operation looks a table up in a dict.

@@ -25,9 +25,10 @@ from holdfast.v1 import log_pb2
 
 #: Of the stream. Its rows are without seals; version 2 has index rows with a hash, version 3 more tables.
 #: Version 4 has the table CLUSTER, version 5 those of grants, tokens and quotas.
-STREAM_VERSION = 5
+#: Version 6 has the tables of feature level 4, from DEFINITIONS on.
+STREAM_VERSION = 6
 #: Older feature levels are written as their own releases write and read them; level 1 has no configuration.
-_OF_LEVEL = {1: 3, 2: 4}
+_OF_LEVEL = {1: 3, 2: 4, 3: 5}
 _READS = frozenset(range(1, STREAM_VERSION + 1))
 
 _MAGIC = b"HFSNAP\x00\x01"
@@ -62,6 +63,7 @@ TABLE_NUMBERS: dict[Table, int] = {
     Table.TOKENS: 18,
     Table.QUOTAS: 19,
     Table.TOKEN_AGES: 20,
+    Table.DEFINITIONS: 21,
 }
 _TABLE = {number: table for table, number in TABLE_NUMBERS.items()}
 

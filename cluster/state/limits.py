@@ -82,6 +82,7 @@ _OF_LEVEL: Mapping[int, StateLimits] = {
     1: StateLimits(),
     2: StateLimits(),
     3: StateLimits(),
+    4: StateLimits(),
 }
 
 

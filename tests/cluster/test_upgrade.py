@@ -1,4 +1,4 @@
-"""Brokers and clients of the first release and of the working tree in one cluster."""
+"""Brokers and clients of earlier releases and of the working tree in one cluster."""
 
 from __future__ import annotations
 
@@ -190,13 +190,13 @@ def wait_level(cluster: LocalCluster, level: int) -> None:
 
 
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("level", [FIRST, 2])
+@pytest.mark.parametrize("level", range(FIRST, LATEST))
 async def test_brokers_are_upgraded_one_by_one_and_back(
     tmp_path: Path, released_tree: Path, draw: random.Random, level: int
 ) -> None:
     """In any order, with a step back in between; one of them loses its disk on the way."""
     if level > FIRST:
-        released_tree = released.source(released.SECOND_LEVEL)
+        released_tree = released.source(released.OF_LEVEL[level])
     cluster = of_the_first_release(tmp_path, released_tree)
     with cluster, clients(cluster, released_tree) as load:
         first, second, third = draw.sample(sorted(cluster.brokers), 3)

@@ -25,6 +25,7 @@ from holdfast.storage import (
     acks,
     configuration,
     cursors,
+    definitions,
     flow_keys,
     flows,
     groups,
@@ -47,6 +48,7 @@ SINCE = {
     Table.TOKENS: SINCE_LEVEL,
     Table.TOKEN_AGES: SINCE_LEVEL,
     Table.QUOTAS: SINCE_LEVEL,
+    Table.DEFINITIONS: 4,
 }
 
 GOLDEN = Path(__file__).parent.parent / "golden"
@@ -99,6 +101,8 @@ def history(level: int) -> MemoryStore:
     if level >= SINCE_LEVEL:
         _access(writer)
         _backlog(writer)
+    if level >= SINCE[Table.DEFINITIONS]:
+        definitions.write(writer, definitions.Kind.ROUTE, "big", b"definition")
     journal.append(writer, 5, 3, journal.EntryKind.NO_OP, b"")
     journal.trim_to(writer, 3, 3, 100)
     store.commit()

@@ -55,10 +55,10 @@ SMALL = {
 NEVER_REFUSED = {"expire_producers", "expire_marks", "sweep"}
 
 
-@pytest.fixture(params=[FIRST, 2])
+@pytest.fixture(params=sorted(released.OF_LEVEL))
 def released_level(request: pytest.FixtureRequest, released_tree: Path) -> tuple[int, Path]:
     """A feature level, and the source of a release whose newest one it is."""
-    return request.param, released_tree if request.param == FIRST else released.source(released.SECOND_LEVEL)
+    return request.param, released.source(released.OF_LEVEL[request.param])
 
 
 def test_every_row_and_result_is_that_of_the_release(released_level: tuple[int, Path]) -> None:
