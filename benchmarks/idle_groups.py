@@ -20,7 +20,7 @@ import uvloop
 import holdfast
 from holdfast import GroupDefinition
 from holdfast.chaos.processes import LocalCluster
-from holdfast.client.events import Assigned, SubscriptionEvent
+from holdfast.client.model.events import Assigned, SubscriptionEvent
 
 PER_GROUP = 10
 #: Calls and joins under way at once while it is set up.

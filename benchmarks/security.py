@@ -27,8 +27,8 @@ import holdfast
 from benchmarks.compare.usage import usage
 from benchmarks.harness import Stopwatch, calibration
 from holdfast.chaos.processes import LocalCluster
-from holdfast.rpc.access.caller import CALLER, Caller, Port
 from holdfast.rpc.access.policy import Policy
+from holdfast.rpc.node.caller import CALLER, Caller, Port
 from holdfast.rpc.settings import Auth
 from holdfast.storage import access
 from holdfast.storage.memory_store import MemoryStore

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from holdfast.chaos import released
 from holdfast.errors import InternalError
-from holdfast.rpc.access.caller import Port, at_port
+from holdfast.rpc.node.caller import Port, at_port
 
 
 class BrokerProcess:

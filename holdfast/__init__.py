@@ -20,12 +20,27 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from holdfast.client.access import AccessCheck, Grant, TokenInfo
-    from holdfast.client.backlog import BacklogLimit, GroupBacklog
+    from holdfast.client.blocking.client import SyncClient, SyncSubscription, connect_sync
+    from holdfast.client.blocking.membership import SyncMembership
+    from holdfast.client.blocking.transaction import SyncTransaction
+    from holdfast.client.calls.dead_letter_requests import (
+        DeadLetter,
+        DeadLetterFilter,
+        DiscardResult,
+        RedriveResult,
+    )
+    from holdfast.client.calls.lag import PartitionLag
+    from holdfast.client.calls.quotas import Quota
     from holdfast.client.client import Client, connect
-    from holdfast.client.consumer import Subscription
-    from holdfast.client.dead_letters import DeadLetter, DeadLetterFilter, DiscardResult, RedriveResult
-    from holdfast.client.events import (
+    from holdfast.client.consuming.consumer import Subscription
+    from holdfast.client.consuming.membership import Membership
+    from holdfast.client.handlers.breaker import Breaker
+    from holdfast.client.handlers.classify import Outcome, Verdict
+    from holdfast.client.handlers.context import Context
+    from holdfast.client.handlers.subscriber import Handler, subscriber
+    from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
+    from holdfast.client.model.backlog import BacklogLimit, GroupBacklog
+    from holdfast.client.model.events import (
         AckRefused,
         Assigned,
         Committed,
@@ -37,8 +52,8 @@ if TYPE_CHECKING:
         TopicMissing,
         Welcomed,
     )
-    from holdfast.client.group_diagnosis import GroupDiagnosis
-    from holdfast.client.groups import (
+    from holdfast.client.model.group_diagnosis import GroupDiagnosis
+    from holdfast.client.model.groups import (
         FoundRecord,
         GroupDefinition,
         GroupInfo,
@@ -47,22 +62,11 @@ if TYPE_CHECKING:
         RecordInGroup,
         RetryingRecord,
     )
-    from holdfast.client.handlers.breaker import Breaker
-    from holdfast.client.handlers.classify import Outcome, Verdict
-    from holdfast.client.handlers.context import Context
-    from holdfast.client.handlers.errors import ParkRecord, RejectRecord, RetryLater
-    from holdfast.client.handlers.subscriber import Handler, subscriber
-    from holdfast.client.health import ClientHealth
-    from holdfast.client.lag import PartitionLag
-    from holdfast.client.membership import Membership
-    from holdfast.client.options import ClientOptions
-    from holdfast.client.quota_calls import Quota
-    from holdfast.client.retry import Retry
-    from holdfast.client.sync import SyncClient, SyncSubscription, connect_sync
-    from holdfast.client.sync_membership import SyncMembership
-    from holdfast.client.sync_transaction import SyncTransaction
-    from holdfast.client.transaction import Transaction, TransactionResult
-    from holdfast.client.types import (
+    from holdfast.client.model.handler_errors import ParkRecord, RejectRecord, RetryLater
+    from holdfast.client.model.health import ClientHealth
+    from holdfast.client.model.options import ClientOptions
+    from holdfast.client.model.retry import Retry
+    from holdfast.client.model.types import (
         Ack,
         Batch,
         BatchAck,
@@ -74,17 +78,18 @@ if TYPE_CHECKING:
         Record,
         TopicInfo,
     )
+    from holdfast.client.publishing.transaction import Transaction, TransactionResult
     from holdfast.errors import HoldfastError
 
 #: The public names and where they live. Loaded when first asked for, so that
 #: brokers and command lines that use none of them do not pay for them.
 _HOMES = {
-    "client.access": ("AccessCheck", "Grant", "TokenInfo"),
-    "client.backlog": ("BacklogLimit", "GroupBacklog"),
+    "client.model.access": ("AccessCheck", "Grant", "TokenInfo"),
+    "client.model.backlog": ("BacklogLimit", "GroupBacklog"),
     "client.client": ("Client", "connect"),
-    "client.consumer": ("Subscription",),
-    "client.dead_letters": ("DeadLetter", "DeadLetterFilter", "DiscardResult", "RedriveResult"),
-    "client.events": (
+    "client.consuming.consumer": ("Subscription",),
+    "client.calls.dead_letter_requests": ("DeadLetter", "DeadLetterFilter", "DiscardResult", "RedriveResult"),
+    "client.model.events": (
         "AckRefused",
         "Assigned",
         "Committed",
@@ -96,8 +101,8 @@ _HOMES = {
         "TopicMissing",
         "Welcomed",
     ),
-    "client.group_diagnosis": ("GroupDiagnosis",),
-    "client.groups": (
+    "client.model.group_diagnosis": ("GroupDiagnosis",),
+    "client.model.groups": (
         "GroupDefinition",
         "GroupInfo",
         "GroupMember",
@@ -106,11 +111,11 @@ _HOMES = {
         "RecordInGroup",
         "RetryingRecord",
     ),
-    "client.lag": ("PartitionLag",),
+    "client.calls.lag": ("PartitionLag",),
     "client.handlers.breaker": ("Breaker",),
     "client.handlers.classify": ("Outcome", "Verdict"),
     "client.handlers.context": ("Context",),
-    "client.handlers.errors": (
+    "client.model.handler_errors": (
         "ParkRecord",
         "RejectRecord",
         "RetryLater",
@@ -119,16 +124,16 @@ _HOMES = {
         "Handler",
         "subscriber",
     ),
-    "client.membership": ("Membership",),
-    "client.health": ("ClientHealth",),
-    "client.options": ("ClientOptions",),
-    "client.quota_calls": ("Quota",),
-    "client.retry": ("Retry",),
-    "client.sync": ("SyncClient", "SyncSubscription", "connect_sync"),
-    "client.sync_transaction": ("SyncTransaction",),
-    "client.transaction": ("Transaction", "TransactionResult"),
-    "client.sync_membership": ("SyncMembership",),
-    "client.types": (
+    "client.consuming.membership": ("Membership",),
+    "client.model.health": ("ClientHealth",),
+    "client.model.options": ("ClientOptions",),
+    "client.calls.quotas": ("Quota",),
+    "client.model.retry": ("Retry",),
+    "client.blocking.client": ("SyncClient", "SyncSubscription", "connect_sync"),
+    "client.blocking.transaction": ("SyncTransaction",),
+    "client.publishing.transaction": ("Transaction", "TransactionResult"),
+    "client.blocking.membership": ("SyncMembership",),
+    "client.model.types": (
         "Ack",
         "Batch",
         "BatchAck",

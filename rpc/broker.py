@@ -25,28 +25,30 @@ from holdfast.cluster.ports import Clock, EventSink
 from holdfast.cluster.results import Progress, Role
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import HoldfastError, NoLeaderError, RemovedError, UnavailableError
-from holdfast.rpc import server as grpc_server
-from holdfast.rpc.access.caller import Port, at_port
 from holdfast.rpc.access.guard import Guard
 from holdfast.rpc.access.identify import Identifier
 from holdfast.rpc.access.open_calls import OpenCalls
 from holdfast.rpc.access.openid import Issuer, check_issuer
 from holdfast.rpc.access.tokens import TokenBook
-from holdfast.rpc.bridge import EngineBridge
-from holdfast.rpc.certificates import Certificates, broker_name
-from holdfast.rpc.clock import SystemClock
-from holdfast.rpc.engine_thread import EngineLike, EngineThread
-from holdfast.rpc.founding import check_start
-from holdfast.rpc.health import HealthReporter
-from holdfast.rpc.node_services import NodeServices
+from holdfast.rpc.forwarding.broker_channels import ChannelFactory, SecureChannels, insecure_channel
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.caller import Port, at_port
+from holdfast.rpc.node.certificates import Certificates, broker_name
+from holdfast.rpc.node.clock import SystemClock
+from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.peer.tcp import TcpTransport
 from holdfast.rpc.peer.tls import BrokerTls
-from holdfast.rpc.services import access, bus, cluster, groups, quotas, topics
-from holdfast.rpc.services.broker_channels import ChannelFactory, SecureChannels, insecure_channel
+from holdfast.rpc.process import server as grpc_server
+from holdfast.rpc.process.engine_thread import EngineLike, EngineThread
+from holdfast.rpc.process.founding import check_start
+from holdfast.rpc.process.health import HealthReporter
+from holdfast.rpc.process.node_services import NodeServices
+from holdfast.rpc.process.wiring import engine_settings
+from holdfast.rpc.services import bus
+from holdfast.rpc.services.admin import access, cluster, quotas, topics
+from holdfast.rpc.services.groups import service as groups
 from holdfast.rpc.settings import Address, Settings
-from holdfast.rpc.state_log import PATIENCE_S, StateLog
-from holdfast.rpc.topology import Topology
-from holdfast.rpc.wiring import engine_settings
+from holdfast.rpc.telemetry.state_log import PATIENCE_S, StateLog
 from holdfast.storage.identity import open_store
 from holdfast.storage.lmdb_store import DEFAULT_MAP_SIZE
 from holdfast.storage.port import Store
@@ -377,8 +379,8 @@ class Broker:
         self._health = HealthReporter(bridge, (bus.SERVICE, groups.SERVICE))
         if self._telemetry is not None:
             # Imported here: OpenTelemetry takes longer to import than all the rest.
-            from holdfast.rpc.lag_gauges import LagGauges  # noqa: PLC0415
-            from holdfast.rpc.telemetry_source import GaugeSource, missing  # noqa: PLC0415
+            from holdfast.rpc.telemetry.lag_gauges import LagGauges  # noqa: PLC0415
+            from holdfast.rpc.telemetry.source import GaugeSource, missing  # noqa: PLC0415
 
             self._telemetry.observe(
                 GaugeSource(
@@ -509,7 +511,7 @@ def run(settings: Settings) -> None:
         HoldfastError: as ``Broker.start``.
         SystemExit: status 1, when the engine has failed.
     """
-    from holdfast.rpc import process  # noqa: PLC0415  (it imports this module)
+    from holdfast.rpc.process import main as process  # noqa: PLC0415  (it imports this module)
 
     process.run(settings)
 

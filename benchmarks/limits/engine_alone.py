@@ -24,10 +24,10 @@ from holdfast.cluster.results import Completed, Progress
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import OverloadedError
 from holdfast.records import check_batch, encode_batch
-from holdfast.rpc.clock import SystemClock
-from holdfast.rpc.malloc import keep_freed_memory
+from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.peer.tcp import TcpTransport
-from holdfast.rpc.process import SWITCH_INTERVAL_S
+from holdfast.rpc.process.main import SWITCH_INTERVAL_S
+from holdfast.rpc.process.malloc import keep_freed_memory
 from holdfast.storage.identity import open_store
 from holdfast.v1 import log_pb2
 

@@ -137,8 +137,8 @@ def install() -> list[str]:
         if not wrap(target, **marks):
             missing.append(target)
 
-    point(f"{rpc}.services.bus_publish:parse_publish", enter="received")
-    point(f"{rpc}.services.bus_publish:PublishService.publish", enter="handler")
+    point(f"{rpc}.services.publish.bus_publish:parse_publish", enter="received")
+    point(f"{rpc}.services.publish.bus_publish:PublishService.publish", enter="handler")
     point("holdfast.cluster.engine:Engine.propose", enter="proposed")
     point("selectors:EpollSelector.select", leave="woken", number=_came)
     point(f"{rpc}.peer.tcp:TcpTransport.poll", leave="polled", number=_came)
@@ -151,14 +151,14 @@ def install() -> list[str]:
     for durable in ("commit_store", "persist_store"):
         point(f"{raft}.core:RaftCore.{durable}", enter="commit", leave="committed")
     point("holdfast.cluster.state.machine:StateMachine.apply", leave="applied", number=_index_applied)
-    point(f"{rpc}.bridge:EngineBridge.deliver", enter="deliver")
-    point(f"{rpc}.bridge:EngineBridge._tell", enter="reported")
+    point(f"{rpc}.node.bridge:EngineBridge.deliver", enter="deliver")
+    point(f"{rpc}.node.bridge:EngineBridge._tell", enter="reported")
     point("holdfast.cluster.engine:Engine.turn", leave="turned")
     point(f"{raft}.core:RaftCore._disconnected", enter="lost")
     point(f"{raft}.core:RaftCore._ask_pre_votes", enter="asked")
     point(f"{raft}.core:RaftCore._SyncObj__onBecomeLeader", enter="led")
     if not wrap_generator(
-        f"{rpc}.services.bus_publish:PublishService.publish_stream", before="answer", after="answered"
+        f"{rpc}.services.publish.bus_publish:PublishService.publish_stream", before="answer", after="answered"
     ):
         missing.append("publish_stream")
     return missing

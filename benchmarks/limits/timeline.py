@@ -28,7 +28,7 @@ from benchmarks.limits import marks, threads
 from benchmarks.limits.brokers import brokers
 from benchmarks.limits.marks import Moment
 from holdfast.chaos.processes import LocalCluster
-from holdfast.client.endpoint import Endpoint
+from holdfast.client.transport.endpoint import Endpoint
 
 _WARM_UP = 300
 

@@ -17,7 +17,7 @@ import uvloop
 
 from holdfast.chaos.crowd.clients import Crowd
 from holdfast.chaos.crowd.plan import Plan
-from holdfast.rpc.descriptors import raise_limit
+from holdfast.rpc.node.descriptors import raise_limit
 
 #: The drill measures how long brokers take: it must not wait for the crowds on its own processor.
 _NICE = 10

@@ -8,8 +8,8 @@ from contextlib import AsyncExitStack
 
 import holdfast
 from holdfast.chaos.crowd.plan import Report
-from holdfast.client.consumer import Subscription
-from holdfast.client.events import Assigned, Disconnected, SubscriptionEvent
+from holdfast.client.consuming.consumer import Subscription
+from holdfast.client.model.events import Assigned, Disconnected, SubscriptionEvent
 
 #: Members that join at the same time.
 _JOINING = 200

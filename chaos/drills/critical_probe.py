@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import holdfast
 from holdfast.chaos.drills.curves import Curve
 from holdfast.chaos.drills.scene import Scene
-from holdfast.client.membership import Membership
+from holdfast.client.consuming.membership import Membership
 
 _TOPIC, _RESULTS = "probe", "probe-results"
 _PAUSE_S = 0.1

@@ -17,7 +17,7 @@ from holdfast.chaos.members import at_rest, journal, outbox, rules
 from holdfast.chaos.members.evidence import Gone, Letter, Look
 from holdfast.chaos.members.verdict import Found, interruptions, verdict
 from holdfast.chaos.members.work import journal_of
-from holdfast.client.dead_letters import DeadLetterFilter
+from holdfast.client.calls.dead_letter_requests import DeadLetterFilter
 from holdfast.errors import HoldfastError
 
 _WORKERS = 3

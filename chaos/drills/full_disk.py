@@ -13,7 +13,7 @@ from holdfast.chaos.checker.history import Outcome, Publish
 from holdfast.chaos.drills.disks import DiskDrill
 from holdfast.chaos.drills.scene import Scene
 from holdfast.chaos.security import open_channel
-from holdfast.client.failures import from_rpc
+from holdfast.client.transport.failures import from_rpc
 from holdfast.errors import DeadlineExceededError
 from holdfast.v1 import bus_pb2, bus_pb2_grpc, records_pb2
 

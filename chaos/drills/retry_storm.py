@@ -9,7 +9,7 @@ from holdfast.chaos.drills.crowds import Crowds
 from holdfast.chaos.drills.gauges import Gauges
 from holdfast.chaos.drills.scene import Scene
 from holdfast.chaos.drills.under_load import UnderLoad, watched
-from holdfast.client.retry_budget import PER_SECOND
+from holdfast.client.transport.retry_budget import PER_SECOND
 
 _SECONDS = 18.0
 _BEFORE, _STOPPED = 3.0, 3.0

@@ -9,7 +9,7 @@ from typing import Any
 
 from holdfast.chaos.checker.delivery_events import Spot
 from holdfast.chaos.members.notes import MemberNotes
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 
 QueueId = tuple[object, ...]
 

@@ -16,11 +16,11 @@ from holdfast.chaos.checker.delivery_events import (
     Verdict,
 )
 from holdfast.chaos.checker.history import Event
-from holdfast.client import events
-from holdfast.client.group_stream import Stream
-from holdfast.client.in_flight import Slot
-from holdfast.client.membership import Membership
-from holdfast.client.types import Record
+from holdfast.client.consuming.group_stream import Stream
+from holdfast.client.consuming.in_flight import Slot
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.model import events
+from holdfast.client.model.types import Record
 from holdfast.v1 import bus_pb2
 
 #: Seconds, less than a step of the simulation.

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from holdfast.chaos.checker.delivery_events import GroupDefined, Verdict
-from holdfast.client.groups import GroupDefinition, Ordering, Semantics
-from holdfast.client.retry import Retry
+from holdfast.client.model.groups import GroupDefinition, Ordering, Semantics
+from holdfast.client.model.retry import Retry
 
 #: What is read, where dead letters go, and where the outbox is emptied to.
 FEED, DEAD, NOTICES = "feed", "feed.dead", "notices"

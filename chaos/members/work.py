@@ -14,9 +14,9 @@ from holdfast.chaos.members import rules
 from holdfast.chaos.members.handling import Handling, Item
 from holdfast.chaos.members.journal import Journal
 from holdfast.chaos.members.notes import MemberNotes
-from holdfast.client.events import SubscriptionEvent
-from holdfast.client.membership import Membership
-from holdfast.client.types import Record
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.model.events import SubscriptionEvent
+from holdfast.client.model.types import Record
 from holdfast.headers import REDRIVE_GROUP
 
 

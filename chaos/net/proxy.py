@@ -18,7 +18,7 @@ from holdfast.chaos.net.port import CLIENTS, Place, members, pairs
 from holdfast.chaos.net.relay import Direction, Relay
 from holdfast.chaos.net.shell import NetError
 from holdfast.chaos.processes import free_ports
-from holdfast.rpc.access.caller import Port
+from holdfast.rpc.node.caller import Port
 
 _HOST = "127.0.0.1"
 

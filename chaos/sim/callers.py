@@ -13,10 +13,10 @@ from holdfast.chaos.checker.delivery_events import Handed, Joined, Received, Ses
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.workers import Work, Worker
-from holdfast.client.failures import from_rpc
-from holdfast.client.groups import to_definition
+from holdfast.client.model.groups import to_definition
+from holdfast.client.transport.failures import from_rpc
 from holdfast.errors import HoldfastError, InternalError, InvalidArgumentError
-from holdfast.rpc.services.receive_tokens import decode
+from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.v1 import bus_pb2
 
 _SERVICE = bus_pb2.DESCRIPTOR.services_by_name["EventBus"].full_name

@@ -7,9 +7,9 @@ import asyncio
 from holdfast.chaos.checker.history import Acked, Assigned, Committed, Delivered, History
 from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.services import Front
-from holdfast.client import events
-from holdfast.client.consumer import Subscription
-from holdfast.client.types import Record
+from holdfast.client.consuming.consumer import Subscription
+from holdfast.client.model import events
+from holdfast.client.model.types import Record
 from holdfast.errors import HoldfastError
 
 

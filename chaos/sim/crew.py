@@ -16,15 +16,15 @@ from holdfast.chaos.sim.handler_notes import HandlerNotes, Partition
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.workers import Work, Worker
 from holdfast.client.client import Client
-from holdfast.client.events import SubscriptionEvent
+from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.breaker import Breaker
 from holdfast.client.handlers.core import CANCEL_GRACE
-from holdfast.client.handlers.errors import ParkRecord, RejectRecord, RetryLater
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.subscriber import Handler, subscriber
-from holdfast.client.membership import Membership
-from holdfast.client.transaction import Transaction
-from holdfast.client.types import Record
+from holdfast.client.model.events import SubscriptionEvent
+from holdfast.client.model.handler_errors import ParkRecord, RejectRecord, RetryLater
+from holdfast.client.model.types import Record
+from holdfast.client.publishing.transaction import Transaction
 
 #: Where handlers with a transaction publish.
 _MADE = "made"

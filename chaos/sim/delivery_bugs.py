@@ -22,7 +22,7 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from holdfast.chaos.sim.planting import Planted, replaced, together
-from holdfast.client.in_flight import InFlightRecords, Slot
+from holdfast.client.consuming.in_flight import InFlightRecords, Slot
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.admission import Admission
 from holdfast.cluster.delivery.group.answers import Answers

@@ -13,8 +13,8 @@ from holdfast.chaos.checker.outcome import Outcome
 from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.client.client import Client
-from holdfast.client.endpoint import Method
-from holdfast.client.failures import is_uncertain
+from holdfast.client.transport.endpoint import Method
+from holdfast.client.transport.failures import is_uncertain
 from holdfast.cluster.state.access_view import read_grants, read_tokens
 from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.errors import HoldfastError

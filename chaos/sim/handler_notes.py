@@ -9,13 +9,13 @@ from holdfast.chaos.checker.delivery_events import Consumption, Produced, Spot, 
 from holdfast.chaos.checker.handler_events import Called, Hooked
 from holdfast.chaos.checker.history import History, Outcome
 from holdfast.chaos.members.notes import MemberNotes
-from holdfast.client import events
+from holdfast.client.consuming.in_flight import Nack
+from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.runner import Runner
-from holdfast.client.in_flight import Nack
-from holdfast.client.membership import Membership
-from holdfast.client.transaction import Transaction, TransactionResult
-from holdfast.client.types import Record
+from holdfast.client.model import events
+from holdfast.client.model.types import Record
+from holdfast.client.publishing.transaction import Transaction, TransactionResult
 from holdfast.errors import HoldfastError, NoLeaderError, OverloadedError, TransactionRefusedError
 from holdfast.v1 import bus_pb2
 

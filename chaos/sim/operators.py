@@ -15,11 +15,11 @@ from holdfast.chaos.members.handling import Item
 from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.workers import Work, Worker
+from holdfast.client.calls.dead_letter_requests import DeadLetterFilter
 from holdfast.client.client import Client
-from holdfast.client.dead_letters import DeadLetterFilter
-from holdfast.client.endpoint import Method
-from holdfast.client.failures import is_uncertain
-from holdfast.client.groups import GroupDefinition
+from holdfast.client.model.groups import GroupDefinition
+from holdfast.client.transport.endpoint import Method
+from holdfast.client.transport.failures import is_uncertain
 from holdfast.errors import GroupConflictError, HoldfastError
 from holdfast.v1 import groups_pb2
 

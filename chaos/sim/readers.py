@@ -8,7 +8,7 @@ from holdfast.chaos.checker.history import History, Outcome, Read, TopicChange
 from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.services import Front
 from holdfast.client.client import Client
-from holdfast.client.failures import is_uncertain
+from holdfast.client.transport.failures import is_uncertain
 from holdfast.errors import HoldfastError
 
 

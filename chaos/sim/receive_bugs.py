@@ -10,7 +10,7 @@ from holdfast.cluster.delivery.group.late_acks import Handled
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.errors import HoldfastError
-from holdfast.rpc.services.receiver import Receiver
+from holdfast.rpc.services.consume.receiver import Receiver
 
 
 def _other_records() -> AbstractContextManager[None]:

@@ -35,8 +35,8 @@ from holdfast.cluster.state import append as state_append
 from holdfast.cluster.state import machine as state_machine
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.machine import Applied, StateMachine
-from holdfast.rpc.bridge import EngineBridge
-from holdfast.rpc.services import keyed_publish
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.services.publish import keyed_publish
 from holdfast.storage import groups, journal, marks, snapshot
 from holdfast.storage.port import Reader, Table, Writer
 from holdfast.v1 import log_pb2

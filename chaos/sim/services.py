@@ -14,17 +14,17 @@ from holdfast.chaos.sim.loop import Loops, SimLoop
 from holdfast.chaos.sim.network import address_of, peer_address_of
 from holdfast.chaos.sim.rpc import ClientNetwork, SimServer
 from holdfast.client.client import Client
-from holdfast.client.effects import Effects, Observer
-from holdfast.client.options import CHANNEL_OPTIONS, ClientOptions
+from holdfast.client.model.options import CHANNEL_OPTIONS, ClientOptions
+from holdfast.client.transport.effects import Effects, Observer
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.engine import Engine
 from holdfast.cluster.raft.changes import Change
 from holdfast.cluster.results import Completed, EngineStatus, Progress, Role
-from holdfast.rpc.bridge import EngineBridge
-from holdfast.rpc.node_services import NodeServices
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.topology import Topology
+from holdfast.rpc.process.node_services import NodeServices
 from holdfast.rpc.settings import Limits, Maintenance, Member, Settings, Tls
-from holdfast.rpc.topology import Topology
 from holdfast.storage.damage import DamagedRowError
 
 _START = Progress(0, 0, 0, Role.FOLLOWER, None)

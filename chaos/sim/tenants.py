@@ -9,7 +9,7 @@ import msgspec
 
 from holdfast.chaos.checker.delivery_events import GroupDefined
 from holdfast.chaos.sim.workers import Work
-from holdfast.client.groups import GroupDefinition
+from holdfast.client.model.groups import GroupDefinition
 
 
 class Shared(Work):

@@ -12,8 +12,8 @@ from holdfast.chaos.checker.history import History, Outcome
 from holdfast.chaos.members.handling import Item
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.workers import Work, Worker
-from holdfast.client.transaction import Consumer, Transaction
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
+from holdfast.client.publishing.transaction import Consumer, Transaction
 from holdfast.errors import HoldfastError, NoLeaderError, OverloadedError, TransactionRefusedError
 
 #: What is made of the records: one in each, within one transaction.

@@ -13,11 +13,11 @@ from holdfast.chaos.members.notes import MemberNotes
 from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.services import Front
 from holdfast.client.client import Client
-from holdfast.client.events import SubscriptionEvent
-from holdfast.client.failures import is_uncertain
-from holdfast.client.groups import GroupDefinition, Ordering, Semantics
-from holdfast.client.membership import Membership
-from holdfast.client.retry import Retry
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.model.events import SubscriptionEvent
+from holdfast.client.model.groups import GroupDefinition, Ordering, Semantics
+from holdfast.client.model.retry import Retry
+from holdfast.client.transport.failures import is_uncertain
 from holdfast.errors import HoldfastError
 
 #: What the group reads, and where its dead letters go: name -> partitions.

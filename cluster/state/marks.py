@@ -3,7 +3,7 @@
 A record's key comes as a digest of 16 bytes, beside its batch. All of an
 append's digests are looked up before anything is written; if one of them is
 known, nothing is stored, and the result tells where each known one lies: the
-service takes those out and proposes the rest (``rpc/services/keyed_publish.py``).
+service takes those out and proposes the rest (``rpc/services/publish/keyed_publish.py``).
 
 Times are stamped times, so all replicas know and forget the same.
 """

@@ -15,8 +15,8 @@ import grpc
 from holdfast.backup.catalog import Catalog, Digest, Point, Segment, ordered, unbroken_from
 from holdfast.backup.segments import Entry, LogWriter, TableWriter, check_entry, find_segment, first_of
 from holdfast.backup.targets import Target
-from holdfast.client.connection import Connection
-from holdfast.client.endpoint import GET_STATUS, Endpoint, Method
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
 from holdfast.errors import ClosedError, CorruptBatchError, DeadlineExceededError, InternalError
 from holdfast.v1 import cluster_pb2
 

@@ -6,7 +6,7 @@ from datetime import datetime
 
 from holdfast.backup.catalog import Catalog
 from holdfast.backup.segments import read_log
-from holdfast.client.times import moment, to_us
+from holdfast.client.model.times import moment, to_us
 from holdfast.errors import StorageError
 
 

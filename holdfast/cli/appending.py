@@ -16,11 +16,11 @@ from typing import Any
 import grpc
 
 from holdfast.cli.events import Event
-from holdfast.client.connection import Connection
-from holdfast.client.endpoint import GET_TOPIC, PUBLISH, Endpoint
-from holdfast.client.failures import from_rpc, is_uncertain, said_by_broker
-from holdfast.client.tasks import settle
-from holdfast.client.types import BatchAck
+from holdfast.client.model.types import BatchAck
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.endpoint import GET_TOPIC, PUBLISH, Endpoint
+from holdfast.client.transport.failures import from_rpc, is_uncertain, said_by_broker
+from holdfast.client.transport.tasks import settle
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,

@@ -11,8 +11,8 @@ from holdfast.cli.output import human_duration
 from holdfast.cli.times import parse_duration_us
 
 if TYPE_CHECKING:
-    from holdfast.client.backlog import BacklogLimit, GroupBacklog
-    from holdfast.client.types import TopicInfo
+    from holdfast.client.model.backlog import BacklogLimit, GroupBacklog
+    from holdfast.client.model.types import TopicInfo
 
 _HINT = "'--backlog'"
 _STATES = {
@@ -28,7 +28,7 @@ def parse_backlogs(given: Iterable[str]) -> list[BacklogLimit]:
     Raises:
         typer.BadParameter: one is none of these.
     """
-    from holdfast.client.backlog import BacklogLimit
+    from holdfast.client.model.backlog import BacklogLimit
 
     found = []
     for text in given:

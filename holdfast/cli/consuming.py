@@ -13,9 +13,9 @@ import holdfast
 from holdfast.cli.output import note
 from holdfast.cli.reading import printer, say_waiting, to_place
 from holdfast.cli.times import At
-from holdfast.client.groups import GroupDefinition, GroupInfo
 from holdfast.client.handlers.event_log import why_still
-from holdfast.client.retry import Retry
+from holdfast.client.model.groups import GroupDefinition, GroupInfo
+from holdfast.client.model.retry import Retry
 from holdfast.errors import FailedPreconditionError, UnknownGroupError
 
 

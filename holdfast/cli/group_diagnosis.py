@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from holdfast.cli.output import human_duration, readable
-from holdfast.client.group_diagnosis import GroupDiagnosis
-from holdfast.client.groups import GroupDefinition
+from holdfast.client.model.group_diagnosis import GroupDiagnosis
+from holdfast.client.model.groups import GroupDefinition
 
 
 def as_dict(found: GroupDiagnosis) -> dict[str, Any]:

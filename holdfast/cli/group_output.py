@@ -8,9 +8,9 @@ from typing import Any
 from holdfast.cli import group_diagnosis
 from holdfast.cli.output import human_duration, print_json, print_table, readable, say
 from holdfast.cli.times import format_time
-from holdfast.client.group_diagnosis import GroupDiagnosis
-from holdfast.client.groups import GroupDefinition, GroupInfo, RetryingRecord
-from holdfast.client.times import to_us
+from holdfast.client.model.group_diagnosis import GroupDiagnosis
+from holdfast.client.model.groups import GroupDefinition, GroupInfo, RetryingRecord
+from holdfast.client.model.times import to_us
 from holdfast.plain_text import plain
 
 

@@ -8,8 +8,14 @@ from contextlib import aclosing
 import holdfast
 from holdfast.cli.output import note, print_json, readable, say, text_or_base64
 from holdfast.cli.times import format_time
-from holdfast.client.dead_letters import EVERY, DeadLetter, DeadLetterFilter, DiscardResult, RedriveResult
-from holdfast.client.times import to_us
+from holdfast.client.calls.dead_letter_requests import (
+    EVERY,
+    DeadLetter,
+    DeadLetterFilter,
+    DiscardResult,
+    RedriveResult,
+)
+from holdfast.client.model.times import to_us
 
 
 async def print_letters(

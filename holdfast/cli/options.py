@@ -13,7 +13,7 @@ from holdfast import sizes
 from holdfast.local_addresses import LOCAL
 
 if TYPE_CHECKING:
-    from holdfast.client.target import Target
+    from holdfast.client.transport.target import Target
 
 DEFAULT_ENDPOINTS = ",".join(LOCAL)
 #: In place of addresses: nobody named any on the command line.
@@ -73,7 +73,7 @@ def find_target(endpoints: str) -> tuple[list[str], Target]:
         ConfigurationError: there is no such context.
         typer.BadParameter: an address is none.
     """
-    from holdfast.client.target import Target, find
+    from holdfast.client.transport.target import Target, find
 
     given = Target(endpoints=None if endpoints == _NOT_GIVEN else endpoints)
     target = find(given, CONTEXT.get(), os.environ)

@@ -10,10 +10,10 @@ from typing import Any, Literal
 
 import grpc
 
-from holdfast.client.credentials import Credentials
-from holdfast.client.options import CHANNEL_OPTIONS, ClientOptions
-from holdfast.client.target import PLAIN, Target
-from holdfast.client.trust import TrustCheck, is_about_trust
+from holdfast.client.model.options import CHANNEL_OPTIONS, ClientOptions
+from holdfast.client.transport.credentials import Credentials
+from holdfast.client.transport.target import PLAIN, Target
+from holdfast.client.transport.trust import TrustCheck, is_about_trust
 from holdfast.errors import UnavailableError, UnknownTopicError
 from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
 

@@ -12,8 +12,8 @@ from holdfast.cli.feed import Feed
 from holdfast.cli.output import note, print_json, say
 from holdfast.cli.progress import ProgressBar
 from holdfast.cli.sources import Source
-from holdfast.client.connection import Connection
-from holdfast.client.types import BatchAck
+from holdfast.client.model.types import BatchAck
+from holdfast.client.transport.connection import Connection
 from holdfast.errors import HoldfastError
 from holdfast.records import Headers
 

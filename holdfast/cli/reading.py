@@ -12,7 +12,7 @@ from typing import Literal
 import holdfast
 from holdfast.cli.output import note, readable, text_or_base64, to_json
 from holdfast.cli.times import At, format_time
-from holdfast.client.times import moment
+from holdfast.client.model.times import moment
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,9 +10,9 @@ from typing import Any, TypeVar
 
 import holdfast
 from holdfast.cli.options import find_target
-from holdfast.client.connection import Connection
-from holdfast.client.options import ClientOptions
-from holdfast.client.target import CERTIFICATE_PORT
+from holdfast.client.model.options import ClientOptions
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.target import CERTIFICATE_PORT
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 
 S = TypeVar("S")

@@ -12,31 +12,31 @@ from typing import Literal
 
 import grpc
 
-from holdfast.client.access_calls import AccessCalls
-from holdfast.client.admin import Admin
-from holdfast.client.backup_calls import BackupCalls
-from holdfast.client.cluster_calls import ClusterCalls
-from holdfast.client.connection import Connection, parse_endpoints
-from holdfast.client.consumer import Subscription
-from holdfast.client.dead_letter_calls import DeadLetterCalls
-from holdfast.client.effects import REAL, Effects
-from holdfast.client.encoding import Value
-from holdfast.client.find_calls import FindCalls
-from holdfast.client.group_calls import GroupCalls
+from holdfast.client.calls.access import AccessCalls
+from holdfast.client.calls.backup import BackupCalls
+from holdfast.client.calls.cluster import ClusterCalls
+from holdfast.client.calls.dead_letters import DeadLetterCalls
+from holdfast.client.calls.find_records import FindCalls
+from holdfast.client.calls.groups import GroupCalls
+from holdfast.client.calls.joining import MemberCalls
+from holdfast.client.calls.quotas import QuotaCalls
+from holdfast.client.calls.reading import ReadingCalls
+from holdfast.client.calls.topic_requests import Admin
+from holdfast.client.calls.topics import TopicCalls
+from holdfast.client.consuming.consumer import Subscription
+from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.host import HandlerHost
-from holdfast.client.health import ClientHealth
-from holdfast.client.inputs import HeadersInput
-from holdfast.client.member_calls import MemberCalls
-from holdfast.client.membership import Membership
-from holdfast.client.options import ClientOptions
-from holdfast.client.publish_spans import TransactionSpans
-from holdfast.client.quota_calls import QuotaCalls
-from holdfast.client.reading_calls import ReadingCalls
+from holdfast.client.model.encoding import Value
+from holdfast.client.model.health import ClientHealth
+from holdfast.client.model.inputs import HeadersInput
+from holdfast.client.model.options import ClientOptions
+from holdfast.client.model.types import Ack, PublishSummary
+from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.session import Session
-from holdfast.client.target import FileName, Target, find
-from holdfast.client.topic_calls import TopicCalls
-from holdfast.client.transaction import Transaction
-from holdfast.client.types import Ack, PublishSummary
+from holdfast.client.telemetry.publish_spans import TransactionSpans
+from holdfast.client.transport.connection import Connection, parse_endpoints
+from holdfast.client.transport.effects import REAL, Effects
+from holdfast.client.transport.target import FileName, Target, find
 from holdfast.errors import ClosedError
 
 

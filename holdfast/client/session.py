@@ -9,15 +9,15 @@ import threading
 from asyncio import _get_running_loop  # without an exception where there is none
 from collections.abc import Awaitable, Sequence
 
-from holdfast.client.admin import Admin
-from holdfast.client.connection import Connection
-from holdfast.client.consumer import Subscription
-from holdfast.client.health import ClientHealth
-from holdfast.client.idempotent import KeyedProducer
-from holdfast.client.leftovers import LAST_SECONDS, leftovers
-from holdfast.client.membership import Membership
-from holdfast.client.options import ClientOptions
-from holdfast.client.producers import Producers
+from holdfast.client.calls.topic_requests import Admin
+from holdfast.client.consuming.consumer import Subscription
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.model.health import ClientHealth
+from holdfast.client.model.options import ClientOptions
+from holdfast.client.process.unsent_at_exit import LAST_SECONDS, leftovers
+from holdfast.client.publishing.idempotent import KeyedProducer
+from holdfast.client.publishing.priority_lanes import Producers
+from holdfast.client.transport.connection import Connection
 from holdfast.errors import ClosedError, FailedPreconditionError
 
 logger = logging.getLogger(__name__)

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from holdfast import headers as names
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 from holdfast.database import tables
 from holdfast.database.names import check_table
 from holdfast.database.styles import for_psycopg

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Mapping
 from typing import TYPE_CHECKING, Any, overload
 
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 from holdfast.database.postgres import (
     check_transaction,
     check_transaction_async,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Mapping
 from typing import TYPE_CHECKING, overload
 
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect, through
 from holdfast.inbox.marks import KEEP, TABLE, Marks, for_postgres, for_sqlite
 

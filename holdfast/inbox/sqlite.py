@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Mapping
 
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 from holdfast.database.sqlite import change, checked, in_transaction
 from holdfast.inbox.marks import KEEP, TABLE, Marks, for_sqlite
 

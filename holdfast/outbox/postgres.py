@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, overload
 
-from holdfast.client.encoding import Value
-from holdfast.client.inputs import HeadersInput
+from holdfast.client.model.encoding import Value
+from holdfast.client.model.inputs import HeadersInput
 from holdfast.database.postgres import (
     check_transaction,
     check_transaction_async,

@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from holdfast.client.encoding import Value, to_value
-from holdfast.client.inputs import HeadersInput, to_headers, to_idempotency_key, to_key
-from holdfast.client.times import to_us
+from holdfast.client.model.encoding import Value, to_value
+from holdfast.client.model.inputs import HeadersInput, to_headers, to_idempotency_key, to_key
+from holdfast.client.model.times import to_us
 from holdfast.database import tables
 from holdfast.database.names import check_table
 from holdfast.errors import InvalidArgumentError, RecordTooLargeError

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, overload
 
-from holdfast.client.encoding import Value
-from holdfast.client.inputs import HeadersInput
+from holdfast.client.model.encoding import Value
+from holdfast.client.model.inputs import HeadersInput
 from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect, through
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_postgres, dialect_for_sqlite
 

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
-from holdfast.client.encoding import Value
-from holdfast.client.inputs import HeadersInput
+from holdfast.client.model.encoding import Value
+from holdfast.client.model.inputs import HeadersInput
 from holdfast.database.sqlite import change, checked, in_transaction
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_sqlite
 

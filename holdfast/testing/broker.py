@@ -32,8 +32,8 @@ from holdfast.errors import (
     UnknownTopicError,
     from_reason,
 )
-from holdfast.rpc.services.publish_request import PublishEncoder
-from holdfast.rpc.services.transact_request import Transaction, check_request
+from holdfast.rpc.services.publish.publish_request import PublishEncoder
+from holdfast.rpc.services.publish.transact_request import Transaction, check_request
 from holdfast.rpc.settings import Limits
 from holdfast.storage import journal, partitions, topics
 from holdfast.storage.configuration import StoredConfiguration, write_applied

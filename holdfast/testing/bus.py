@@ -23,25 +23,25 @@ from itertools import count
 from types import TracebackType
 from typing import Any, ClassVar, cast
 
-from holdfast.client import dead_letters
-from holdfast.client.backoff import Backoff
+from holdfast.client.calls import dead_letter_requests as dead_letters
+from holdfast.client.calls.dead_letter_requests import DeadLetter
 from holdfast.client.client import Client
-from holdfast.client.connection import Connection
-from holdfast.client.dead_letters import DeadLetter
-from holdfast.client.encoding import Value, to_value
-from holdfast.client.events import SubscriptionEvent
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.host import failure_of, pass_on, settling
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.subscriber import Handler, Options, Subscribe, subscriber
-from holdfast.client.inputs import HeadersInput
-from holdfast.client.parameters import method_like_function
-from holdfast.client.publish_spans import TransactionSpans
-from holdfast.client.transaction import Transaction
-from holdfast.client.types import Ack, Batch, Record
+from holdfast.client.model.encoding import Value, to_value
+from holdfast.client.model.events import SubscriptionEvent
+from holdfast.client.model.inputs import HeadersInput
+from holdfast.client.model.parameters import method_like_function
+from holdfast.client.model.types import Ack, Batch, Record
+from holdfast.client.publishing.transaction import Transaction
+from holdfast.client.telemetry.publish_spans import TransactionSpans
+from holdfast.client.transport.backoff import Backoff
+from holdfast.client.transport.connection import Connection
 from holdfast.errors import ClosedError, HoldfastError, InternalError, InvalidArgumentError
 from holdfast.records import decode_batch
-from holdfast.rpc.services.dead_letters import to_message
+from holdfast.rpc.services.groups.dead_letters import to_message
 from holdfast.testing.broker import PARTITIONS, LocalBroker
 from holdfast.testing.clock import EPOCH, VirtualClock
 from holdfast.testing.member import LocalMember, LocalRunner

@@ -7,17 +7,17 @@ import math
 from collections.abc import Callable
 from typing import Any, cast
 
-from holdfast.client.connection import Connection
-from holdfast.client.events import Disconnected, SubscriptionEvent
+from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.runner import Runner
-from holdfast.client.membership import Membership
-from holdfast.client.types import Record
+from holdfast.client.model.events import Disconnected, SubscriptionEvent
+from holdfast.client.model.types import Record
+from holdfast.client.transport.connection import Connection
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.errors import HoldfastError
-from holdfast.rpc.services.delivery_wire import fetched_response
+from holdfast.rpc.services.consume.delivery_wire import fetched_response
 from holdfast.testing.broker import LocalBroker
 from holdfast.testing.clock import VirtualClock
 from holdfast.v1 import bus_pb2

@@ -12,19 +12,23 @@ from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.results import Completed, EngineStatus, Progress, Role
 from holdfast.cluster.state.machine import Applied
 from holdfast.errors import FailedPreconditionError
-from holdfast.rpc.admission import Admission
-from holdfast.rpc.bridge import EngineBridge
-from holdfast.rpc.egress import Egress
-from holdfast.rpc.services import bus, cluster, group_lag, group_retries, groups, topics
-from holdfast.rpc.services.bus_publish import PublishService
-from holdfast.rpc.services.dead_letters import DeadLetterService
-from holdfast.rpc.services.handlers import unary
-from holdfast.rpc.services.publish_request import PublishEncoder
-from holdfast.rpc.services.replay import ReplayService
-from holdfast.rpc.services.topic_cache import TopicCache
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.handlers import unary
+from holdfast.rpc.node.status import abort
+from holdfast.rpc.node.topic_cache import TopicCache
+from holdfast.rpc.node.topology import Topology
+from holdfast.rpc.overload.admission import Admission
+from holdfast.rpc.overload.egress import Egress
+from holdfast.rpc.services import bus
+from holdfast.rpc.services.admin import cluster, topics
+from holdfast.rpc.services.consume.replay import ReplayService
+from holdfast.rpc.services.groups import lag as group_lag
+from holdfast.rpc.services.groups import retries as group_retries
+from holdfast.rpc.services.groups import service as groups
+from holdfast.rpc.services.groups.dead_letters import DeadLetterService
+from holdfast.rpc.services.publish.bus_publish import PublishService
+from holdfast.rpc.services.publish.publish_request import PublishEncoder
 from holdfast.rpc.settings import Limits, Settings
-from holdfast.rpc.status import abort
-from holdfast.rpc.topology import Topology
 from holdfast.storage.damage import DamagedRowError
 from holdfast.testing.broker import LocalBroker
 from holdfast.v1 import bus_pb2

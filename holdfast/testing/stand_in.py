@@ -11,10 +11,10 @@ from typing import Any
 import grpc
 
 from holdfast.client.client import Client
-from holdfast.client.credentials import Credentials
 from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.handlers.subscriber import Handler
-from holdfast.client.options import ClientOptions
+from holdfast.client.model.options import ClientOptions
+from holdfast.client.transport.credentials import Credentials
 from holdfast.errors import FailedPreconditionError
 from holdfast.testing import services
 from holdfast.testing.broker import LocalBroker

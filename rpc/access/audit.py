@@ -17,9 +17,9 @@ from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.records import encode_batch
-from holdfast.rpc.access.caller import CALLER, Caller
-from holdfast.rpc.bridge import EngineBridge, Outcome
-from holdfast.rpc.feature_level import FeatureLevel
+from holdfast.rpc.node.bridge import EngineBridge, Outcome
+from holdfast.rpc.node.caller import CALLER, Caller
+from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from holdfast.rpc.bridge import EngineBridge
+from holdfast.rpc.node.bridge import EngineBridge
 
 #: How long the leader has to answer, seconds.
 _TIMEOUT_S = 5.0

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any
 import grpc
 
 from holdfast.errors import PermissionDeniedError, UnauthenticatedError
-from holdfast.rpc.access.caller import CALLER
 from holdfast.rpc.access.identify import Identifier
 from holdfast.rpc.access.open_calls import OpenCalls
 from holdfast.rpc.access.policy import Policy
 from holdfast.rpc.access.rules import RULES, Free, Rule
-from holdfast.rpc.services.handlers import Context, parse
-from holdfast.rpc.status import abort
+from holdfast.rpc.node.caller import CALLER
+from holdfast.rpc.node.handlers import Context, parse
+from holdfast.rpc.node.status import abort
 
 if TYPE_CHECKING:
     Method = grpc.RpcMethodHandler[Any, Any]

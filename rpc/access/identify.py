@@ -10,10 +10,10 @@ from cryptography.x509.oid import NameOID
 
 from holdfast.errors import UnauthenticatedError
 from holdfast.identities import ANONYMOUS, fault_of
-from holdfast.rpc.access.caller import CALLER, NOBODY, Caller, Port
 from holdfast.rpc.access.tokens import TokenBook
-from holdfast.rpc.certificates import broker_name, broker_names
-from holdfast.rpc.services.handlers import Context
+from holdfast.rpc.node.caller import CALLER, NOBODY, Caller, Port
+from holdfast.rpc.node.certificates import broker_name, broker_names
+from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.settings import Tls
 from holdfast.tokens import parse as parse_token
 

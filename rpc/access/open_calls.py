@@ -12,12 +12,12 @@ import grpc
 
 from holdfast.cluster.results import Progress
 from holdfast.errors import HoldfastError, UnauthenticatedError
-from holdfast.rpc.access.caller import CALLER, Caller
 from holdfast.rpc.access.policy import HELD, Held, Policy, refusal
 from holdfast.rpc.access.tokens import TokenBook
-from holdfast.rpc.bridge import EngineBridge
-from holdfast.rpc.services.handlers import Context
-from holdfast.rpc.status import abort
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.caller import CALLER, Caller
+from holdfast.rpc.node.handlers import Context
+from holdfast.rpc.node.status import abort
 
 logger = logging.getLogger(__name__)
 

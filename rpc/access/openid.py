@@ -14,7 +14,7 @@ from urllib.request import HTTPRedirectHandler, build_opener
 from holdfast.cluster.ports import Clock
 from holdfast.errors import ConfigurationError, UnauthenticatedError, UnavailableError
 from holdfast.identities import ANONYMOUS, fault_of
-from holdfast.rpc.access.caller import Caller, Port
+from holdfast.rpc.node.caller import Caller, Port
 from holdfast.rpc.settings import Auth
 
 if TYPE_CHECKING:

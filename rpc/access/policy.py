@@ -12,10 +12,10 @@ from holdfast.cluster.state.access_view import Grant, Kind, Rules, read_grants
 from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError
 from holdfast.identities import ANONYMOUS
-from holdfast.rpc.access.caller import CALLER
 from holdfast.rpc.access.confirming import Confirmation
 from holdfast.rpc.access.refusals import Refusals
-from holdfast.rpc.bridge import EngineBridge
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.settings import Auth
 from holdfast.storage.port import Store
 

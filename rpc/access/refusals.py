@@ -6,7 +6,7 @@ import logging
 
 from holdfast.cluster.ports import Clock, EventSink
 from holdfast.errors import HoldfastError
-from holdfast.rpc.events import CallRefused
+from holdfast.rpc.node.events import CallRefused
 
 logger = logging.getLogger(__name__)
 

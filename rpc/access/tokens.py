@@ -10,10 +10,10 @@ from holdfast.cluster.ports import Clock
 from holdfast.cluster.results import Progress
 from holdfast.cluster.state.access_view import read_token
 from holdfast.errors import UnauthenticatedError, UnavailableError
-from holdfast.rpc.access.caller import Caller, Port
 from holdfast.rpc.access.confirming import Confirmation
 from holdfast.rpc.access.openid import Issuer
-from holdfast.rpc.bridge import EngineBridge
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.caller import Caller, Port
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from holdfast.errors import ConfigurationError
-from holdfast.rpc.certificates import Certificates, Files, broker_name, broker_names
+from holdfast.rpc.node.certificates import Certificates, Files, broker_name, broker_names
 from holdfast.rpc.peer.links import LinkLost
 from holdfast.rpc.settings import Tls
 

@@ -7,10 +7,10 @@ from typing import Any, Protocol
 
 import grpc
 
-from holdfast.rpc.services.bus_publish import PublishService
-from holdfast.rpc.services.handlers import Context, server_stream
-from holdfast.rpc.services.receive import ReceiveService
-from holdfast.rpc.services.transact import TransactService
+from holdfast.rpc.node.handlers import Context, server_stream
+from holdfast.rpc.services.consume.receive import ReceiveService
+from holdfast.rpc.services.publish.bus_publish import PublishService
+from holdfast.rpc.services.publish.transact import TransactService
 from holdfast.v1 import bus_pb2
 
 SERVICE = bus_pb2.DESCRIPTOR.services_by_name["EventBus"].full_name

@@ -8,7 +8,7 @@ from typing import Any
 
 from holdfast.cluster import events as engine
 from holdfast.cluster.delivery import events as delivery
-from holdfast.rpc import events as rpc
+from holdfast.rpc.node import events as rpc
 from holdfast.rpc.telemetry.prometheus import Instruments
 
 #: Seconds: from below one fsync to past an election.

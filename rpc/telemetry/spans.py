@@ -19,7 +19,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from holdfast.cluster import events as engine
 from holdfast.cluster.delivery import events as delivery
-from holdfast.rpc import events as rpc
+from holdfast.rpc.node import events as rpc
 from holdfast.trace_context import TraceContext
 
 Handler = Callable[[Any], None]

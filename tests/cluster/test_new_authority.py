@@ -13,7 +13,7 @@ import holdfast
 from holdfast.certificates import Authority, Issued, files
 from holdfast.certificates.directory import CertificateDirectory, Entry
 from holdfast.chaos.processes import LocalCluster
-from holdfast.client import connection
+from holdfast.client.transport import connection
 from holdfast.errors import TlsError
 
 from .steady_load import check_replicas, load

@@ -12,7 +12,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from holdfast.client.metrics import ClientMetrics
+from holdfast.client.telemetry.metrics import ClientMetrics
 from holdfast.rpc.settings import load
 from holdfast.rpc.telemetry import gauges, metrics, prometheus
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from holdfast.chaos.processes import is_free
-from holdfast.client.contexts import ContextFile
-from holdfast.client.target import Target
+from holdfast.client.transport.contexts import ContextFile
+from holdfast.client.transport.target import Target
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = ("upgrading.md", "membership.md", "security.md")

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 from holdfast.inbox import PostgresInbox, SqlAlchemyInbox, SqliteInbox
 
 TABLES = (

@@ -12,8 +12,8 @@ import grpc
 
 from holdfast.certificates import Authority, Issued
 from holdfast.chaos.processes import free_ports
-from holdfast.rpc.access.caller import Port
 from holdfast.rpc.broker import Broker
+from holdfast.rpc.node.caller import Port
 from holdfast.rpc.settings import make
 
 from .brokers import Client

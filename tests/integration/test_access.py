@@ -13,8 +13,8 @@ import grpc
 import pytest
 
 from holdfast import tokens
-from holdfast.rpc.access.caller import Port
 from holdfast.rpc.broker import Broker
+from holdfast.rpc.node.caller import Port
 from holdfast.v1 import (
     access_pb2,
     access_pb2_grpc,

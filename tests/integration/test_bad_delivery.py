@@ -12,8 +12,8 @@ import grpc
 import pytest
 
 import holdfast
-from holdfast.client.groups import GroupDefinition
-from holdfast.client.retry import Retry
+from holdfast.client.model.groups import GroupDefinition
+from holdfast.client.model.retry import Retry
 from holdfast.errors import (
     GroupConflictError,
     HoldfastError,

@@ -18,7 +18,7 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 import holdfast
 from holdfast.chaos.processes import free_ports
-from holdfast.client.groups import GroupDefinition
+from holdfast.client.model.groups import GroupDefinition
 from holdfast.errors import StorageError, UnavailableError
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.settings import make

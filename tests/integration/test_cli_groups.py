@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from holdfast import connect_sync
-from holdfast.client.groups import GroupDefinition
+from holdfast.client.model.groups import GroupDefinition
 
 from .conftest import Holdfast, environment
 

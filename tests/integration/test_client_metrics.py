@@ -12,7 +12,7 @@ from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
 import holdfast
 from holdfast import Retry
-from holdfast.client.metrics import client_metrics
+from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.errors import DeadlineExceededError, UnknownTopicError
 
 from .brokers import single

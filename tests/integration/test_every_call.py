@@ -18,10 +18,10 @@ from grpc_reflection.v1alpha import reflection_pb2
 import holdfast.v1
 from holdfast import tokens
 from holdfast.certificates import Issued
-from holdfast.rpc.access.caller import Port
 from holdfast.rpc.access.rules import RULES
 from holdfast.rpc.broker import Broker
-from holdfast.rpc.services.receive_tokens import Token
+from holdfast.rpc.node.caller import Port
+from holdfast.rpc.services.consume.receive_tokens import Token
 from holdfast.v1 import access_pb2, access_pb2_grpc, bus_pb2, cluster_pb2, groups_pb2, quotas_pb2, topics_pb2
 
 from .brokers import Client, error_of

@@ -13,11 +13,11 @@ import pytest
 
 import holdfast
 from holdfast import GroupDefinition, Retry
-from holdfast.client.events import Assigned
+from holdfast.client.model.events import Assigned
 from holdfast.cluster.delivery.dead_letters import search
 from holdfast.errors import InvalidArgumentError, OffsetOutOfRangeError, UnknownTopicError
-from holdfast.rpc.services import find_record
-from holdfast.rpc.services.record_trail import RecordTrail
+from holdfast.rpc.services.groups import find_record
+from holdfast.rpc.services.groups.record_trail import RecordTrail
 
 from .brokers import single, three
 from .conftest import command_line

@@ -16,8 +16,8 @@ import holdfast
 import holdfast.testing
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cli.run import run
-from holdfast.client.groups import GroupDefinition
-from holdfast.client.retry import Retry
+from holdfast.client.model.groups import GroupDefinition
+from holdfast.client.model.retry import Retry
 from holdfast.cluster.commands import encode_op
 from holdfast.errors import (
     GroupConflictError,

@@ -8,8 +8,8 @@ import pytest
 
 import holdfast
 import holdfast.testing
-from holdfast.client.groups import GroupDefinition
-from holdfast.client.retry import Retry
+from holdfast.client.model.groups import GroupDefinition
+from holdfast.client.model.retry import Retry
 from holdfast.errors import FailedPreconditionError, GroupConflictError
 
 RETRY = Retry(initial=0.01, maximum=0.01)

@@ -23,7 +23,7 @@ from sqlalchemy.orm import Session
 
 import holdfast
 from holdfast.chaos import postgres
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 from holdfast.inbox import DatabaseError, PostgresInbox, SqlAlchemyInbox, SqliteInbox
 from holdfast.outbox import PostgresOutbox
 

@@ -13,7 +13,7 @@ import holdfast
 import holdfast.testing
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cli.commands.group_lag import _behind
-from holdfast.client.groups import GroupDefinition
+from holdfast.client.model.groups import GroupDefinition
 from holdfast.cluster.commands import encode_op
 from holdfast.errors import InvalidArgumentError, UnknownGroupError
 from holdfast.v1 import bus_pb2, groups_pb2, groups_pb2_grpc, log_pb2

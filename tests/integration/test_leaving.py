@@ -3,8 +3,8 @@
 import asyncio
 
 import holdfast
-from holdfast.client.events import Assigned
-from holdfast.client.member_stream import MemberStream
+from holdfast.client.consuming.member_stream import MemberStream
+from holdfast.client.model.events import Assigned
 
 from .brokers import single
 

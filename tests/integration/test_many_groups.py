@@ -8,8 +8,8 @@ from collections import Counter
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from holdfast.client.groups import GroupDefinition
-from holdfast.client.membership import Membership
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.model.groups import GroupDefinition
 from holdfast.cluster.commands import check_op
 from holdfast.cluster.results import Completed
 from holdfast.v1 import log_pb2

@@ -18,9 +18,9 @@ import grpc
 import pytest
 
 import holdfast
-from holdfast.client.events import AckRefused, Disconnected, Lost, TopicMissing
-from holdfast.client.groups import GroupDefinition, Retry
-from holdfast.client.types import Record
+from holdfast.client.model.events import AckRefused, Disconnected, Lost, TopicMissing
+from holdfast.client.model.groups import GroupDefinition, Retry
+from holdfast.client.model.types import Record
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.errors import (
     FencedError,
@@ -29,7 +29,7 @@ from holdfast.errors import (
     UnknownGroupError,
     UnknownTopicError,
 )
-from holdfast.rpc.clock import SystemClock
+from holdfast.rpc.node.clock import SystemClock
 from holdfast.v1 import bus_pb2
 
 from .delivery_kit import PATIENCE, leader_of, single, three
@@ -397,7 +397,7 @@ async def test_what_became_durable_comes_with_a_delivery(
 ) -> None:
     """While records are out it waits for one to carry it; when none can come, it is told by itself."""
     patient = partial(DeliverySettings, news_delay=PATIENCE)
-    monkeypatch.setattr("holdfast.rpc.node_services.DeliverySettings", patient)
+    monkeypatch.setattr("holdfast.rpc.process.node_services.DeliverySettings", patient)
     async with single(tmp_path) as node, client(node) as bus:
         await fill(bus, 3, keys=3, partitions=1)
         definition = bus_pb2.GroupDefinition(topics=["orders"], ordering=bus_pb2.ORDERING_KEY)

@@ -15,8 +15,8 @@ from holdfast.chaos import released
 from holdfast.cluster.raft.upkeep import Upkeep
 from holdfast.errors import InvalidArgumentError
 from holdfast.priorities import Priority
-from holdfast.rpc import call_intake, server
-from holdfast.rpc.feature_level import FeatureLevel
+from holdfast.rpc.node.feature_level import FeatureLevel
+from holdfast.rpc.process import call_intake, server
 from holdfast.rpc.settings import Limits
 from holdfast.v1 import bus_pb2, records_pb2
 

@@ -10,8 +10,8 @@ import grpc
 import msgspec
 import pytest
 
-from holdfast.rpc.services.receive import MAX_RECORDS, MAX_TOKENS, MAX_WAIT_MS
-from holdfast.rpc.services.receive_tokens import decode
+from holdfast.rpc.services.consume.receive import MAX_RECORDS, MAX_TOKENS, MAX_WAIT_MS
+from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.v1 import bus_pb2, bus_pb2_grpc, cluster_pb2, groups_pb2, groups_pb2_grpc, records_pb2
 
 from .brokers import Client, single, three

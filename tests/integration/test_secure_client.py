@@ -15,7 +15,7 @@ import pytest
 import holdfast
 from holdfast.certificates.directory import CertificateDirectory
 from holdfast.chaos.processes import LocalCluster
-from holdfast.client import connection
+from holdfast.client.transport import connection
 from holdfast.errors import OutcomeUnknownError, PermissionDeniedError, TlsError, UnauthenticatedError
 
 pytestmark = pytest.mark.not_with_secure("has certificates of its own")

@@ -15,7 +15,7 @@ from holdfast.cli.times import format_time, parse_duration_us, parse_time
 
 if TYPE_CHECKING:
     import holdfast
-    from holdfast.client.access import Grant, TokenInfo
+    from holdfast.client.model.access import Grant, TokenInfo
 
 app = typer.Typer(
     no_args_is_help=True, help="Say who may publish, consume and manage what; make and revoke tokens."
@@ -280,7 +280,7 @@ def revoke_token(
 
 
 def _action(text: str) -> Any:
-    from holdfast.client.access import to_action
+    from holdfast.client.model.access import to_action
     from holdfast.errors import InvalidArgumentError
 
     try:
@@ -291,7 +291,7 @@ def _action(text: str) -> Any:
 
 
 def _parse_end(text: str) -> datetime | timedelta:
-    from holdfast.client.times import from_us
+    from holdfast.client.model.times import from_us
 
     try:
         return timedelta(microseconds=parse_duration_us(text))
@@ -323,6 +323,6 @@ def _token_as_dict(token: TokenInfo) -> dict[str, Any]:
 
 
 def _time(moment: datetime | None) -> str | None:
-    from holdfast.client.times import to_us
+    from holdfast.client.model.times import to_us
 
     return None if moment is None else format_time(to_us(moment) // 1_000_000 * 1_000_000)

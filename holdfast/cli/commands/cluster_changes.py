@@ -10,7 +10,7 @@ import typer
 from holdfast.cli.options import DEFAULT_ENDPOINTS, FLAG, Endpoints, Timeout, find_target
 
 if TYPE_CHECKING:
-    from holdfast.client.sync import SyncClient
+    from holdfast.client.blocking.client import SyncClient
 
 #: How often the cluster is asked how far it is, seconds.
 _LOOK_S = 0.25
@@ -136,7 +136,7 @@ def level_line(status: Any) -> str:
         status: a ``ClusterStatus``, of a broker that knows the newest level.
     """
     from holdfast.cli.output import readable
-    from holdfast.client.times import from_us
+    from holdfast.client.model.times import from_us
 
     level, highest = max(status.level, 1), max(status.highest_level, 1)
     line = f"feature level {level}"

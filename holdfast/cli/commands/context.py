@@ -11,8 +11,8 @@ import typer
 from holdfast.cli.options import FLAG, Json, find_target, split_endpoints
 
 if TYPE_CHECKING:
-    from holdfast.client.contexts import ContextFile
-    from holdfast.client.target import Target
+    from holdfast.client.transport.contexts import ContextFile
+    from holdfast.client.transport.target import Target
 
 app = typer.Typer(
     help="Names for your clusters: addresses, certificates and tokens are found by them.",
@@ -68,9 +68,9 @@ def add(
 ) -> None:
     """Name a cluster. Files stay where they are, and are read whenever they are needed."""
     from holdfast.cli.output import note
-    from holdfast.client.credentials import Credentials
-    from holdfast.client.options import ClientOptions
-    from holdfast.client.target import Target
+    from holdfast.client.model.options import ClientOptions
+    from holdfast.client.transport.credentials import Credentials
+    from holdfast.client.transport.target import Target
     from holdfast.errors import FailedPreconditionError
 
     if certificate is not None:
@@ -170,7 +170,7 @@ def _say_what_goes_before() -> None:
 
 
 def _file() -> ContextFile:
-    from holdfast.client.contexts import ContextFile
+    from holdfast.client.transport.contexts import ContextFile
 
     return ContextFile.of(os.environ)
 

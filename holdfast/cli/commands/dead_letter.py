@@ -12,7 +12,7 @@ from holdfast.cli.options import DEFAULT_ENDPOINTS, FLAG, Endpoints, Json
 from holdfast.cli.output import note
 
 if TYPE_CHECKING:
-    from holdfast.client.dead_letters import DeadLetterFilter
+    from holdfast.client.calls.dead_letter_requests import DeadLetterFilter
 
 app = typer.Typer(help="List, redrive and discard dead letters.", no_args_is_help=True)
 
@@ -99,7 +99,7 @@ def redrive(
 ) -> None:
     """Publish dead letters again where they came from, and take them off the list."""
     chosen = _filter(group, origin, error, key, since, until, partition, offsets)
-    from holdfast.client.dead_letters import EVERY
+    from holdfast.client.calls.dead_letter_requests import EVERY
 
     if chosen == EVERY:  # seldom meant
         confirm(
@@ -191,7 +191,7 @@ def _filter(
         raise typer.BadParameter(
             "offsets are those of a partition: add --partition.", param_hint="'--offset'"
         )
-    from holdfast.client.dead_letters import DeadLetterFilter
+    from holdfast.client.calls.dead_letter_requests import DeadLetterFilter
 
     return DeadLetterFilter(
         group=group or "",

@@ -16,8 +16,8 @@ from holdfast.cli.output import note, say
 from holdfast.cli.times import parse_duration_us, parse_position
 
 if TYPE_CHECKING:
-    from holdfast.client.group_diagnosis import GroupDiagnosis
-    from holdfast.client.groups import GroupDefinition, GroupInfo
+    from holdfast.client.model.group_diagnosis import GroupDiagnosis
+    from holdfast.client.model.groups import GroupDefinition, GroupInfo
 
 app = typer.Typer(
     help="List, describe, create, update, delete and seek groups; their lag, their records that wait.",
@@ -207,8 +207,8 @@ def create(
     pauses = _pauses(attempts, backoff, multiplier, jitter)
     from holdfast.cli.group_output import show
     from holdfast.cli.session import with_client
-    from holdfast.client.groups import GroupDefinition
-    from holdfast.client.retry import Retry
+    from holdfast.client.model.groups import GroupDefinition
+    from holdfast.client.model.retry import Retry
 
     definition = GroupDefinition(
         semantics=semantics.value.replace("-", "_"),  # type: ignore[arg-type]

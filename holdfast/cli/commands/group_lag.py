@@ -88,7 +88,7 @@ def _print(lags: list[holdfast.PartitionLag], as_json: bool, name: str | None) -
 
 def _as_dict(lag: holdfast.PartitionLag) -> dict[str, Any]:
     from holdfast.cli.times import format_time
-    from holdfast.client.times import to_us
+    from holdfast.client.model.times import to_us
 
     return {
         "group": lag.group,

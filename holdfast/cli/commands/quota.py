@@ -53,7 +53,7 @@ def set_quota(
         )
     from holdfast.cli.output import human_bytes, print_json
     from holdfast.cli.session import with_client
-    from holdfast.client.quota_calls import Quota
+    from holdfast.client.calls.quotas import Quota
 
     with_client(
         endpoints,

@@ -194,7 +194,7 @@ def _print(entries: list[Entry], *, as_json: bool) -> None:
 
 def _as_dict(file: Path, looked: Looked) -> dict[str, Any]:
     from holdfast.cli.times import format_time
-    from holdfast.client.times import to_us
+    from holdfast.client.model.times import to_us
 
     return {
         "name": looked.name,

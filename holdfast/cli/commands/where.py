@@ -158,6 +158,6 @@ def _as_dict(found: holdfast.FoundRecord) -> dict[str, Any]:
 
 def _time(moment: Any) -> str:
     from holdfast.cli.times import format_time
-    from holdfast.client.times import to_us
+    from holdfast.client.model.times import to_us
 
     return format_time(to_us(moment))

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from enum import Enum
 from typing import NamedTuple, TypeAlias
 
-from holdfast.client.handlers.errors import (
+from holdfast.client.model.handler_errors import (
     GivenBack,
     ParkRecord,
     PayloadError,

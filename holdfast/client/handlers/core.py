@@ -36,7 +36,7 @@ from holdfast.client.handlers.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.handlers.verdicts import Policy, Verdicts, gone
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 from holdfast.headers import REDRIVE_GROUP
 
 #: Seconds a cancelled call has for putting things in order; then it is given up.

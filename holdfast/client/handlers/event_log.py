@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from holdfast.client.events import Assigned, Disconnected, Paused, SubscriptionEvent, Welcomed
+from holdfast.client.model.events import Assigned, Disconnected, Paused, SubscriptionEvent, Welcomed
 from holdfast.pace import Pace
 from holdfast.plain_text import plain
 

@@ -11,11 +11,11 @@ from collections.abc import Container, Iterable, Sequence
 from functools import partial
 
 from holdfast.client.handlers.classify import Outcome, Verdict, describe, explicit
-from holdfast.client.handlers.errors import CommitFailed, RecordTaken
 from holdfast.client.handlers.job import Decision, Job, Settle, Why
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.handlers.verdicts import Policy
-from holdfast.client.types import Record
+from holdfast.client.model.handler_errors import CommitFailed, RecordTaken
+from holdfast.client.model.types import Record
 from holdfast.plain_text import plain
 
 

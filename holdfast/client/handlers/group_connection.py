@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Mapping
 from typing import Protocol
 
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 from holdfast.v1 import bus_pb2
 
 

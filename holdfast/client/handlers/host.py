@@ -11,14 +11,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any
 
-from holdfast.client.events import Assigned, Lost, Revoking, SubscriptionEvent, Welcomed
+from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.event_log import EventLog
 from holdfast.client.handlers.loop_watch import LoopWatch
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.subscriber import Handler, Options
-from holdfast.client.membership import Membership
-from holdfast.client.transaction import Transaction
-from holdfast.client.types import Record, TopicInfo
+from holdfast.client.model.events import Assigned, Lost, Revoking, SubscriptionEvent, Welcomed
+from holdfast.client.model.types import Record, TopicInfo
+from holdfast.client.publishing.transaction import Transaction
 from holdfast.errors import FailedPreconditionError, TopicExistsError, UnknownTopicError
 
 logger = logging.getLogger(__name__)

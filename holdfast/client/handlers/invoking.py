@@ -10,12 +10,12 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from holdfast.client.handlers.context import Context
-from holdfast.client.handlers.errors import CommitFailed, PayloadError, RecordTaken, check_delay
 from holdfast.client.handlers.group_connection import GroupConnection
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.signature import CONTEXT, Values
 from holdfast.client.handlers.subscriber import Handler
-from holdfast.client.types import Record
+from holdfast.client.model.handler_errors import CommitFailed, PayloadError, RecordTaken, check_delay
+from holdfast.client.model.types import Record
 from holdfast.errors import (
     AlreadySettledError,
     FencedError,

@@ -8,7 +8,7 @@ from enum import Enum
 from typing import NamedTuple, TypeAlias
 
 from holdfast.client.handlers.classify import Verdict
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 
 #: What is handled in order, one at a time: (topic, partition), with the key or the offset behind it.
 QueueId: TypeAlias = tuple[str | int | bytes, ...]

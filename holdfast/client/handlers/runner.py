@@ -11,11 +11,10 @@ from contextvars import copy_context
 from functools import partial
 from typing import Any
 
-from holdfast.client.from_threads import FromThreads
+from holdfast.client.consuming.from_threads import FromThreads
 from holdfast.client.handlers.calls import Calls
 from holdfast.client.handlers.classify import Outcome, Verdict
 from holdfast.client.handlers.core import RunnerCore
-from holdfast.client.handlers.errors import PayloadError
 from holdfast.client.handlers.failure_log import FailureLog
 from holdfast.client.handlers.group_connection import GroupConnection
 from holdfast.client.handlers.hooks import LEAST, Hooks
@@ -39,7 +38,8 @@ from holdfast.client.handlers.spans import Spans
 from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.handlers.threads import Threads
 from holdfast.client.handlers.timers import Timer, Timers
-from holdfast.client.types import Record
+from holdfast.client.model.handler_errors import PayloadError
+from holdfast.client.model.types import Record
 from holdfast.errors import (
     HoldfastError,
     InternalError,

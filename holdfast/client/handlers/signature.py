@@ -11,7 +11,7 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from holdfast.client.handlers.context import Context
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 from holdfast.errors import InvalidArgumentError
 
 #: What a parameter may be, as places in the values of a call.
@@ -30,7 +30,7 @@ _TEXT = {PAYLOAD: "payload", RECORD: "record", CONTEXT: "context", TRANSACTION: 
 #: What several may come as.
 _LISTS = (list, collections.abc.Sequence, collections.abc.Collection, collections.abc.Iterable)
 #: By name, so that a handler without one does not pay for it.
-_TRANSACTION_CLASS = ("holdfast.client.transaction", "Transaction")
+_TRANSACTION_CLASS = ("holdfast.client.publishing.transaction", "Transaction")
 _TAKES = (
     "the payload, or the record, or both",
     "a list of payloads, or of records, or both",

@@ -12,8 +12,8 @@ from opentelemetry.context import attach, detach
 from opentelemetry.trace import Link, SpanKind, StatusCode, get_current_span, set_span_in_context
 
 from holdfast.client.handlers.job import Job
-from holdfast.client.metrics import ClientMetrics, client_metrics
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
+from holdfast.client.telemetry.metrics import ClientMetrics, client_metrics
 from holdfast.headers import REDRIVE_COUNT, TRACEPARENT
 
 _NOTHING: AbstractContextManager[None] = nullcontext()

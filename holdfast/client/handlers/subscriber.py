@@ -10,16 +10,16 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, Literal, ParamSpec, TypeAlias, TypeVar
 
-from holdfast.client.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
+from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
 from holdfast.client.handlers import signature
 from holdfast.client.handlers.breaker import Breaker
 from holdfast.client.handlers.classify import OwnRule
 from holdfast.client.handlers.hooks import Hook
-from holdfast.client.handlers.payloads import Decoder, decoder_for, guarded
 from holdfast.client.handlers.pruning import Prune
-from holdfast.client.positions import to_position
-from holdfast.client.retry import Retry
-from holdfast.client.tenants import TenantRate, add_tenants
+from holdfast.client.model.payloads import Decoder, decoder_for, guarded
+from holdfast.client.model.positions import to_position
+from holdfast.client.model.retry import Retry
+from holdfast.client.model.tenants import TenantRate, add_tenants
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
 

@@ -15,10 +15,10 @@ from __future__ import annotations
 import asyncio
 
 from holdfast.client.handlers.classify import DONE, LET_GO, Outcome, Verdict, classify, explicit
-from holdfast.client.handlers.errors import GivenBack
 from holdfast.client.handlers.job import Decision, Job, Partition, Warn, Why
 from holdfast.client.handlers.subscriber import Options
-from holdfast.client.types import Record
+from holdfast.client.model.handler_errors import GivenBack
+from holdfast.client.model.types import Record
 from holdfast.errors import HoldfastError
 from holdfast.v1 import bus_pb2
 

@@ -10,8 +10,8 @@ import pytest
 
 from holdfast.cli.appending import Appender
 from holdfast.cli.events import Event
-from holdfast.client.backoff import Backoff
-from holdfast.client.effects import REAL
+from holdfast.client.transport.backoff import Backoff
+from holdfast.client.transport.effects import REAL
 from holdfast.errors import (
     DeadlineExceededError,
     FailedPreconditionError,

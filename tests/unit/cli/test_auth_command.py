@@ -13,7 +13,7 @@ import pytest
 from holdfast import tokens
 from holdfast.cli import session
 from holdfast.cli.run import FAILED, USAGE, run
-from holdfast.client.access import AccessCheck, Grant, TokenInfo
+from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
 
 TOKEN = tokens.make()
 

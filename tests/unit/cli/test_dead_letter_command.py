@@ -12,7 +12,7 @@ import typer
 
 from holdfast.cli import session
 from holdfast.cli.run import USAGE, run
-from holdfast.client.dead_letters import DeadLetterFilter, DiscardResult
+from holdfast.client.calls.dead_letter_requests import DeadLetterFilter, DiscardResult
 
 
 class Bus:

@@ -8,7 +8,7 @@ import pytest
 
 from holdfast import GroupDefinition
 from holdfast.cli.group_diagnosis import as_dict, in_words
-from holdfast.client.group_diagnosis import GroupDiagnosis, from_diagnosis
+from holdfast.client.model.group_diagnosis import GroupDiagnosis, from_diagnosis
 from holdfast.v1 import groups_pb2
 
 TENANTS = GroupDefinition(topics=["t"], ordering="key", fair_by="customer")

@@ -8,14 +8,14 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from holdfast.cli.group_output import print_retries, show
-from holdfast.client.groups import (
+from holdfast.client.model.groups import (
     GroupDefinition,
     GroupInfo,
     GroupMember,
     GroupPartition,
     RetryingRecord,
 )
-from holdfast.client.retry import Retry
+from holdfast.client.model.retry import Retry
 
 AT = datetime(2026, 11, 23, 12, tzinfo=UTC)
 

@@ -7,7 +7,7 @@ import logging
 import pytest
 
 from holdfast.cli.run import FAILED, run
-from holdfast.rpc import process
+from holdfast.rpc.process import main as process
 from holdfast.rpc.settings import Settings, make
 
 

@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import cast
 
-from holdfast.client.connection import Connection
-from holdfast.client.consumer import Subscription
-from holdfast.client.delivered import Delivered
-from holdfast.client.events import SubscriptionEvent
-from holdfast.client.membership import Membership
-from holdfast.client.types import Record
+from holdfast.client.consuming.consumer import Subscription
+from holdfast.client.consuming.delivered import Delivered
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.model.events import SubscriptionEvent
+from holdfast.client.model.types import Record
+from holdfast.client.transport.connection import Connection
 from holdfast.v1 import bus_pb2
 
 

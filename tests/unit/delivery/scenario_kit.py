@@ -36,8 +36,8 @@ from itertools import count, groupby
 from pathlib import Path
 from typing import Any
 
-from holdfast.client.groups import GroupDefinition, to_definition
-from holdfast.client.retry import Retry
+from holdfast.client.model.groups import GroupDefinition, to_definition
+from holdfast.client.model.retry import Retry
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.log.offset_ranges import ranges_of
 from holdfast.errors import HoldfastError

@@ -10,7 +10,7 @@ import pytest
 
 import holdfast.inbox
 from holdfast import headers as names
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 from holdfast.cluster.delivery.dead_letters.letters import Death, make, read, redriven
 from holdfast.cluster.delivery.dead_letters.letters import Plain as Stored
 from holdfast.errors import HoldfastError, InvalidArgumentError

@@ -11,7 +11,7 @@ import pytest
 import sqlalchemy
 from sqlalchemy.orm import Session
 
-from holdfast.client.types import Record
+from holdfast.client.model.types import Record
 from holdfast.database.sqlalchemy import of_dialect
 from holdfast.errors import InvalidArgumentError
 from holdfast.inbox import DatabaseError, SqlAlchemyInbox, SqliteInbox

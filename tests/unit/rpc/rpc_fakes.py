@@ -15,18 +15,22 @@ from holdfast.cluster.ports import EventSink
 from holdfast.cluster.results import Completed, EngineStatus, Progress, Role
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import HoldfastError
-from holdfast.rpc import server
-from holdfast.rpc.admission import Admission
-from holdfast.rpc.bridge import EngineBridge
-from holdfast.rpc.clock import SystemClock
-from holdfast.rpc.load_shedding import LoadShedder
-from holdfast.rpc.publish_gate import PublishGate
-from holdfast.rpc.services import bus, cluster, group_lag, group_retries, groups, topics
-from holdfast.rpc.services.bus_publish import PublishService
-from holdfast.rpc.services.publish_request import PublishEncoder
-from holdfast.rpc.services.topic_cache import TopicCache
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.clock import SystemClock
+from holdfast.rpc.node.topic_cache import TopicCache
+from holdfast.rpc.node.topology import Topology
+from holdfast.rpc.overload.admission import Admission
+from holdfast.rpc.overload.load_shedding import LoadShedder
+from holdfast.rpc.overload.publish_gate import PublishGate
+from holdfast.rpc.process import server
+from holdfast.rpc.services import bus
+from holdfast.rpc.services.admin import cluster, topics
+from holdfast.rpc.services.groups import lag as group_lag
+from holdfast.rpc.services.groups import retries as group_retries
+from holdfast.rpc.services.groups import service as groups
+from holdfast.rpc.services.publish.bus_publish import PublishService
+from holdfast.rpc.services.publish.publish_request import PublishEncoder
 from holdfast.rpc.settings import Address, Limits, make
-from holdfast.rpc.topology import Topology
 from holdfast.storage import journal
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.memory_store import MemoryStore

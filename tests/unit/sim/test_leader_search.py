@@ -9,10 +9,10 @@ import pytest
 
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.services import ClientProcess, Front
-from holdfast.client import connection
-from holdfast.client.broker_search import BrokerSearch
-from holdfast.client.endpoint import Endpoint
-from holdfast.client.options import ClientOptions
+from holdfast.client.model.options import ClientOptions
+from holdfast.client.transport import connection
+from holdfast.client.transport.broker_search import BrokerSearch
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import DeadlineExceededError
 from holdfast.v1.cluster_pb2 import ClusterStatus

@@ -9,9 +9,9 @@ import pytest
 
 from holdfast.chaos.sim.services import ClientProcess
 from holdfast.client.client import Client
-from holdfast.client.events import Assigned, SubscriptionEvent
-from holdfast.client.groups import GroupDefinition
-from holdfast.client.membership import Membership
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.model.events import Assigned, SubscriptionEvent
+from holdfast.client.model.groups import GroupDefinition
 
 from .test_services import OPTIONS, Stage
 

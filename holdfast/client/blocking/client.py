@@ -1,0 +1,365 @@
+"""Runs the asynchronous client on a thread of its own, for programs without an event loop."""
+
+from __future__ import annotations
+
+import signal
+import threading
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Sequence
+from datetime import datetime
+from functools import partial
+from types import TracebackType
+from typing import Any, TypeVar
+
+from holdfast.client.blocking.consumer import SyncConsumer
+from holdfast.client.blocking.loop_thread import LoopThread
+from holdfast.client.blocking.membership import SyncMembership
+from holdfast.client.blocking.threaded import ThreadedClient
+from holdfast.client.blocking.transaction import SyncTransaction
+from holdfast.client.calls.access import SyncAccessCalls
+from holdfast.client.calls.backup import SyncBackupCalls
+from holdfast.client.calls.cluster import SyncClusterCalls
+from holdfast.client.calls.dead_letters import SyncDeadLetterCalls
+from holdfast.client.calls.groups import SyncGroupCalls
+from holdfast.client.calls.quotas import SyncQuotaCalls
+from holdfast.client.client import Client, connect
+from holdfast.client.consuming.consumer import NOTHING, Subscription
+from holdfast.client.handlers.host import SIGNALS
+from holdfast.client.handlers.subscriber import Handler, Subscribe
+from holdfast.client.model.encoding import Value, to_value, to_values
+from holdfast.client.model.events import Assigned, Disconnected, SubscriptionEvent
+from holdfast.client.model.groups import FoundRecord, GroupDefinition
+from holdfast.client.model.health import ClientHealth
+from holdfast.client.model.inputs import HeadersInput
+from holdfast.client.model.parameters import like_function, like_method
+from holdfast.client.model.types import (
+    Ack,
+    Batch,
+    ClusterInfo,
+    PartitionDigest,
+    PublishSummary,
+    Record,
+    TopicInfo,
+)
+from holdfast.client.publishing.transaction import Transaction
+from holdfast.errors import HoldfastError
+
+_T = TypeVar("_T")
+_C = TypeVar("_C", bound=SyncConsumer[Any])
+_Listener = Callable[[SubscriptionEvent], None]
+
+#: Records fetched from the loop's thread in one go.
+_FETCH = 1000
+
+
+class SyncClient(
+    SyncClusterCalls, SyncGroupCalls, SyncDeadLetterCalls, SyncBackupCalls, SyncAccessCalls, SyncQuotaCalls
+):
+    """Offers the calls of ``Client`` as blocking ones. Made by ``connect_sync``; use it with ``with``.
+
+    May be used by several threads. Arguments and errors are those of the
+    methods of ``Client`` of the same names.
+    """
+
+    _client: Client
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._inner = ThreadedClient(client)
+
+    def close(self) -> None:
+        """Close the client and end its thread. See ``Client.close``."""
+        self._inner.close(failed=False)
+
+    def __enter__(self) -> SyncClient:
+        self._inner.open()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._inner.close(failed=kind is not None)
+
+    # -- publishing ------------------------------------------------------------
+
+    def publish(
+        self,
+        topic: str,
+        value: Value,
+        key: bytes | str | None = None,
+        *,
+        headers: HeadersInput = None,
+        timestamp: datetime | int | None = None,
+        timeout: float | None = None,
+        idempotency_key: bytes | str | None = None,
+        priority: str | None = None,
+    ) -> Ack:
+        """Publish one record and wait for it. See ``Client.publish``."""
+        return self._run(
+            self._publish(
+                topic,
+                to_value(value),
+                key,
+                headers=headers,
+                timestamp=timestamp,
+                timeout=timeout,
+                idempotency_key=idempotency_key,
+                priority=priority,
+            )
+        )
+
+    def publish_many(
+        self,
+        topic: str,
+        values: Sequence[Value],
+        keys: Sequence[bytes | str | None] | None = None,
+        *,
+        timestamps: Sequence[datetime | int] | None = None,
+        headers: HeadersInput = None,
+        timeout: float | None = None,
+        priority: str | None = None,
+    ) -> PublishSummary:
+        """Publish many records and wait for all. See ``Client.publish_many``."""
+        return self._run(
+            self._client.publish_many(
+                topic,
+                to_values(values),
+                keys,
+                timestamps=timestamps,
+                headers=headers,
+                timeout=timeout,
+                priority=priority,
+            )
+        )
+
+    def send(
+        self,
+        topic: str,
+        value: Value,
+        key: bytes | str | None = None,
+        *,
+        headers: HeadersInput = None,
+        timestamp: datetime | int | None = None,
+        priority: str | None = None,
+    ) -> None:
+        """Hand one record over; waits only while the buffer is full. ``flush()`` tells of losses."""
+        # Encoded here and not on the loop's thread: the caller may go on to change the object.
+        self._inner.send(topic, to_value(value), key, headers=headers, timestamp=timestamp, priority=priority)
+
+    def flush(self) -> None:
+        """Wait until everything sent is settled. See ``Client.flush``."""
+        self._inner.flush()
+
+    def health(self) -> ClientHealth:
+        """Return the client's health. See ``Client.health``."""
+        return self._run(self._health())
+
+    async def _health(self) -> ClientHealth:
+        return self._client.health()
+
+    async def _publish(self, topic: str, value: bytes, key: Any, **options: Any) -> Ack:
+        # In a coroutine, because a future of the loop may only be made on its thread.
+        await self._inner.settle_sent()
+        return await self._client.publish(topic, value, key, **options)
+
+    # -- reading -------------------------------------------------------------------
+
+    @like_method(Client.replay)
+    def replay(self, topic: str, **options: Any) -> Iterator[Record]:
+        """Yield the records of a topic. See ``Client.replay``."""
+        for batch in self.replay_batches(topic, **options):
+            yield from batch.records()
+
+    @like_method(Client.find_records)
+    def find_records(self, topic: str, **options: Any) -> list[FoundRecord]:
+        """Find the records of a key or of a trace. See ``Client.find_records``."""
+        return self._run(self._client.find_records(topic, **options))
+
+    @like_method(Client.replay_batches)
+    def replay_batches(self, topic: str, **options: Any) -> Iterator[Batch]:
+        """Yield the batches of a topic. See ``Client.replay_batches``."""
+        self._inner.check_open()
+        batches = self._client.replay_batches(topic, **options)
+        try:
+            while True:
+                batch = self._run(_next(batches))
+                if batch is None:
+                    return
+                yield batch
+        finally:
+            self._close(batches)
+
+    @like_method(Client.subscribe)
+    def subscribe(
+        self,
+        topics: str | Sequence[str],
+        group: str,
+        *,
+        on_event: Callable[[SubscriptionEvent], None] | None = None,
+        **options: Any,
+    ) -> SyncSubscription:
+        """Consume topics as a member of a group. See ``Client.subscribe``."""
+        join = partial(self._client.subscribe, topics, group, **options)
+        return self._run(_open(lambda hear: SyncSubscription(self, join(on_event=hear)), on_event))
+
+    def transaction(self, *, timeout: float | None = None) -> SyncTransaction:
+        """Publish records and settle consumed ones, all or nothing. See ``Client.transaction``."""
+
+        async def begin() -> Transaction:
+            return self._client.transaction(timeout=timeout)
+
+        return SyncTransaction(self._run(begin()), self._run)
+
+    @like_method(Client.join)
+    def join(
+        self,
+        group: str,
+        definition: GroupDefinition | None = None,
+        *,
+        on_event: Callable[[SubscriptionEvent], None] | None = None,
+        **options: Any,
+    ) -> SyncMembership:
+        """Join a defined group. See ``Client.join``."""
+        join = partial(self._client.join, group, definition, **options)
+        return self._run(
+            _open(lambda hear: SyncMembership(join(on_event=hear), self._loop, self._run), on_event)
+        )
+
+    # -- handlers --------------------------------------------------------------------
+
+    @like_method(Client.subscriber)
+    def subscriber(self, *topics: Any, **options: Any) -> Subscribe:
+        """Return a decorator that adds a handler; plain ones run in threads. See ``Client.subscriber``."""
+        return self._client.subscriber(*topics, **options)
+
+    def include(self, handler: Handler[Any, Any]) -> None:
+        """Add a handler to this client. See ``Client.include``."""
+        self._client.include(handler)
+
+    @like_method(Client.run)
+    def run(self, *, grace: float = 30.0, signals: bool = True, **options: Any) -> None:
+        """Run the handlers until a signal, or ``stop`` from any thread. See ``Client.run``."""
+        caught = signals and threading.current_thread() is threading.main_thread()
+        before = {number: signal.getsignal(number) for number in SIGNALS} if caught else {}
+        for number in before:
+            signal.signal(number, lambda *_: self._loop.call(self._client._host.interrupt, grace))
+        try:
+            self._run(self._client.run(grace=grace, signals=False, **options))
+        finally:
+            for number, handler in before.items():
+                signal.signal(number, handler)
+
+    def stop(self, grace: float = 30.0) -> None:
+        """Stop the handlers. See ``Client.stop``."""
+        self._loop.call(self._client.stop, grace)
+
+    # -- topics and the cluster -------------------------------------------------------
+
+    @like_method(Client.create_topic)
+    def create_topic(self, name: str, **options: Any) -> TopicInfo:
+        """Create a topic. See ``Client.create_topic``."""
+        return self._run(self._client.create_topic(name, **options))
+
+    def topic(self, name: str, *, timeout: float | None = None) -> TopicInfo:
+        """Describe a topic. See ``Client.topic``."""
+        return self._run(self._client.topic(name, timeout=timeout))
+
+    def topics(self, *, timeout: float | None = None) -> list[TopicInfo]:
+        """List the topics. See ``Client.topics``."""
+        return self._run(self._client.topics(timeout=timeout))
+
+    @like_method(Client.update_topic)
+    def update_topic(self, name: str, **options: Any) -> TopicInfo:
+        """Change a topic's settings. See ``Client.update_topic``."""
+        return self._run(self._client.update_topic(name, **options))
+
+    def delete_topic(self, name: str, *, timeout: float | None = None) -> None:
+        """Delete a topic. See ``Client.delete_topic``."""
+        self._run(self._client.delete_topic(name, timeout=timeout))
+
+    def status(self, *, timeout: float | None = None) -> ClusterInfo:
+        """Return the cluster's status. See ``Client.status``."""
+        return self._run(self._client.status(timeout=timeout))
+
+    def statuses(self, *, timeout: float = 2.0) -> dict[str, ClusterInfo | HoldfastError]:
+        """Return the status as each broker sees it. See ``Client.statuses``."""
+        return self._run(self._client.statuses(timeout=timeout))
+
+    def digest(
+        self, topic: str = "", *, min_applied_index: int = 0, timeout: float | None = None
+    ) -> list[PartitionDigest]:
+        """Return the checksums of partitions. See ``Client.digest``."""
+        return self._run(self._client.digest(topic, min_applied_index=min_applied_index, timeout=timeout))
+
+    # -- the thread ----------------------------------------------------------------------
+
+    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        return self._inner.run(work)
+
+    @property
+    def _loop(self) -> LoopThread:
+        return self._inner.thread
+
+    def _close(self, found: AsyncGenerator[Any, None]) -> None:
+        if self._loop.running:
+            self._loop.run(found.aclose())
+
+
+class SyncSubscription(SyncConsumer[Subscription]):
+    """Yields the records of a group; leave with ``close()`` or ``with``."""
+
+    def __init__(self, client: SyncClient, subscription: Subscription) -> None:
+        super().__init__(subscription, client._loop, client._run)
+        self._client = client
+
+    async def _take(self) -> list[Record]:
+        return await self._membership.take(_FETCH)
+
+    def hear(self, event: SubscriptionEvent) -> None:
+        """Drop the buffered records that will be delivered again. Called on the loop's thread."""
+        if isinstance(event, Disconnected):
+            self._fetched.withdraw(lambda _: True)
+        elif isinstance(event, Assigned):
+            self._fetched.withdraw(lambda record: (record.topic, record.partition) not in event.partitions)
+
+    def ack(self, record: Record) -> Awaitable[None]:
+        """Acknowledge a record. Returns at once; nothing needs to be awaited."""
+        self._loop.call(self._membership.ack, record)
+        return NOTHING
+
+    def committed(self, timeout: float | None = None) -> dict[tuple[str, int], int]:
+        """Wait until the acks are durable, and return the offsets. See ``Subscription.committed``."""
+        return self._client._run(self._membership.committed(timeout))
+
+    def close(self) -> None:
+        """Leave the group. See ``Subscription.close``."""
+        if not self._client._inner.closed:
+            super().close()
+
+
+async def _open(make: Callable[[_Listener], _C], on_event: _Listener | None) -> _C:
+    """Make a consumer on the loop's thread. It gets each event before the application's ``on_event`` does."""
+
+    def hear(event: SubscriptionEvent) -> None:
+        consumer.hear(event)
+        if on_event is not None:
+            on_event(event)
+
+    consumer = make(hear)
+    return consumer
+
+
+async def _next(batches: AsyncGenerator[Batch, None]) -> Batch | None:
+    return await anext(batches, None)
+
+
+@like_function(connect)
+def connect_sync(endpoints: str | Sequence[str] | None = None, **options: Any) -> SyncClient:
+    """Make a client that needs no event loop: ``with holdfast.connect_sync("host:7450") as bus``.
+
+    Arguments are those of ``connect``.
+
+    Raises:
+        UnavailableError: no broker answers.
+        InvalidArgumentError: an endpoint or option makes no sense.
+    """
+    return SyncClient(connect(endpoints, **options))

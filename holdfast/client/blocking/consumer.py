@@ -1,0 +1,79 @@
+"""Iterates over a member's records from other threads than that of its event loop."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from types import TracebackType
+from typing import Any, Generic, Self, TypeVar
+
+from holdfast.client.blocking.fetched import Fetched
+from holdfast.client.blocking.loop_thread import LoopThread
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.model.events import SubscriptionEvent
+from holdfast.client.model.types import Record
+
+_M = TypeVar("_M", bound=Membership)
+
+
+class SyncConsumer(ABC, Generic[_M]):
+    """Fetches, iterates and closes for ``SyncSubscription`` and ``SyncMembership``.
+
+    Args:
+        loop: the thread on which the member runs.
+        run: runs a coroutine on that thread, and waits for it.
+    """
+
+    def __init__(
+        self, membership: _M, loop: LoopThread, run: Callable[[Coroutine[Any, Any, Any]], Any]
+    ) -> None:
+        self._membership = membership
+        self._loop = loop
+        self._run = run
+        self._fetched = Fetched()
+
+    def __iter__(self) -> Iterator[Record]:
+        while True:
+            record = self._fetched.next()
+            if record is not None:
+                yield record._replace(subscription=self)
+                if self._membership.auto_ack:
+                    self.ack(record)
+            elif not self._run(self._fetch()):
+                return
+
+    async def _fetch(self) -> bool:
+        """Buffer the next records for the iterating threads; return False when no more will come."""
+        records = await self._take()
+        self._fetched.add(records)
+        return bool(records)
+
+    @abstractmethod
+    async def _take(self) -> list[Record]:
+        """Wait for the member's next records; return none once it is closed."""
+
+    @abstractmethod
+    def hear(self, event: SubscriptionEvent) -> None:
+        """Drop the buffered records that an event takes away. Called on the loop's thread."""
+
+    @abstractmethod
+    def ack(self, record: Record) -> Awaitable[None]:
+        """Acknowledge a record without waiting."""
+
+    @property
+    def subscription(self) -> _M:
+        """Return the asynchronous member that runs on the client's thread."""
+        return self._membership
+
+    def close(self) -> None:
+        """Leave the group. See ``Membership.close``."""
+        if self._loop.running:
+            self._run(self._membership.close())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()

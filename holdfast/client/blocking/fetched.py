@@ -1,0 +1,40 @@
+"""Records on their way from the loop's thread to those that iterate."""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from collections.abc import Callable, Sequence
+
+from holdfast.client.model.types import Record
+
+
+class Fetched:
+    """Records that were fetched and are not begun.
+
+    The loop's thread adds to them, and takes away what goes to others; any thread takes the next one.
+    """
+
+    def __init__(self) -> None:
+        self._records: deque[Record] = deque()
+        self._lock = threading.Lock()
+
+    def add(self, records: Sequence[Record]) -> None:
+        """These have come."""
+        with self._lock:
+            self._records.extend(records)
+
+    def next(self) -> Record | None:
+        """The next one to begin; None: more have to be fetched."""
+        with self._lock:
+            return self._records.popleft() if self._records else None
+
+    def withdraw(self, meant: Callable[[Record], bool]) -> list[Record]:
+        """Take out such records."""
+        with self._lock:
+            gone = [record for record in self._records if meant(record)]
+            if gone:
+                kept = [record for record in self._records if not meant(record)]
+                self._records.clear()
+                self._records.extend(kept)
+        return gone

@@ -1,0 +1,79 @@
+"""Consumes records as a member of a defined group, for programs without an event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any
+
+from holdfast.client.blocking.consumer import SyncConsumer
+from holdfast.client.blocking.loop_thread import LoopThread
+from holdfast.client.consuming.from_threads import FromThreads
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.model.events import Lost, Revoking, SubscriptionEvent
+from holdfast.client.model.types import Record
+
+#: Records fetched from the loop's thread at a time.
+_FETCH = 100
+
+
+class SyncMembership(SyncConsumer[Membership], FromThreads):
+    """Yields the records of a defined group, as an iterator; leave with ``close()`` or ``with``.
+
+    An event loop in a separate thread sends the heartbeats, so a slow handler keeps its leases.
+
+    Args:
+        run: runs a coroutine on that loop, and waits for it.
+    """
+
+    def __init__(
+        self,
+        membership: Membership,
+        loop: LoopThread,
+        run: Callable[[Coroutine[Any, Any, Any]], Any],
+    ) -> None:
+        SyncConsumer.__init__(self, membership, loop, run)
+        FromThreads.__init__(self, membership, loop.call)
+
+    async def _take(self) -> list[Record]:
+        """Wait for records and take those that are buffered, but only one in an at-most-once group.
+
+        The others then stay in the membership, which reports them as lost when it is closed.
+        """
+        some = await self._membership.take(1)
+        if not self._membership.settled_before:
+            while len(some) < _FETCH and (record := self._membership.take_one()) is not None:
+                some.append(record)
+        return some
+
+    def hear(self, event: SubscriptionEvent) -> None:
+        """Release buffered records of revoked partitions, and drop lost ones. Runs on the loop's thread."""
+        if isinstance(event, Revoking):
+            places = event.partitions
+            for record in self._fetched.withdraw(lambda record: (record.topic, record.partition) in places):
+                self._membership.release(record)
+        elif isinstance(event, Lost):
+            lost = event.topic, event.partition, event.offset
+            self._fetched.withdraw(lambda record: (record.topic, record.partition, record.offset) == lost)
+
+    def ack(self, record: Record) -> Awaitable[None]:
+        """Acknowledge a record as handled, without waiting. See ``Membership.ack``."""
+        self._membership.check_ack()  # here: the loop's thread could tell nobody
+        return FromThreads.ack(self, record)
+
+    def ack_through(self, record: Record) -> Awaitable[None]:
+        """Acknowledge this record and all earlier ones of its partition. See ``Membership.ack_through``."""
+        self._membership.check_ack()
+        return self._say(self._membership.ack_through, record)
+
+    def settled(self, timeout: float | None = None) -> None:
+        """Wait until all acks and nacks so far are durable or refused. See ``Membership.settled``."""
+        self._run(self._membership.settled(timeout))
+
+    def _failed(self, what: Callable[..., object], record: Record, *arguments: object) -> Awaitable[None]:
+        if self._membership.in_order:
+            # Behind it nothing is valid any more.
+            place = record.topic, record.partition
+            self._fetched.withdraw(
+                lambda other: (other.topic, other.partition) == place and other.offset >= record.offset
+            )
+        return super()._failed(what, record, *arguments)

@@ -1,0 +1,215 @@
+"""An asynchronous client on a thread of its own, from its opening to its end, and in forks of the process."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections import deque
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+from holdfast.client.blocking.loop_thread import LoopThread
+from holdfast.client.client import Client
+from holdfast.client.process.forking import FORKS
+from holdfast.client.process.green_threads import check_threads
+from holdfast.client.process.unsent_at_exit import LAST_SECONDS, leftovers
+from holdfast.errors import ClosedError, HoldfastError, OverloadedError
+
+_T = TypeVar("_T")
+
+#: So many records may wait for the loop's thread.
+_HANDED = 1000
+
+#: Seconds for what needs no broker.
+_LAST_MOMENT = 1.0
+
+
+class ThreadedClient:
+    """Runs the calls of any thread on the client's, and hands over what is sent.
+
+    Raises:
+        HoldfastError: as ``Client.start``.
+    """
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self._reset()
+        self.open()
+
+    def _reset(self) -> None:
+        self.closed = False
+        #: None: it is closed, or this process is a fork, in which the first call opens it.
+        self._thread: LoopThread | None = None
+        self._opening = threading.RLock()
+        self._handed: deque[tuple[tuple[Any, ...], dict[str, Any]]] = deque()
+        self._handing = False
+        self._lock = threading.Lock()
+        self._lost: Exception | None = None
+
+    # -- life -------------------------------------------------------------------
+
+    def open(self) -> LoopThread:
+        """Find a broker, unless it is open.
+
+        Raises:
+            HoldfastError: as ``Client.start``.
+        """
+        with self._opening:
+            if self._thread is not None and not self.closed:
+                return self._thread
+            check_threads()
+            thread = LoopThread()
+            try:
+                thread.run(self.client.start())
+            except BaseException:
+                thread.stop()
+                raise
+            self._thread, self.closed = thread, False
+        leftovers().open(self)
+        FORKS.add_client(self)
+        return thread
+
+    @property
+    def thread(self) -> LoopThread:
+        """Where the client runs, or ran before it was closed."""
+        if self._thread is None:
+            self.check_open()
+            return self.open()
+        return self._thread
+
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop | None:
+        """Where the client runs; None: it does not, yet."""
+        return None if self._thread is None else self._thread.loop
+
+    def check_open(self) -> None:
+        """
+        Raises:
+            ClosedError: the client has been closed.
+        """
+        if self.closed:
+            raise ClosedError("the client has been closed")
+
+    def run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        """Run on the client's thread, and wait for the result.
+
+        Raises:
+            ClosedError: the client has been closed.
+        """
+        if self.closed:
+            work.close()
+            self.check_open()
+        return self.thread.run(work)
+
+    def close(self, *, failed: bool) -> None:
+        """See ``Session.close``."""
+        with self._opening:
+            closed, self.closed = self.closed, True
+        thread = self._thread
+        if closed or thread is None:
+            return
+        try:
+            thread.run(self._leave(failed=failed))
+        finally:
+            leftovers().close(self)
+            thread.stop()
+        if not failed:
+            self._raise_lost()
+
+    async def _leave(self, *, failed: bool) -> None:
+        try:
+            async with asyncio.timeout(LAST_SECONDS if failed else None):
+                await self.settle_sent()
+        except (HoldfastError, TimeoutError) as error:
+            self._lost = self._lost or error
+        finally:
+            await self.client._close(failed=failed)
+
+    def finish(self, seconds: float) -> str:
+        """Deliver what was sent, for at most so long: the program ends. What went wrong, or nothing."""
+
+        async def flush() -> None:
+            async with asyncio.timeout(seconds):
+                await self._flush()
+
+        if self._thread is None or self.closed:
+            return ""
+        try:
+            self._thread.run(flush())
+            self._raise_lost()
+        except TimeoutError:
+            return f"{len(self._handed)} more were not sent" if self._handed else "no broker answers"
+        except Exception as error:  # noqa: BLE001  (the program ends: it is told, and the others follow)
+            return str(error)
+        return ""
+
+    def abandon(self) -> None:
+        """End at once: the program does."""
+        thread, session = self._thread, self.client._session
+        self.closed = True
+        if thread is not None and session is not None and thread.try_run(session.abandon(), _LAST_MOMENT):
+            thread.stop()
+
+    # -- forks --------------------------------------------------------------------
+
+    def disconnect(self, seconds: float) -> None:
+        """Let go of gRPC until the next call: this process forks."""
+        session = self.client._session
+        if self._thread is not None and session is not None:
+            self._thread.try_run(session.connection.disconnect(), seconds)
+
+    def renew(self) -> None:
+        """This process is a fork: the thread is not here, and what was sent is the parent's to deliver."""
+        closed = self.closed
+        self.client._session = None
+        self._reset()
+        self.closed = closed
+
+    # -- what is sent -----------------------------------------------------------------
+
+    def send(self, *arguments: Any, **options: Any) -> None:
+        """Hand a record over; waits only while the buffer is full. See ``Client.send``."""
+        self.check_open()
+        self._handed.append((arguments, options))
+        with self._lock:
+            if not self._handing:
+                self._handing = True
+                self.thread.call(self._hand_over)
+        if len(self._handed) > _HANDED:
+            self.run(self.settle_sent())
+
+    def flush(self) -> None:
+        """Wait until everything sent is settled. See ``Client.flush``."""
+        self.run(self._flush())
+        self._raise_lost()
+
+    async def _flush(self) -> None:
+        await self.settle_sent()
+        await self.client.flush()
+
+    def _hand_over(self) -> None:
+        """On the loop's thread: take what the callers of ``send`` left."""
+        with self._lock:
+            self._handing = False
+        handed = self._handed
+        while handed:
+            arguments, options = handed[0]
+            try:
+                self.client.send(*arguments, **options)
+            except OverloadedError:
+                return  # settle_sent waits for room
+            except Exception as error:  # noqa: BLE001  (those behind it must not wait for it)
+                self._lost = self._lost or error
+            handed.popleft()
+
+    async def settle_sent(self) -> None:
+        """Hand all of it to the client."""
+        self._hand_over()
+        while self._handed:
+            await self.client.drain()
+            self._hand_over()
+
+    def _raise_lost(self) -> None:
+        error, self._lost = self._lost, None
+        if error is not None:
+            raise error

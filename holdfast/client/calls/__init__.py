@@ -1,0 +1,1 @@
+"""Implements the client's public calls, one module for each subject."""

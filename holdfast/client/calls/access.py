@@ -1,0 +1,244 @@
+"""Grants and tokens: what both clients offer, and the calls behind it."""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine
+from datetime import UTC, datetime, timedelta
+from typing import Any, TypeVar
+
+from holdfast import tokens
+from holdfast.client.model.access import (
+    AccessCheck,
+    Action,
+    Grant,
+    TokenInfo,
+    to_action,
+    to_grant,
+    to_token_info,
+)
+from holdfast.client.model.parameters import like_method
+from holdfast.client.model.times import to_us
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.endpoint import Method
+from holdfast.errors import InvalidArgumentError
+from holdfast.identities import ANONYMOUS, check_identity
+from holdfast.v1 import access_pb2
+
+_T = TypeVar("_T")
+
+_ALLOW: Method[access_pb2.AllowRequest, access_pb2.AllowResponse] = Method(
+    "Access", "Allow", access_pb2.AllowResponse
+)
+_DISALLOW: Method[access_pb2.DisallowRequest, access_pb2.DisallowResponse] = Method(
+    "Access", "Disallow", access_pb2.DisallowResponse
+)
+_GRANTS: Method[access_pb2.ListGrantsRequest, access_pb2.ListGrantsResponse] = Method(
+    "Access", "ListGrants", access_pb2.ListGrantsResponse
+)
+_CHECK: Method[access_pb2.CheckAccessRequest, access_pb2.CheckAccessResponse] = Method(
+    "Access", "CheckAccess", access_pb2.CheckAccessResponse
+)
+_ADD_TOKEN: Method[access_pb2.AddTokenRequest, access_pb2.AddTokenResponse] = Method(
+    "Access", "AddToken", access_pb2.AddTokenResponse
+)
+_TOKENS: Method[access_pb2.ListTokensRequest, access_pb2.ListTokensResponse] = Method(
+    "Access", "ListTokens", access_pb2.ListTokensResponse
+)
+_REVOKE: Method[access_pb2.RevokeTokenRequest, access_pb2.RevokeTokenResponse] = Method(
+    "Access", "RevokeToken", access_pb2.RevokeTokenResponse
+)
+
+
+class AccessCalls:
+    """The part of ``Client`` that says who may do what. An administrator may call it."""
+
+    @property
+    def _connected(self) -> Connection:
+        raise NotImplementedError
+
+    async def allow(
+        self, identity: str, action: Action, pattern: str, *, timeout: float | None = None
+    ) -> None:
+        """Grant somebody something, at once and on every broker.
+
+        Args:
+            identity: the name in a certificate or of a token; ``anonymous``: callers without either.
+            action: ``publish``; ``consume``: replay topics and join groups; ``manage``: make, change and
+                delete topics and groups.
+            pattern: a name of topics and groups, in which ``*`` stands for any characters. ``topic:`` or
+                ``group:`` before it restricts it to these. ``manage`` on ``*`` makes an administrator.
+
+        Raises:
+            InvalidArgumentError: an argument makes no sense.
+            PermissionDeniedError: the caller is no administrator.
+            FailedPreconditionError: the cluster still follows the rules of a release without grants.
+        """
+        grant = _make_grant(identity, action, pattern)
+        await self._connected.call(_ALLOW, access_pb2.AllowRequest(grants=[grant]), timeout)
+
+    async def disallow(
+        self, identity: str, action: Action, pattern: str, *, timeout: float | None = None
+    ) -> None:
+        """Take back a grant, written as it was given. What other grants allow goes on.
+
+        Raises:
+            FailedPreconditionError: nobody could manage the cluster any more.
+            HoldfastError: as ``allow``.
+        """
+        grant = _make_grant(identity, action, pattern)
+        await self._connected.call(_DISALLOW, access_pb2.DisallowRequest(grants=[grant]), timeout)
+
+    async def grants(self, identity: str = "", *, timeout: float | None = None) -> list[Grant]:
+        """All grants, or those of one identity."""
+        request = access_pb2.ListGrantsRequest(identity=identity)
+        return [to_grant(each) for each in (await self._connected.call(_GRANTS, request, timeout)).grants]
+
+    async def check_access(
+        self,
+        identity: str = "",
+        action: Action | None = None,
+        resource: str = "",
+        *,
+        timeout: float | None = None,
+    ) -> AccessCheck:
+        """Ask whether somebody may do something, and why. Without arguments: who the caller is.
+
+        Args:
+            identity: empty: the caller.
+            action: as of ``allow``.
+            resource: the name of a topic or a group; ``*``: the cluster itself.
+
+        Raises:
+            InvalidArgumentError: an action without a resource, or the other way round.
+        """
+        if (action is None) != (not resource):
+            raise InvalidArgumentError("an action and a resource are given together, or neither")
+        request = access_pb2.CheckAccessRequest(
+            identity=identity,
+            action=access_pb2.ACTION_UNSPECIFIED if action is None else to_action(action),
+            resource=resource,
+        )
+        answer = await self._connected.call(_CHECK, request, timeout)
+        by = to_grant(answer.by) if answer.HasField("by") else None
+        return AccessCheck(answer.identity, answer.allowed, by, answer.explanation)
+
+    async def create_token(
+        self,
+        identity: str,
+        *,
+        expires: datetime | timedelta | None = None,
+        note: str = "",
+        timeout: float | None = None,
+    ) -> str:
+        """Make a token by which programs show that they are ``identity``.
+
+        The brokers keep its hash alone: nobody can look it up later.
+
+        Args:
+            expires: when it ends, or how long it lasts; None: it does not end.
+            note: what it is for.
+
+        Returns:
+            The token, for ``connect(token=...)``.
+
+        Raises:
+            InvalidArgumentError: no identity may have this name, or the end has passed.
+            HoldfastError: as ``allow``.
+        """
+        check_identity(identity)
+        if identity == ANONYMOUS:
+            raise InvalidArgumentError(f"{ANONYMOUS!r} stands for callers without a token")
+        token = tokens.make()
+        found = tokens.parse(token)
+        assert found is not None
+        request = access_pb2.AddTokenRequest(
+            id=found.id,
+            secret_hash=found.secret_hash,
+            identity=identity,
+            expires_at_us=_to_end(expires),
+            note=note,
+        )
+        await self._connected.call(_ADD_TOKEN, request, timeout)
+        return token
+
+    async def tokens(self, identity: str = "", *, timeout: float | None = None) -> list[TokenInfo]:
+        """All tokens, or those of one identity, without their secrets."""
+        request = access_pb2.ListTokensRequest(identity=identity)
+        answer = await self._connected.call(_TOKENS, request, timeout)
+        return [to_token_info(each) for each in answer.tokens]
+
+    async def revoke_token(self, token_id: str, *, timeout: float | None = None) -> None:
+        """End a token: within a second no broker takes it, and calls under way end.
+
+        Args:
+            token_id: as ``tokens`` lists it.
+
+        Raises:
+            InvalidArgumentError: there is no such token.
+        """
+        await self._connected.call(_REVOKE, access_pb2.RevokeTokenRequest(id=token_id), timeout)
+
+
+class SyncAccessCalls:
+    """The part of ``SyncClient`` that says who may do what."""
+
+    _client: AccessCalls
+
+    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        raise NotImplementedError
+
+    @like_method(AccessCalls.allow)
+    def allow(self, *args: Any, **options: Any) -> None:
+        """See ``Client.allow``."""
+        self._run(self._client.allow(*args, **options))
+
+    @like_method(AccessCalls.disallow)
+    def disallow(self, *args: Any, **options: Any) -> None:
+        """See ``Client.disallow``."""
+        self._run(self._client.disallow(*args, **options))
+
+    @like_method(AccessCalls.grants)
+    def grants(self, *args: Any, **options: Any) -> list[Grant]:
+        """See ``Client.grants``."""
+        return self._run(self._client.grants(*args, **options))
+
+    @like_method(AccessCalls.check_access)
+    def check_access(self, *args: Any, **options: Any) -> AccessCheck:
+        """See ``Client.check_access``."""
+        return self._run(self._client.check_access(*args, **options))
+
+    @like_method(AccessCalls.create_token)
+    def create_token(self, identity: str, **options: Any) -> str:
+        """See ``Client.create_token``."""
+        return self._run(self._client.create_token(identity, **options))
+
+    @like_method(AccessCalls.tokens)
+    def tokens(self, *args: Any, **options: Any) -> list[TokenInfo]:
+        """See ``Client.tokens``."""
+        return self._run(self._client.tokens(*args, **options))
+
+    @like_method(AccessCalls.revoke_token)
+    def revoke_token(self, token_id: str, **options: Any) -> None:
+        """See ``Client.revoke_token``."""
+        self._run(self._client.revoke_token(token_id, **options))
+
+
+def _make_grant(identity: str, action: str, pattern: str) -> access_pb2.Grant:
+    check_identity(identity)
+    if not pattern.strip():
+        raise InvalidArgumentError(
+            "the pattern is empty; `*` stands for all names", metadata={"field": "pattern"}
+        )
+    return access_pb2.Grant(identity=identity, action=to_action(action), pattern=pattern)
+
+
+def _to_end(expires: datetime | timedelta | None) -> int:
+    if expires is None:
+        return 0
+    now = datetime.now(UTC)
+    if isinstance(expires, timedelta):
+        expires = now + expires
+    end = to_us(expires, "expires")
+    if end <= to_us(now):
+        raise InvalidArgumentError("a token cannot end in the past", metadata={"field": "expires"})
+    return end

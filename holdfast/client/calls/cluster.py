@@ -1,0 +1,151 @@
+"""Changes of the cluster: what both clients offer, and the calls behind it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Coroutine
+from typing import Any, TypeVar
+
+from holdfast.client.model.parameters import like_method
+from holdfast.client.transport.connection import Connection, Tries
+from holdfast.client.transport.endpoint import Method
+from holdfast.errors import BrokerExistsError, UnknownBrokerError
+from holdfast.v1 import cluster_pb2
+
+_T = TypeVar("_T")
+
+_ADD: Method[cluster_pb2.AddBrokersRequest, cluster_pb2.ChangeClusterResponse] = Method(
+    "Cluster", "AddBrokers", cluster_pb2.ChangeClusterResponse
+)
+_REMOVE: Method[cluster_pb2.RemoveBrokerRequest, cluster_pb2.ChangeClusterResponse] = Method(
+    "Cluster", "RemoveBroker", cluster_pb2.ChangeClusterResponse
+)
+_TRANSFER: Method[cluster_pb2.TransferLeadershipRequest, cluster_pb2.ChangeClusterResponse] = Method(
+    "Cluster", "TransferLeadership", cluster_pb2.ChangeClusterResponse
+)
+_RAISE: Method[cluster_pb2.RaiseLevelRequest, cluster_pb2.ChangeClusterResponse] = Method(
+    "Cluster", "RaiseLevel", cluster_pb2.ChangeClusterResponse
+)
+
+#: A change waits for other brokers.
+_TRY_SECONDS = 30.0
+
+
+class ClusterCalls:
+    """The part of ``Client`` that changes the cluster."""
+
+    @property
+    def _connected(self) -> Connection:
+        raise NotImplementedError
+
+    async def add_broker(
+        self, node_id: str, *, client: str, peer: str, replaces: str = "", timeout: float | None = None
+    ) -> None:
+        """Add a broker that waits for it: started on an empty data directory with ``join`` set.
+
+        It gets all data first. It votes as soon as that makes the number of voters odd, so add two to one.
+
+        Args:
+            client: where clients reach it, host:port.
+            peer: where the other brokers reach it, host:port.
+            replaces: a member that is removed once this one votes.
+
+        Raises:
+            BrokerExistsError: a member has this name.
+            FailedPreconditionError: it cannot be reached, has data, or belongs to another cluster.
+        """
+        broker = cluster_pb2.NewBroker(
+            node_id=node_id, client_address=client, peer_address=peer, replaces=replaces
+        )
+        tries = Tries()
+        try:
+            await self._change(_ADD, cluster_pb2.AddBrokersRequest(brokers=[broker]), timeout, tries)
+        except BrokerExistsError:
+            if not tries.uncertain:
+                raise  # else an earlier try has done it
+
+    async def replace_broker(
+        self, old: str, node_id: str, *, client: str, peer: str, timeout: float | None = None
+    ) -> None:
+        """Add a broker that takes the place of another one, dead or alive, once it has all data.
+
+        Raises:
+            UnknownBrokerError: ``old`` is no member.
+            HoldfastError: as ``add_broker``.
+        """
+        await self.add_broker(node_id, client=client, peer=peer, replaces=old, timeout=timeout)
+
+    async def remove_broker(self, node_id: str, *, timeout: float | None = None) -> None:
+        """Remove a broker; its process ends once it knows.
+
+        Raises:
+            UnknownBrokerError: it is no member.
+            FailedPreconditionError: it is the last one, or the others have no majority without it.
+        """
+        tries = Tries()
+        try:
+            await self._change(_REMOVE, cluster_pb2.RemoveBrokerRequest(node_id=node_id), timeout, tries)
+        except UnknownBrokerError:
+            if not tries.uncertain:
+                raise  # else an earlier try has done it
+
+    async def transfer_leadership(self, node_id: str = "", *, timeout: float | None = None) -> None:
+        """Let another broker lead, before its machine is taken down for example.
+
+        Args:
+            node_id: empty: whoever is ready first.
+
+        Raises:
+            UnknownBrokerError: it is no member.
+            FailedPreconditionError: it does not vote yet.
+        """
+        await self._change(_TRANSFER, cluster_pb2.TransferLeadershipRequest(node_id=node_id), timeout)
+
+    async def upgrade_cluster(self, *, without: Collection[str] = (), timeout: float | None = None) -> None:
+        """Go on to the rules of the brokers' present release at once, which ends the way back.
+
+        Args:
+            without: members that are gone and are not waited for.
+
+        Raises:
+            FailedPreconditionError: a member runs an older release, or is away.
+        """
+        await self._change(_RAISE, cluster_pb2.RaiseLevelRequest(without=list(without)), timeout)
+
+    async def _change(
+        self, method: Method[Any, Any], request: Any, timeout: float | None, tries: Tries | None = None
+    ) -> None:
+        await self._connected.call(method, request, timeout, tries, try_seconds=_TRY_SECONDS)
+
+
+class SyncClusterCalls:
+    """The part of ``SyncClient`` that changes the cluster; arguments are those of ``Client``'s."""
+
+    _client: ClusterCalls
+
+    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        raise NotImplementedError
+
+    @like_method(ClusterCalls.add_broker)
+    def add_broker(self, node_id: str, **options: Any) -> None:
+        """See ``Client.add_broker``."""
+        self._run(self._client.add_broker(node_id, **options))
+
+    @like_method(ClusterCalls.replace_broker)
+    def replace_broker(self, old: str, node_id: str, **options: Any) -> None:
+        """See ``Client.replace_broker``."""
+        self._run(self._client.replace_broker(old, node_id, **options))
+
+    @like_method(ClusterCalls.remove_broker)
+    def remove_broker(self, node_id: str, **options: Any) -> None:
+        """See ``Client.remove_broker``."""
+        self._run(self._client.remove_broker(node_id, **options))
+
+    @like_method(ClusterCalls.transfer_leadership)
+    def transfer_leadership(self, node_id: str = "", **options: Any) -> None:
+        """See ``Client.transfer_leadership``."""
+        self._run(self._client.transfer_leadership(node_id, **options))
+
+    @like_method(ClusterCalls.upgrade_cluster)
+    def upgrade_cluster(self, **options: Any) -> None:
+        """See ``Client.upgrade_cluster``."""
+        self._run(self._client.upgrade_cluster(**options))

@@ -1,0 +1,70 @@
+"""Finds records by key or trace, and what became of them."""
+
+from __future__ import annotations
+
+import re
+from contextlib import aclosing
+from datetime import UTC, datetime, timedelta
+
+from holdfast.client.calls.groups import GroupCalls
+from holdfast.client.calls.reading import ReadingCalls
+from holdfast.client.model.groups import FoundRecord
+from holdfast.client.model.inputs import to_key, to_whole
+from holdfast.client.model.positions import Place
+from holdfast.errors import InvalidArgumentError
+from holdfast.trace_context import trace_id_of
+
+
+class FindCalls(ReadingCalls, GroupCalls):
+    """Adds to ``Client`` the search that combines a replay with ``find_record``."""
+
+    async def find_records(
+        self,
+        topic: str,
+        *,
+        key: bytes | str | None = None,
+        trace_id: str | None = None,
+        start: Place | None = None,
+        limit: int = 20,
+        timeout: float | None = None,
+    ) -> list[FoundRecord]:
+        """Find the records of a key or of a trace, and what became of them in each group.
+
+        Brokers keep no index of keys or traces: this replays the topic.
+
+        Args:
+            trace_id: up to 32 hexadecimal digits; Jaeger leaves out leading zeros.
+            start: as in ``replay``, but a time is that of the append; None: an hour ago.
+            limit: the search ends after so many records; of several partitions, not always the oldest.
+            timeout: of each call to a broker, in seconds.
+
+        Raises:
+            InvalidArgumentError: not exactly one of ``key`` and ``trace_id``, or a malformed one.
+            UnknownTopicError: there is no such topic.
+        """
+        if (key is None) == (trace_id is None):
+            raise InvalidArgumentError("give either key or trace_id", metadata={"field": "key"})
+        if to_whole(limit, "limit") < 1:
+            raise InvalidArgumentError("limit must be at least 1", metadata={"field": "limit"})
+        wanted = None if key is None else to_key(key)
+        trace = None if trace_id is None else _to_trace_id(trace_id)
+        if start is None:
+            start = datetime.now(UTC) - timedelta(hours=1)
+        places = []
+        # By append time: a redriven copy keeps the time of its record, however old that is.
+        records = self.replay(topic, start=start, time_basis="append", linearizable=True, timeout=timeout)
+        async with aclosing(records):
+            async for record in records:
+                if record.key == wanted if trace is None else trace_id_of(record.headers) == trace:
+                    places.append((record.partition, record.offset))
+                    if len(places) == limit:
+                        break
+        return [await self.find_record(topic, *place, timeout=timeout) for place in places]
+
+
+def _to_trace_id(text: str) -> str:
+    if not isinstance(text, str) or not re.fullmatch("[0-9a-fA-F]{1,32}", text.strip()):
+        raise InvalidArgumentError(
+            f"{text!r} is not a trace id, which has 32 hexadecimal digits", metadata={"field": "trace_id"}
+        )
+    return text.strip().lower().zfill(32)

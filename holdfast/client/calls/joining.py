@@ -1,0 +1,235 @@
+"""Joins defined groups and runs handlers for ``Client``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from holdfast.client.consuming.consumer import Subscription
+from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.handlers.host import HandlerHost
+from holdfast.client.handlers.subscriber import Handler, Subscribe, subscriber
+from holdfast.client.model.events import SubscriptionEvent
+from holdfast.client.model.groups import GroupDefinition, to_definition
+from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
+from holdfast.client.model.options import ClientOptions
+from holdfast.client.model.parameters import method_like_function
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.effects import Effects
+from holdfast.errors import InvalidArgumentError
+from holdfast.v1 import bus_pb2
+
+#: What brokers take.
+_MAX_CONCURRENCY = 10_000
+_MAX_GRACE = 86_400.0
+
+
+class MemberCalls:
+    """Adds to ``Client`` the methods that join defined groups and run handlers."""
+
+    options: ClientOptions
+    _effects: Effects
+    _subscriptions: set[Subscription | Membership]
+    _host: HandlerHost
+
+    @property
+    def _connected(self) -> Connection:
+        raise NotImplementedError
+
+    def join(
+        self,
+        group: str,
+        definition: GroupDefinition | None = None,
+        *,
+        topics: str | Sequence[str] = (),
+        max_in_flight: int = 1000,
+        prefetch_bytes: int | None = PREFETCH_BYTES,
+        concurrency: int = 1,
+        member_id: str | None = None,
+        static_grace: float | None = None,
+        name: str | None = None,
+        give_up_after: float | None = 60.0,
+        on_event: Callable[[SubscriptionEvent], None] | None = None,
+    ) -> Membership:
+        """Join a group whose retries, ordering and dead letters the brokers look after.
+
+        ::
+
+            definition = GroupDefinition(
+                topics=["orders"], ordering="key", retry=Retry(attempts=5), dead_letter="orders.dead"
+            )
+            async for record in bus.join("billing", definition):
+                try:
+                    ...
+                except Exception as error:
+                    record.nack(error=str(error))
+                else:
+                    record.ack()
+
+        Args:
+            group: the group's name.
+            definition: makes the group when it is not there; else what it says has to agree
+                with it. None: any definition will do, and a group that is not there is made
+                with the defaults for ``topics``.
+            topics: one or several; not together with ``definition``.
+            max_in_flight: records delivered and not settled, at most: up to 10,000,000.
+            prefetch_bytes: about so many bytes are delivered ahead of your program; None: any number. It has
+                no effect in an ``at_most_once`` group.
+            concurrency: records worked on at once: so many may be to blame when this process dies.
+            member_id: 1 to 64 of A-Z a-z 0-9 . _ -; the same id comes back to its partitions. Of two
+                members with one id the newer stays. None: a random one.
+            static_grace: seconds, up to a day, for which this member's place is kept after its process
+                has ended, in order or not, for a restart under the same ``member_id`` that moves no
+                partition; None: a moment, and none at all when it left in order.
+            name: shown by brokers; None: the client's.
+            give_up_after: seconds without a broker after which iteration
+                fails; None: never.
+            on_event: told of assignments, refusals, lost records and broken connections; must
+                return at once.
+
+        Raises:
+            InvalidArgumentError: an argument makes no sense; ``metadata["field"]`` says which.
+
+        Raises (while iterating):
+            GroupConflictError: the group is defined otherwise; ``metadata["field"]`` says where.
+            UnknownGroupError, UnknownTopicError, InvalidArgumentError: there is nothing to join.
+            FencedError: another member joined under this id.
+            HoldfastError: no broker for ``give_up_after`` seconds.
+        """
+        check_count(max_in_flight, "max_in_flight", MAX_IN_FLIGHT)
+        check_count(concurrency, "concurrency", _MAX_CONCURRENCY)
+        _check_place(member_id, static_grace)
+        asked = None if definition is None else to_definition(definition)
+        return self._join(
+            group,
+            asked,
+            topics=topics,
+            max_in_flight=max_in_flight,
+            prefetch_bytes=prefetch_bytes,
+            concurrency=concurrency,
+            member_id=member_id,
+            static_grace=static_grace,
+            name=name,
+            give_up_after=give_up_after,
+            on_event=on_event,
+        )
+
+    def _join(
+        self,
+        group: str,
+        definition: bus_pb2.GroupDefinition | None,
+        *,
+        topics: str | Sequence[str] = (),
+        max_in_flight: int,
+        prefetch_bytes: int | None,
+        concurrency: int,
+        member_id: str | None = None,
+        static_grace: float | None = None,
+        name: str | None = None,
+        give_up_after: float | None = None,
+        lets_go: bool = False,
+        queues: bool = False,
+        on_event: Callable[[SubscriptionEvent], None] | None,
+    ) -> Membership:
+        hello = bus_pb2.SubscribeStart(
+            group=group,
+            topics=[topics] if isinstance(topics, str) else list(topics),
+            format=bus_pb2.FORMAT_BATCHES,
+            consumer_name=self.options.name if name is None else name,
+            protocol=2,
+            member_id=f"{self._effects.producer_id():016x}" if member_id is None else member_id,
+            concurrency=concurrency,
+            prefetch_bytes=to_prefetch_bytes(prefetch_bytes),
+            definition=definition,
+            lets_go=lets_go,
+            static_grace_ms=None if static_grace is None else round(static_grace * 1000),
+        )
+        membership = Membership(
+            self._connected,
+            hello,
+            max_in_flight=max_in_flight,
+            give_up_after=give_up_after,
+            timeout=min(self.options.timeout, self.options.delivery_timeout),
+            on_event=on_event,
+            on_end=self._subscriptions.discard,
+            queues=queues,
+        )
+        self._subscriptions.add(membership)
+        return membership
+
+    # -- handlers ----------------------------------------------------------------
+
+    @method_like_function(subscriber)
+    def subscriber(self, *topics: Any, **options: Any) -> Subscribe:
+        """Return a decorator that registers a function as a group's handler, to be called by ``run``.
+
+        ::
+
+            @bus.subscriber("orders", group="billing", ordering="key", concurrency=64)
+            async def bill(order: Order, record: holdfast.Record) -> None: ...
+
+
+            async with bus:
+                await bus.run()
+
+        Returning acknowledges; raising has the record come again as the group's retries say. Arguments
+        are those of ``holdfast.client.handlers.subscriber.Options``.
+
+        Raises:
+            InvalidArgumentError: an option is invalid, or (from the decorator) the function is.
+        """
+        return subscriber(*topics, **options).then(self.include)
+
+    def include(self, handler: Handler[Any, Any]) -> None:
+        """Register a handler that was decorated with ``holdfast.subscriber``, to be called by ``run``."""
+        self._host.handlers.append(handler)
+
+    async def run(
+        self,
+        *,
+        grace: float = 30.0,
+        signals: bool = True,
+        member_id: str | None = None,
+        static_grace: float | None = None,
+    ) -> None:
+        """Call the handlers with records until ``stop`` is called.
+
+        Then no new calls begin, running ones may finish, their records are settled, and the groups are left.
+
+        Args:
+            grace: seconds for running calls to finish; then they are cancelled and their records released.
+            signals: SIGTERM and SIGINT stop it, too; a second one at once. False: when something else in the
+                process, a web server say, handles them; it calls ``stop``.
+            member_id, static_grace: as of ``join``, for all groups: a program that is restarted under its id
+                within that time finds its partitions again, and no others move.
+
+        Raises:
+            InvalidArgumentError: an argument makes no sense; ``metadata["field"]`` says which.
+            FailedPreconditionError: there are no handlers.
+            HoldfastError: a group cannot be joined, or was lost for good.
+        """
+        _check_place(member_id, static_grace)
+        await self._host.run(grace=grace, signals=signals, member_id=member_id, static_grace=static_grace)
+
+    def stop(self, grace: float = 30.0) -> None:
+        """Make ``run`` return, giving running handlers ``grace`` seconds to finish.
+
+        A further call can shorten the grace; 0 cancels them. Any thread may call this, also a handler's.
+        """
+        self._host.stop(grace)
+
+
+def _check_place(member_id: str | None, static_grace: float | None) -> None:
+    if member_id is not None and not isinstance(member_id, str):
+        raise _invalid("member_id", f"must be a text, not {type(member_id).__name__}")
+    if static_grace is None:
+        return
+    if member_id is None:
+        raise _invalid("static_grace", "needs a member_id, for a random one never comes back")
+    if not isinstance(static_grace, int | float) or not 0 <= static_grace <= _MAX_GRACE:
+        raise _invalid("static_grace", f"is {static_grace!r}: from 0 to {_MAX_GRACE:.0f} seconds are allowed")
+
+
+def _invalid(field: str, what: str) -> InvalidArgumentError:
+    return InvalidArgumentError(f"{field} {what}", metadata={"field": field})

@@ -1,0 +1,179 @@
+"""Replays and plain subscriptions: that part of ``Client``."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable, Collection, Sequence
+from contextlib import aclosing
+from datetime import datetime
+from typing import Literal
+
+from holdfast.client.consuming.consumer import Subscription
+from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.consuming.replay import CaughtUp, Replay
+from holdfast.client.model.events import SubscriptionEvent
+from holdfast.client.model.options import ClientOptions
+from holdfast.client.model.positions import Place, TimeBasis
+from holdfast.client.model.types import Batch, Record
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.effects import Effects
+
+
+class ReadingCalls:
+    """The part of ``Client`` that reads."""
+
+    options: ClientOptions
+    _effects: Effects
+    _subscriptions: set[Subscription | Membership]
+
+    @property
+    def _connected(self) -> Connection:
+        raise NotImplementedError
+
+    async def replay(
+        self,
+        topic: str,
+        *,
+        start: Place = "earliest",
+        end: Place | None = None,
+        partitions: Collection[int] = (),
+        follow: bool = False,
+        linearizable: bool = False,
+        time_basis: TimeBasis = "record",
+        timeout: float | None = None,
+    ) -> AsyncGenerator[Record, None]:
+        """Records of a topic, in order within each partition, from any replica.
+
+        Goes on at another broker when a connection breaks, without gap or repeat.
+
+        Args:
+            start: inclusive: "earliest", "latest", an offset, offsets by
+                partition (others start at the earliest), or an aware datetime.
+            end: exclusive, likewise; None: the end of the log at the time of
+                the call, or no end when following.
+            partitions: numbers; empty: all.
+            follow: go on with new records as they are committed.
+            linearizable: fail when no leader answers. Else a broker without one gives what it has; with
+                one, either kind sees everything acknowledged before the call.
+            time_basis: whether times mean event time ("record": exactly the
+                records stamped within) or time of append ("append").
+            timeout: seconds to go on trying without hearing from any broker;
+                None: ``delivery_timeout``.
+
+        Raises:
+            UnknownTopicError, UnknownPartitionError: nothing to read from.
+            OffsetOutOfRangeError: the offset is not kept any more, or not there
+                yet; ``metadata`` has the range.
+            InvalidArgumentError: a place that is none.
+            HoldfastError: no broker could be read from for ``timeout`` seconds.
+        """
+        async with aclosing(
+            self.replay_batches(
+                topic,
+                start=start,
+                end=end,
+                partitions=partitions,
+                follow=follow,
+                linearizable=linearizable,
+                time_basis=time_basis,
+                timeout=timeout,
+            )
+        ) as batches:
+            async for batch in batches:
+                for record in batch.records():
+                    yield record
+
+    async def replay_batches(
+        self,
+        topic: str,
+        *,
+        start: Place = "earliest",
+        end: Place | None = None,
+        partitions: Collection[int] = (),
+        follow: bool = False,
+        linearizable: bool = False,
+        time_basis: TimeBasis = "record",
+        timeout: float | None = None,
+        on_caught_up: Callable[[], None] | None = None,
+    ) -> AsyncGenerator[Batch, None]:
+        """Like ``replay``, batch by batch and column by column: several times faster.
+
+        ``on_caught_up`` is called once everything that was in the log at the
+        time of the call has been read; a following replay then waits for more.
+
+        Raises:
+            HoldfastError: as ``replay``.
+        """
+        reading = Replay(
+            self._connected,
+            topic,
+            start=start,
+            end=end,
+            partitions=partitions,
+            follow=follow,
+            linearizable=linearizable,
+            time_basis=time_basis,
+            timeout=self.options.delivery_timeout if timeout is None else timeout,
+        )
+        async with aclosing(reading.batches()) as items:
+            async for item in items:
+                if not isinstance(item, CaughtUp):
+                    yield item
+                elif on_caught_up is not None:
+                    on_caught_up()
+
+    def subscribe(
+        self,
+        topics: str | Sequence[str],
+        group: str,
+        *,
+        max_in_flight: int = 1000,
+        prefetch_bytes: int | None = PREFETCH_BYTES,
+        initial: Literal["earliest", "latest"] | datetime = "earliest",
+        auto_ack: bool = False,
+        name: str | None = None,
+        give_up_after: float | None = 60.0,
+        on_event: Callable[[SubscriptionEvent], None] | None = None,
+    ) -> Subscription:
+        """Consume as a member of a group, whose partitions are shared among its members.
+
+        ::
+
+            async for record in bus.subscribe("orders", group="billing"):
+                ...
+                record.ack()
+
+        Args:
+            topics: one or several.
+            group: its offsets are durable; a name never seen starts at ``initial``.
+            max_in_flight: records delivered and not acknowledged, at most.
+            prefetch_bytes: about so many bytes are delivered ahead of your program; None: any number.
+            initial: where a partition starts that the group has no offset in.
+            auto_ack: acknowledge each record when the next one is asked for.
+            name: shown by brokers; None: the client's.
+            give_up_after: seconds without a broker after which iteration
+                fails; None: never.
+            on_event: told of assignments, commits, refused acknowledgements and
+                broken connections; must return at once.
+
+        Raises (while iterating):
+            UnknownTopicError, InvalidArgumentError: it cannot be consumed.
+            HoldfastError: no broker for ``give_up_after`` seconds.
+        """
+        subscription = Subscription(
+            self._connected,
+            [topics] if isinstance(topics, str) else topics,
+            group,
+            max_in_flight=max_in_flight,
+            prefetch_bytes=to_prefetch_bytes(prefetch_bytes),
+            initial=initial,
+            auto_ack=auto_ack,
+            name=self.options.name if name is None else name,
+            member_id=f"{self._effects.producer_id():016x}",
+            give_up_after=give_up_after,
+            timeout=min(self.options.timeout, self.options.delivery_timeout),
+            on_event=on_event,
+            on_end=self._subscriptions.discard,
+        )
+        self._subscriptions.add(subscription)
+        return subscription

@@ -1,0 +1,175 @@
+"""Topics and the cluster's state: that part of ``Client``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from holdfast.client.calls.topic_requests import Admin
+from holdfast.client.model.backlog import BacklogLimit, to_limits
+from holdfast.client.model.inputs import I64, to_whole
+from holdfast.client.model.options import ClientOptions
+from holdfast.client.model.types import ClusterInfo, PartitionDigest, TopicInfo
+from holdfast.errors import HoldfastError
+from holdfast.priorities import Priority, parse_priority
+from holdfast.v1 import topics_pb2
+
+
+class TopicCalls:
+    """The part of ``Client`` that is about topics and the cluster."""
+
+    options: ClientOptions
+
+    @property
+    def _administrator(self) -> Admin:
+        raise NotImplementedError
+
+    def _forget(self, topic: str) -> None:
+        raise NotImplementedError
+
+    async def create_topic(
+        self,
+        name: str,
+        *,
+        partitions: int = 0,
+        max_record_bytes: int = 0,
+        retention_ms: int = 0,
+        retention_bytes: int = 0,
+        idempotency_ttl_ms: int = 0,
+        backlog: Iterable[BacklogLimit] = (),
+        priority: str = "normal",
+        if_not_exists: bool = False,
+        timeout: float | None = None,
+    ) -> TopicInfo:
+        """Create a topic.
+
+        Args:
+            name: 1 to 249 characters of ``[A-Za-z0-9._-]``.
+            partitions: 1 to 1024; 0: the broker's default.
+            max_record_bytes: largest record; 0: the broker's default.
+            retention_ms: keep records this long, by append time; 0: for ever.
+            retention_bytes: size a partition is trimmed to; 0: no limit.
+            idempotency_ttl_ms: for so long a repeat of an idempotency key is known, 1,000 to
+                604,800,000 (7 days); 0: the topic takes no such keys.
+            backlog: how far groups may fall behind before producers are slowed down, then refused.
+            priority: brokers with too much to do refuse `bulk` records first, then `normal` ones, and
+                `critical` ones last.
+            if_not_exists: be content with an existing topic of as many partitions.
+
+        Raises:
+            TopicExistsError: there is one already.
+            InvalidArgumentError: name, partitions or limits make no sense.
+        """
+        limits = _limits(
+            max_record_bytes, retention_ms, retention_bytes, idempotency_ttl_ms, backlog, priority
+        )
+        number = to_whole(partitions, "partitions")
+        created = await self._administrator.create_topic(name, number, limits, if_not_exists, timeout)
+        self._forget(name)
+        return created
+
+    async def topic(self, name: str, *, timeout: float | None = None) -> TopicInfo:
+        """A topic and the offsets of its partitions.
+
+        Raises:
+            UnknownTopicError: there is none of this name.
+        """
+        return await self._administrator.topic(name, timeout)
+
+    async def topics(self, *, timeout: float | None = None) -> list[TopicInfo]:
+        """All topics.
+
+        Raises:
+            HoldfastError: no broker answered in time.
+        """
+        return await self._administrator.topics(timeout)
+
+    async def update_topic(
+        self,
+        name: str,
+        *,
+        max_record_bytes: int = 0,
+        retention_ms: int = 0,
+        retention_bytes: int = 0,
+        idempotency_ttl_ms: int = 0,
+        backlog: Iterable[BacklogLimit] = (),
+        priority: str = "normal",
+        timeout: float | None = None,
+    ) -> TopicInfo:
+        """Replace a topic's limits, all of them.
+
+        Args:
+            max_record_bytes: largest record; 0: the broker's default.
+            retention_ms: milliseconds after which records are trimmed; 0: never.
+            retention_bytes: size a partition is trimmed to; 0: no limit.
+            idempotency_ttl_ms: for so long a repeat of an idempotency key is known from now on,
+                those of earlier records as long as was said then; 0: no keys are taken.
+            backlog: how far groups may fall behind; empty: as far as they do.
+            priority: as ``create_topic``. Clients that are open keep to the old one.
+
+        Raises:
+            UnknownTopicError: there is none of this name.
+            InvalidArgumentError: over a limit of the cluster.
+        """
+        limits = _limits(
+            max_record_bytes, retention_ms, retention_bytes, idempotency_ttl_ms, backlog, priority
+        )
+        updated = await self._administrator.update_topic(name, limits, timeout)
+        self._forget(name)
+        return updated
+
+    async def delete_topic(self, name: str, *, timeout: float | None = None) -> None:
+        """Delete a topic, its records, and the offsets groups hold in it.
+
+        Raises:
+            UnknownTopicError: there is none of this name.
+        """
+        await self._administrator.delete_topic(name, timeout)
+        self._forget(name)
+
+    async def status(self, *, timeout: float | None = None) -> ClusterInfo:
+        """What the broker that is asked knows of itself and its cluster.
+
+        Raises:
+            HoldfastError: no broker answered in time.
+        """
+        return await self._administrator.status(timeout)
+
+    async def statuses(self, *, timeout: float = 2.0) -> dict[str, ClusterInfo | HoldfastError]:
+        """Every known broker's own view, by address; the error of those that gave none."""
+        return await self._administrator.statuses(timeout)
+
+    async def digest(
+        self, topic: str = "", *, min_applied_index: int = 0, timeout: float | None = None
+    ) -> list[PartitionDigest]:
+        """Digests of one broker's partitions; equal on replicas that agree.
+
+        Args:
+            topic: empty: all.
+            min_applied_index: wait until the broker has applied this log index.
+
+        Raises:
+            UnknownTopicError: no such topic.
+            DeadlineExceededError: the index was not reached in time.
+        """
+        return await self._administrator.digest(topic, min_applied_index, timeout)
+
+
+def _limits(
+    max_record_bytes: int,
+    retention_ms: int,
+    retention_bytes: int,
+    idempotency_ttl_ms: int,
+    backlog: Iterable[BacklogLimit],
+    priority: str,
+) -> topics_pb2.TopicLimits:
+    rank: Any = int(parse_priority(priority))
+    return topics_pb2.TopicLimits(
+        max_record_bytes=to_whole(max_record_bytes, "max_record_bytes"),
+        retention_ms=to_whole(retention_ms, "retention_ms", I64),
+        retention_bytes=to_whole(retention_bytes, "retention_bytes", I64),
+        idempotency_ttl_ms=to_whole(idempotency_ttl_ms, "idempotency_ttl_ms", I64),
+        backlog=to_limits(backlog),
+        # Normal is what topics are without one.
+        priority=None if rank == Priority.NORMAL else rank,
+    )

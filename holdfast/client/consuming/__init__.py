@@ -1,0 +1,1 @@
+"""Reads records as a member of a group, or as a replay."""

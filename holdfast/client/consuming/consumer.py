@@ -1,0 +1,108 @@
+"""Consumes topics as a member of a plain group, one without a definition."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES
+from holdfast.client.consuming.first_protocol import FirstProtocol
+from holdfast.client.consuming.group_stream import Stream
+from holdfast.client.consuming.membership import NOTHING, Membership
+from holdfast.client.model.events import SubscriptionEvent
+from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
+from holdfast.client.model.positions import Place, to_position
+from holdfast.client.model.types import Record
+from holdfast.client.transport.connection import Connection
+from holdfast.v1 import bus_pb2
+
+__all__ = ["NOTHING", "Subscription"]
+
+
+class Subscription(Membership):
+    """Yields the records of a group's topics, as an async iterator. Made by ``Client.subscribe``.
+
+    Delivery is at least once: after a broken connection or a change of leader
+    the records not acknowledged come again. Iterate in one task, or in
+    several: each record goes to one of them.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        topics: Sequence[str],
+        group: str,
+        *,
+        max_in_flight: int,
+        initial: Place,
+        auto_ack: bool,
+        name: str,
+        member_id: str,
+        give_up_after: float | None,
+        timeout: float,
+        on_event: Callable[[SubscriptionEvent], None] | None,
+        on_end: Callable[[Membership], None],
+        prefetch_bytes: int = PREFETCH_BYTES,
+    ) -> None:
+        check_count(max_in_flight, "max_in_flight", MAX_IN_FLIGHT)
+        hello = bus_pb2.SubscribeStart(
+            group=group,
+            topics=list(topics),
+            initial=to_position(initial, "initial"),
+            format=bus_pb2.FORMAT_BATCHES,
+            consumer_name=name,
+            protocol=2,
+            member_id=member_id,
+            concurrency=1,
+            prefetch_bytes=prefetch_bytes,
+            plain=True,
+        )
+        self._first_protocol = FirstProtocol()
+        super().__init__(
+            connection,
+            hello,
+            max_in_flight=max_in_flight,
+            give_up_after=give_up_after,
+            timeout=timeout,
+            on_event=on_event,
+            on_end=on_end,
+            claims_work=False,
+        )
+        self.auto_ack = auto_ack
+
+    async def committed(self, timeout: float | None = None) -> dict[tuple[str, int], int]:  # type: ignore[override]
+        """Wait until the acknowledgements so far are durable on a majority.
+
+        Returns:
+            The group's durable offset by (topic, partition): behind it, records that are acknowledged do not
+            come again, and others do.
+
+        Raises:
+            DeadlineExceededError: not within ``timeout`` seconds.
+            HoldfastError: the subscription failed.
+        """
+        await self.settled(timeout)
+        return {place: max(start, self._committed.get(place, 0)) for place, start in self._starts.items()}
+
+    def consumed(self, records: Iterable[Record]) -> None:
+        """Note that a transaction has settled these records; ``committed`` counts them."""
+        for record in records:
+            self.ack(record)
+
+    @property
+    def by_place(self) -> bool:
+        """Tell whether transactions name records by place, not by lease. See ``Membership.by_place``."""
+        return self._first_protocol.speaks or self._closing
+
+    def fence(self, topic: str, partition: int) -> int:
+        """Return the generation since which this member owns the partition; 0: not known."""
+        slot = self._handed.by_place.get((topic, partition))
+        return 0 if slot is None else slot.fence
+
+    def _open(self, call: Stream, *, first_protocol: bool) -> Stream:
+        self._first_protocol.speaks = first_protocol
+        return self._first_protocol.over(call) if first_protocol else call
+
+    def _give_back(self) -> None:
+        # The broker does so with the end of the stream.
+        self._queue.clear()
+        self._at = 0

@@ -1,0 +1,126 @@
+"""Decodes the records of one partition as a member receives them: stored batches, and picked records."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from itertools import repeat
+
+from holdfast.client.consuming.in_flight import Place, offsets_of
+from holdfast.client.model.types import Acknowledger, Batch, Record, make_record
+from holdfast.errors import InternalError
+from holdfast.records import decode_batch
+from holdfast.v1 import bus_pb2, records_pb2
+
+
+class Delivered:
+    """Holds records that wait for the application, by ascending offset.
+
+    They become objects when the first one is taken: until then they cost less memory, and the garbage
+    collector nothing.
+
+    Args:
+        make: gives the records; called once at most.
+    """
+
+    __slots__ = ("_records", "offsets", "topic")
+
+    def __init__(self, topic: str, offsets: Sequence[int], make: Callable[[], Iterable[Record]]) -> None:
+        self.topic = topic
+        self.offsets = offsets
+        self._records: list[Record] | Callable[[], Iterable[Record]] = make
+
+    @property
+    def records(self) -> list[Record]:
+        """Return one record for each offset."""
+        if callable(self._records):
+            self._records = _all_at_once(self._records())
+        return self._records
+
+
+def from_stored(stored: records_pb2.StoredBatch, data: bytes, subscription: Acknowledger) -> Delivered:
+    """Decode a StoredBatch.
+
+    Args:
+        data: its field ``batch``, which protobuf copies each time it is read.
+
+    Raises:
+        InternalError: it names offsets that it does not hold.
+        HoldfastError: the batch does not decode.
+    """
+    columns = decode_batch(data)
+    first, last, base = stored.first_offset, stored.last_offset, stored.base_offset
+    if not base <= first <= last < base + columns.count:
+        raise InternalError(f"delivery of offsets {first}..{last} of a batch at {base} of {columns.count}")
+    pick = range(first - base, last - base + 1)
+    batch = Batch(stored.topic, stored.partition, base, stored.append_time_us, columns, pick)
+    batch.offsets = list(batch.offsets)  # one object for each, wherever it is looked up
+    return Delivered(batch.topic, batch.offsets, partial(batch.records, subscription))
+
+
+def from_sparse(
+    place: Place, sparse: bus_pb2.SparseBatch, data: bytes, subscription: Acknowledger
+) -> Delivered:
+    """Decode a SparseBatch; ``data`` as for ``from_stored``.
+
+    Raises:
+        InternalError: its columns differ in length.
+        HoldfastError: the batch does not decode.
+    """
+    columns = decode_batch(data)
+    offsets = offsets_of(sparse.base, sparse.runs[:])
+    if len(offsets) != columns.count:
+        raise InternalError(f"a delivery of {columns.count} records for {len(offsets)} offsets")
+    append_times, attempts = _append_times(sparse, len(offsets)), _attempts(sparse, len(offsets))
+
+    def make() -> Iterable[Record]:
+        keys = columns.keys
+        fields = zip(
+            repeat(place[0]),
+            repeat(place[1]),
+            offsets,
+            keys if all(keys) else [key or None for key in keys],
+            columns.values,
+            columns.timestamps_us,
+            append_times,
+            columns.headers,
+            repeat(subscription),
+            attempts,
+        )
+        return map(make_record, fields)
+
+    return Delivered(place[0], offsets, make)
+
+
+def _all_at_once(records: Iterable[Record]) -> list[Record]:
+    """Make a list of many records without a pause.
+
+    The garbage collector would stop for every few hundred of them, and find them all in use. That takes a
+    fifth of a consumer's time.
+    """
+    if not gc.isenabled():
+        return list(records)
+    gc.disable()
+    try:
+        return list(records)
+    finally:
+        gc.enable()
+
+
+def _append_times(sparse: bus_pb2.SparseBatch, count: int) -> Sequence[int]:
+    base, deltas = sparse.append_time_us, sparse.append_time_deltas_us
+    if not deltas:
+        return [base] * count
+    if len(deltas) != count:
+        raise InternalError(f"a delivery of {count} records with {len(deltas)} append times")
+    return [base + delta for delta in deltas]
+
+
+def _attempts(sparse: bus_pb2.SparseBatch, count: int) -> Sequence[int]:
+    charged = sparse.attempts
+    if not charged:
+        return [1] * count
+    if len(charged) != count:
+        raise InternalError(f"a delivery of {count} records with {len(charged)} counts of attempts")
+    return [n + 1 for n in charged]

@@ -1,0 +1,202 @@
+"""Translates subscriptions for a leader of release 0.1, which speaks only protocol 0.
+
+Such a leader has no leases: it takes acks by offset, and redelivers records only to the next stream. When a
+stream ends it forgets the acks beyond a gap, so the client remembers them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import cast
+
+from holdfast.client.consuming.acks import PartitionAcks
+from holdfast.client.consuming.group_stream import Stream
+from holdfast.client.consuming.in_flight import offsets_of
+from holdfast.errors import UnavailableError
+from holdfast.v1 import bus_pb2
+
+#: There is nobody who would miss a heartbeat.
+_HEARTBEAT_MS = 60_000
+
+_Place = tuple[str, int]
+
+
+class FirstProtocol:
+    """Holds the acks of one subscription across its streams."""
+
+    def __init__(self) -> None:
+        self.partitions: dict[_Place, PartitionAcks] = {}
+        #: The present stream leads to such a leader.
+        self.speaks = False
+
+    def over(self, call: Stream) -> Stream:
+        """Wrap a call of protocol 0 so that it takes and returns messages of protocol 2."""
+        return cast(Stream, _Call(self, call))
+
+
+class _Call:
+    """Translates the messages of one Subscribe call between protocols 2 and 0."""
+
+    def __init__(self, memory: FirstProtocol, call: Stream) -> None:
+        self._memory = memory
+        self._call = call
+        self._heard: deque[bus_pb2.SubscribeResponse] = deque()
+        self._fresh = True
+        self._slots: dict[_Place, int] = {}
+        self._places: dict[int, _Place] = {}
+        self._last_slot = 0
+        #: Settles whose acks are not durable yet: their numbers, and how far each partition has to come.
+        self._waiting: dict[int, dict[_Place, int]] = {}
+
+    # -- to the broker ------------------------------------------------------------
+
+    async def write(self, request: bus_pb2.SubscribeRequest) -> None:
+        """Send a start, credits or acks in protocol 0, and drop other requests.
+
+        Raises:
+            UnavailableError: protocol 0 has no nacks; the records come again over another stream.
+        """
+        kind = request.WhichOneof("kind")
+        if kind == "start":
+            start = request.start
+            plain = bus_pb2.SubscribeStart(
+                group=start.group,
+                topics=start.topics,
+                initial=start.initial,
+                format=start.format,
+                credits=start.credits,
+                consumer_name=start.consumer_name,
+            )
+            await self._call.write(bus_pb2.SubscribeRequest(start=plain))
+        elif kind == "credit":
+            await self._call.write(request)
+        elif kind == "settle":
+            await self._settle(request.settle)
+
+    async def _settle(self, settle: bus_pb2.Settle) -> None:
+        if settle.nacks:
+            raise UnavailableError("a broker of release 0.1 hands records out again to new streams only")
+        for ack in settle.acks:
+            partition = self._memory.partitions.get(self._places.get(ack.slot, ("", 0)))
+            if partition is not None:
+                for offset in offsets_of(ack.base, ack.runs):
+                    partition.ack(offset)
+        await self._send_acks()
+        goals = {place: partition.goal() for place, partition in self._memory.partitions.items()}
+        self._waiting[settle.number] = goals
+        self._confirm()
+        if settle.credits:
+            await self._call.write(bus_pb2.SubscribeRequest(credit=bus_pb2.Credit(records=settle.credits)))
+
+    async def _send_acks(self) -> None:
+        ranges = []
+        for (topic, number), partition in self._memory.partitions.items():
+            ranges += [
+                bus_pb2.AckRange(topic=topic, partition=number, first_offset=first, last_offset=last)
+                for first, last in partition.pending
+            ]
+            partition.pending.clear()
+        if ranges:
+            await self._call.write(bus_pb2.SubscribeRequest(ack=bus_pb2.Ack(ranges=ranges)))
+
+    async def done_writing(self) -> None:
+        """Close the sending side; the broker ends the stream when all acks are durable."""
+        await self._call.done_writing()
+
+    def cancel(self) -> bool:
+        """Cancel the call."""
+        return self._call.cancel()
+
+    # -- from the broker ------------------------------------------------------------
+
+    async def read(self) -> object:
+        """Return the broker's next message, translated to protocol 2, or the end-of-stream marker."""
+        while not self._heard:
+            response = await self._call.read()
+            if not isinstance(response, bus_pb2.SubscribeResponse):
+                return response  # the end
+            kind = response.WhichOneof("kind")
+            if kind == "assignment":
+                self._assign(response.assignment)
+            elif kind == "delivery":
+                await self._deliver(response.delivery)
+            elif kind == "committed":
+                for part in response.committed.offsets:
+                    partition = self._memory.partitions.get((part.topic, part.partition))
+                    if partition is not None:
+                        partition.commit(part.offset)
+                self._heard.append(response)
+                self._confirm()
+            elif kind == "ack_refused":
+                self._refuse(response.ack_refused)
+        return self._heard.popleft()
+
+    def _assign(self, assignment: bus_pb2.Assignment) -> None:
+        partitions = self._memory.partitions
+        starts = {(part.topic, part.partition): part.start_offset for part in assignment.partitions}
+        for place in [place for place in partitions if place not in starts]:
+            del partitions[place]
+        for place in [place for place in self._slots if place not in starts]:
+            del self._places[self._slots.pop(place)]
+        for part in assignment.partitions:
+            place = part.topic, part.partition
+            if place not in partitions:
+                partitions[place] = PartitionAcks(part.start_offset)
+            elif self._fresh:
+                partitions[place].restart(part.start_offset)
+            if place not in self._slots:
+                self._last_slot += 1
+                self._slots[place] = self._last_slot
+                self._places[self._last_slot] = place
+            part.slot = self._slots[place]
+        if self._fresh:
+            self._fresh = False
+            definition = bus_pb2.GroupDefinition(
+                ordering=bus_pb2.ORDERING_PARTITION, semantics=bus_pb2.SEMANTICS_AT_LEAST_ONCE
+            )
+            welcome = bus_pb2.Welcome(heartbeat_ms=_HEARTBEAT_MS, definition=definition)
+            self._heard.append(bus_pb2.SubscribeResponse(welcome=welcome))
+        self._heard.append(bus_pb2.SubscribeResponse(assignment=assignment))
+
+    async def _deliver(self, delivery: bus_pb2.Delivery) -> None:
+        """Queue a delivery without the records acknowledged on an earlier stream, and ack those again."""
+        found = bus_pb2.Delivery()
+        again = 0
+        for stored in delivery.batches:
+            partition = self._memory.partitions.get((stored.topic, stored.partition))
+            if partition is None:
+                continue  # taken away meanwhile
+            at = stored.first_offset
+            known = partition.deliver(stored.first_offset, stored.last_offset)
+            for first, last in [*known, (stored.last_offset + 1, stored.last_offset)]:
+                if at < first:
+                    part = found.batches.add()
+                    part.CopyFrom(stored)
+                    part.first_offset, part.last_offset = at, first - 1
+                at = last + 1
+                again += last - first + 1
+        if again:
+            await self._send_acks()
+            await self._call.write(bus_pb2.SubscribeRequest(credit=bus_pb2.Credit(records=again)))
+        if found.batches:
+            self._heard.append(bus_pb2.SubscribeResponse(delivery=found))
+
+    def _refuse(self, refused: bus_pb2.AckRefused) -> None:
+        span = refused.range
+        slot = self._slots.get((span.topic, span.partition), 0)
+        settled = bus_pb2.Settled()
+        settled.refusals.add(
+            slot=slot, first_offset=span.first_offset, last_offset=span.last_offset, error=refused.error
+        )
+        self._heard.append(bus_pb2.SubscribeResponse(settled=settled))
+
+    def _confirm(self) -> None:
+        """Confirm the Settles whose acks are durable up to the first unacknowledged record."""
+        partitions = self._memory.partitions
+        for number, goals in list(self._waiting.items()):
+            if all(
+                place not in partitions or partitions[place].committed >= goal
+                for place, goal in goals.items()
+            ):
+                del self._waiting[number]
+                self._heard.append(bus_pb2.SubscribeResponse(settled=bus_pb2.Settled(number=number)))

@@ -1,0 +1,63 @@
+"""What is said of a member's records in other threads than that of its loop."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from holdfast.client.consuming.consumer import NOTHING
+from holdfast.client.consuming.membership import check_said
+from holdfast.client.model.types import Record, Settler
+
+
+class FromThreads:
+    """Has a member told on its loop. All of it returns at once, and nothing needs to be awaited.
+
+    Args:
+        member: whose records they are.
+        call: calls a function on the loop's thread, soon.
+    """
+
+    def __init__(self, member: Settler, call: Callable[..., object]) -> None:
+        self._member = member
+        self._call = call
+
+    @property
+    def subscription(self) -> Settler:
+        """The one on the loop's thread."""
+        return self._member
+
+    def ack(self, record: Record) -> Awaitable[None]:
+        """See ``Membership.ack``."""
+        return self._say(self._member.ack, record)
+
+    def nack(self, record: Record, delay: float | None = None, error: str = "") -> Awaitable[None]:
+        """See ``Record.nack``."""
+        check_said(delay, error)  # here: the loop's thread could tell nobody
+        return self._failed(self._member.nack, record, delay, error)
+
+    def park(self, record: Record, delay: float | None = None, error: str = "") -> Awaitable[None]:
+        """See ``Record.park``."""
+        check_said(delay, error)
+        return self._failed(self._member.park, record, delay, error)
+
+    def reject(self, record: Record, error: str = "") -> Awaitable[None]:
+        """See ``Record.reject``."""
+        check_said(None, error)
+        return self._failed(self._member.reject, record, error)
+
+    def release(self, record: Record) -> Awaitable[None]:
+        """See ``Record.release``."""
+        return self._failed(self._member.release, record)
+
+    def extend(self, record: Record, seconds: float) -> Awaitable[None]:
+        """See ``Record.extend``."""
+        check_said(seconds, field="seconds")
+        return self._say(self._member.extend, record, seconds)
+
+    def _failed(self, what: Callable[..., object], record: Record, *arguments: object) -> Awaitable[None]:
+        """It was not handled."""
+        return self._say(what, record, *arguments)
+
+    def _say(self, what: Callable[..., object], *arguments: object) -> Awaitable[None]:
+        self._call(what, *arguments)
+        return NOTHING

@@ -1,0 +1,219 @@
+"""Keeps a Subscribe call to the leader open, and reconnects after retriable failures."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+import grpc
+
+from holdfast.client.model.events import Disconnected, SubscriptionEvent
+from holdfast.client.transport.backoff import Backoff
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.endpoint import Endpoint
+from holdfast.client.transport.tasks import cancel
+from holdfast.errors import ClosedError, HoldfastError, InternalError, NoLeaderError, UnavailableError
+from holdfast.v1 import bus_pb2
+
+logger = logging.getLogger("holdfast.client.group_stream")
+
+#: Silence after which somebody else may have been elected.
+_SILENCE_SECONDS = 1.0
+
+#: A program that stood still for longer may have been taken for gone by the next leader: these wait for 1.5.
+_STILL_SECONDS = 1.4
+#: An idle member that stood still puts off the check of its leader for so many rounds of silence.
+_UNCHECKED_ROUNDS = 20
+
+Stream = grpc.aio.StreamStreamCall[bus_pb2.SubscribeRequest, bus_pb2.SubscribeResponse]
+
+
+class GroupStream:
+    """Connects and reconnects to the leader; subclasses read and write the messages.
+
+    Args:
+        give_up_after: seconds without a broker after which the stream fails; None: never.
+        timeout: bound of one search for the leader, in seconds.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        *,
+        give_up_after: float | None,
+        timeout: float,
+        on_event: Callable[[SubscriptionEvent], None] | None,
+    ) -> None:
+        self._connection = connection
+        self._give_up_after = give_up_after
+        self._timeout = timeout
+        self._on_event = on_event
+        self._loop = asyncio.get_running_loop()
+        self._heard = 0.0
+        #: When the event loop was last known to turn, and the term of the leader that the stream leads to.
+        self._turned = 0.0
+        self._term = 0
+        self._server = ""
+        #: The call that has been answered.
+        self._stream: Stream | None = None
+        self._failure: HoldfastError | None = None
+        self._closing = False
+
+    # -- for subclasses -----------------------------------------------------------
+
+    def _open(self, call: Stream, *, first_protocol: bool) -> Stream:
+        """Return the call to read and write, which a subclass may wrap in a translator.
+
+        Args:
+            first_protocol: the call may lead to a broker of release 0.1.
+        """
+        return call
+
+    async def _read(self, call: Stream, backoff: Backoff) -> None:
+        """Handle the broker's messages until the call ends; call ``_connected`` at the first assignment."""
+        raise NotImplementedError
+
+    async def _write(self, call: Stream) -> None:
+        """Send the start message, and then the member's requests until the call ends."""
+        raise NotImplementedError
+
+    def _disconnected(self) -> None:
+        """Drop the state of a call that has failed."""
+        raise NotImplementedError
+
+    def _is_idle(self) -> bool:
+        """Tell whether the application has nothing that another leader could have given to others."""
+        raise NotImplementedError
+
+    def _wake(self) -> None:
+        """Wake the tasks that wait for records, for confirmations or for the end of the stream."""
+        raise NotImplementedError
+
+    # -- the connection -------------------------------------------------------------
+
+    def _begin(self) -> asyncio.Task[None]:
+        runner = self._loop.create_task(self._run())
+        runner.add_done_callback(self._stopped)
+        return runner
+
+    def _connected(self, call: Stream, backoff: Backoff) -> None:
+        if self._stream is not call:
+            self._stream = call
+            backoff.reset()
+
+    async def _run(self) -> None:
+        backoff = self._connection.backoff()
+        give_up: float | None = None
+        patience = self._timeout if self._give_up_after is None else min(self._timeout, self._give_up_after)
+        while True:
+            began = self._loop.time()
+            try:
+                endpoint = await self._connection.leader_to_subscribe(patience)
+                await self._serve(endpoint, backoff)
+                return  # it said all it had to say
+            except HoldfastError as failed:
+                error = failed.copy()  # which keeps no call alive
+            if self._stream is not None:
+                began, give_up = self._loop.time(), None
+            self._stream = None
+            self._disconnected()
+            if give_up is None and self._give_up_after is not None:
+                give_up = began + self._give_up_after
+            if not error.retriable or (give_up is not None and self._loop.time() >= give_up):
+                self._fail(error)
+                return
+            self._tell(Disconnected(error))
+            await asyncio.sleep(backoff.after(error))
+
+    async def _serve(self, endpoint: Endpoint, backoff: Backoff) -> None:
+        """Consume records over one call until it fails, or ``_read`` returns.
+
+        Raises:
+            HoldfastError: the call failed.
+        """
+        self._term = self._connection.term
+        self._server = endpoint.address
+        stream = endpoint.subscribe()
+        call = self._open(stream, first_protocol=endpoint.first_protocol)
+        self._heard = self._turned = self._loop.time()
+        reading = self._loop.create_task(self._read(call, backoff))
+        tasks = [
+            reading,
+            self._loop.create_task(self._write(call)),
+            self._loop.create_task(self._watch()),
+        ]
+        self._connection.subscribed_at = endpoint
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            # Writing to a dead call does not tell why it died, reading does.
+            if not reading.done():
+                await asyncio.wait([reading], timeout=0.2)
+            if reading.done() and not reading.cancelled():
+                reading.result()
+                return
+            for task in tasks:
+                if task in done and not task.cancelled():
+                    task.result()
+            raise UnavailableError(f"subscription at {endpoint.address} was cancelled")
+        except grpc.aio.AioRpcError as failure:
+            raise await endpoint.explain(failure, stream) from None
+        except grpc.aio.UsageError:
+            raise ClosedError("the client has been closed") from None
+        except asyncio.InvalidStateError:
+            raise UnavailableError(f"broker {endpoint.address} ended the subscription") from None
+        finally:
+            self._connection.subscribed_at = None  # its leader may be gone, or go unnoticed
+            await cancel(tasks)
+            call.cancel()
+
+    async def _watch(self) -> None:
+        unchecked = 0
+        while True:
+            await asyncio.sleep(_SILENCE_SECONDS)
+            now = self._loop.time()
+            if self._stood_still(now) and self._is_idle() and unchecked < _UNCHECKED_ROUNDS:
+                # Nothing can go wrong before the next message, which is checked. Idle members of a machine
+                # that is short of time must not all call their leader, again and again.
+                unchecked += 1
+                await self._check_leader(besides=self._server)
+                continue
+            if self._stood_still(now):
+                await self._check_leader()
+            elif now - self._heard >= _SILENCE_SECONDS / 2:
+                await self._check_leader(besides=self._server)
+            self._turned, unchecked = self._loop.time(), 0
+
+    def _stood_still(self, now: float) -> bool:
+        """Tell whether the program was suspended, or its event loop blocked.
+
+        The messages that waited meanwhile may be those of a leader that was replaced, and may give it
+        partitions that others have: check the leader before taking them.
+        """
+        return now - self._turned > _STILL_SECONDS
+
+    async def _check_leader(self, *, besides: str = "") -> None:
+        """Check that no newer leader has been elected.
+
+        Args:
+            besides: the address of a broker that is not asked; see ``Connection.newer_leader``.
+
+        Raises:
+            NoLeaderError: a newer leader was elected.
+        """
+        if await self._connection.newer_leader(self._term, besides=besides):
+            raise NoLeaderError("the leader has been replaced")
+
+    def _fail(self, error: HoldfastError) -> None:
+        self._failure = error
+        self._wake()
+
+    def _stopped(self, runner: asyncio.Task[None]) -> None:
+        """Fail the stream if its runner crashed, so that the application does not wait forever."""
+        if not runner.cancelled() and (failure := runner.exception()) is not None:
+            logger.error("a subscription stopped unexpectedly", exc_info=failure)
+            self._fail(InternalError(f"the subscription stopped unexpectedly: {failure!r}"))
+
+    def _tell(self, event: SubscriptionEvent) -> None:
+        if self._on_event is not None:
+            self._on_event(event)

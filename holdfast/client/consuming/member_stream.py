@@ -1,0 +1,397 @@
+"""Writes and reads the messages of a group member's Subscribe stream."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable, Iterator
+
+from holdfast.alarm import Alarm
+from holdfast.client.consuming.delivered import Delivered, from_sparse, from_stored
+from holdfast.client.consuming.fetch_ahead import FetchAhead
+from holdfast.client.consuming.group_stream import GroupStream, Stream
+from holdfast.client.consuming.in_flight import InFlightRecords, Nack, Slot
+from holdfast.client.model.events import (
+    AckRefused,
+    Assigned,
+    Committed,
+    Lost,
+    Paused,
+    Revoking,
+    SubscriptionEvent,
+    TopicMissing,
+    Welcomed,
+)
+from holdfast.client.model.types import Acknowledger, Record
+from holdfast.client.telemetry.metrics import client_metrics
+from holdfast.client.transport.backoff import Backoff
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.failures import from_result
+from holdfast.errors import LeaseExpiredError, UnavailableError
+from holdfast.v1 import bus_pb2
+
+logger = logging.getLogger("holdfast.client.member_stream")
+
+#: What is said waits this long for company while the broker has plenty of credit to work with.
+_LINGER_SECONDS = 0.002
+#: Timers may ring so much too early: uvloop rounds to milliseconds.
+_TIMER_SECONDS = 0.002
+#: Reasons in words.
+_REASONS = {
+    bus_pb2.PAUSE_REASON_MAX_UNACKED: "max_unacked",
+    bus_pb2.PAUSE_REASON_RETRIES_FULL: "retries_full",
+    bus_pb2.PAUSE_REASON_PARKED: "parked",
+    bus_pb2.PAUSE_REASON_STORAGE: "storage",
+    bus_pb2.PAUSE_REASON_BY_CLIENT: "by_client",
+}
+
+
+class MemberStream(GroupStream):
+    """Tracks a member's deliveries, acks and credits across reconnections.
+
+    ``Membership`` adds the methods that the application calls.
+
+    Args:
+        max_in_flight: records handed out and not settled, at most.
+        queues: the application takes records long before it works on them.
+        claims_work: after a reconnection, claim the records that the application is working on.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        hello: bus_pb2.SubscribeStart,
+        *,
+        max_in_flight: int,
+        give_up_after: float | None,
+        timeout: float,
+        on_event: Callable[[SubscriptionEvent], None] | None,
+        queues: bool = False,
+        claims_work: bool = True,
+    ) -> None:
+        super().__init__(connection, give_up_after=give_up_after, timeout=timeout, on_event=on_event)
+        self._hello = hello
+        self._metrics = client_metrics()
+        self._max_in_flight = max_in_flight
+        self._ahead = FetchAhead(0 if queues else hello.prefetch_bytes)
+        self._all_handed = InFlightRecords(in_order=True, claims_work=claims_work)
+        #: Records that were acknowledged, and are not counted yet.
+        self._acks: list[Record] = []
+        #: Deliveries: partition, lease and records.
+        self._queue: deque[tuple[Slot, int, Delivered]] = deque()
+        self._at = 0  # records of the first list that have been taken
+        self._committed: dict[tuple[str, int], int] = {}
+        #: Where delivery of each partition began, as the last assignment had it.
+        self._starts: dict[tuple[str, int], int] = {}
+        self._missing: frozenset[str] = frozenset()
+        self._by_transaction = False  # records are settled by transactions, not by acks
+        self._paused = False
+        #: As the broker was told it on this connection.
+        self._paused_there = False
+        #: Records that may still be taken since it was resumed with a limit; None: no limit.
+        self._limit: int | None = None
+        #: Records the broker may send before it is granted more.
+        self._granted = 0
+        #: The application has ended: what comes is for others.
+        self._ending = False
+        self._waits_to_leave = False
+        self._leaving = False
+        #: Slots that are let go, to be told.
+        self._going: list[int] = []
+        self._arrived = asyncio.Event()
+        self._progress = asyncio.Event()
+        self._flush_now = asyncio.Event()
+        self._flush_planned = False
+        #: Callers that wait until what was said is durable.
+        self._awaiting = 0
+        #: The last Settle said that nobody waits for it.
+        self._said_may_wait = False
+        self._heartbeat_s = 1.0
+        self._said = 0.0
+        #: Names this connection in transactions; empty between connections.
+        self.session = ""
+        #: Once welcomed: what the group is.
+        self.definition: bus_pb2.GroupDefinition | None = None
+
+    @property
+    def _handed(self) -> InFlightRecords:
+        """Return the in-flight records after applying the pending acks, which costs a third in bulk."""
+        if self._acks:
+            acks, self._acks = self._acks, []
+            self._all_handed.ack_all(acks)
+        return self._all_handed
+
+    # -- for subclasses ------------------------------------------------------------
+
+    def _owner(self) -> Acknowledger:
+        """Return the object that receives the acks and nacks of delivered records."""
+        raise NotImplementedError
+
+    def _give_back(self) -> None:
+        """Give back the records that the application has not begun."""
+        raise NotImplementedError
+
+    # -- to the broker ---------------------------------------------------------------
+
+    def _soon(self) -> None:
+        """Schedule a flush of the pending acks, nacks and credits after this turn of the event loop."""
+        if not self._flush_planned:
+            self._flush_planned = True
+            self._loop.call_soon(self._plan)
+
+    def _plan(self) -> None:
+        """Flush the pending messages now if few records are in flight; otherwise linger to batch them."""
+        if 2 * self._handed.open < self._max_in_flight:
+            # The broker may be waiting for it: with few records in flight the linger would be the round trip.
+            self._flush_now.set()
+        else:
+            self._loop.call_later(_LINGER_SECONDS, self._flush_now.set)
+
+    async def _write(self, call: Stream) -> None:
+        await self._send(call, self._greeting())
+        heartbeat = Alarm(self._flush_now.set)
+        try:
+            await self._keep_writing(call, heartbeat)
+        finally:
+            heartbeat.cancel()
+
+    async def _keep_writing(self, call: Stream, heartbeat: Alarm) -> None:
+        while True:
+            said = self._said if self._stream is call else self._loop.time()
+            heartbeat.ring_by(said + self._heartbeat_s / 2 + _TIMER_SECONDS)
+            await self._flush_now.wait()
+            self._flush_now.clear()
+            self._flush_planned = False
+            if self._stream is not call:
+                continue  # before the assignment there are no slots to speak of
+            for request in self._messages():
+                await self._send(call, request)
+            if self._handed.due:
+                self._flush_now.set()
+            if self._leaving:
+                await self._send(call, bus_pb2.SubscribeRequest(leave=bus_pb2.Leave()))
+                await call.done_writing()
+                await asyncio.Event().wait()  # the reader ends the call
+            if self._loop.time() - self._said >= self._heartbeat_s / 2:
+                await self._send(call, bus_pb2.SubscribeRequest(heartbeat=bus_pb2.Heartbeat()))
+
+    def _greeting(self) -> bus_pb2.SubscribeRequest:
+        """Build the first message of a connection, and reset the credits and the pause that were sent."""
+        hello = bus_pb2.SubscribeStart()
+        hello.CopyFrom(self._hello)
+        hello.welcomed = self.definition is not None
+        hello.holding.extend(self._handed.disconnect())
+        self._granted = 0
+        hello.credits = self._grant()
+        self._paused_there = False
+        return bus_pb2.SubscribeRequest(start=hello)
+
+    def _messages(self) -> Iterator[bus_pb2.SubscribeRequest]:
+        """Yield the pending requests, building each kind only after the one before it has been sent."""
+        handed = self._handed
+        settles = handed.collect(even_empty=self._awaiting > 0 and self._said_may_wait and handed.unconfirmed)
+        if settles:
+            settles[-1].credits = self._grant()
+        for message in settles:
+            message.may_wait = self._said_may_wait = not self._awaiting
+            yield bus_pb2.SubscribeRequest(settle=message)
+        if self._going:
+            yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=self._going))
+            self._going = []
+        # A Leave pauses, too: a member can wait for that until it is sent records.
+        idle = self._waits_to_leave and not settles
+        if self._paused_there != self._paused and not (self._leaving or idle):
+            self._paused_there = self._paused
+            yield bus_pb2.SubscribeRequest(pause=bus_pb2.PauseRequest(paused=self._paused_there))
+            self._granted = 0  # a pause takes them back
+        granted, taken = self._grant(), self._ahead.told()
+        if granted or taken:
+            yield bus_pb2.SubscribeRequest(credit=bus_pb2.Credit(records=granted, taken=taken))
+
+    def _grant(self) -> int:
+        """Return how many more records the broker may send, and count them as granted."""
+        if self._paused:
+            return 0
+        room = self._max_in_flight - self._handed.open
+        if self._limit is not None:
+            # What is here and is never begun, of a connection that broke, say, does not count.
+            room = min(room, self._limit - self._handed.unbegun)
+        granted = max(0, room - self._granted)
+        self._granted += granted
+        return granted
+
+    async def _send(self, call: Stream, request: bus_pb2.SubscribeRequest) -> None:
+        await call.write(request)
+        self._said = self._loop.time()
+
+    # -- from the broker ---------------------------------------------------------------
+
+    async def _read(self, call: Stream, backoff: Backoff) -> None:
+        while True:
+            response = await call.read()
+            if not isinstance(response, bus_pb2.SubscribeResponse):
+                if self._leaving:
+                    return
+                raise UnavailableError("the broker ended the subscription")
+            self._heard = now = self._loop.time()
+            if self._stood_still(now) and not response.HasField("heartbeat"):
+                await self._check_leader()
+                self._turned = self._loop.time()
+            kind = self._hear(response)
+            if kind == "assignment":
+                self._connected(call, backoff)
+                self._flush_now.set()
+            elif kind == "delivery" and not self._granted:
+                # The broker waits for credits, and to begin a read takes gRPC a twentieth of a round trip.
+                await asyncio.sleep(0)  # the application's turn
+                await asyncio.sleep(0)  # the writer's
+
+    def _hear(self, response: bus_pb2.SubscribeResponse) -> str | None:
+        """Handle a message from the broker, and return its kind."""
+        kind: str | None = response.WhichOneof("kind")
+        if kind == "delivery":
+            self._take(response.delivery)
+        elif kind == "settled":
+            self._confirmed(response.settled)
+        elif kind == "committed":
+            self._commit(response.committed)
+        elif kind == "welcome":
+            self._welcome(response.welcome)
+        elif kind == "assignment":
+            self._assign(response.assignment)
+        elif kind == "revoking":
+            self._revoke(response.revoking)
+        elif kind == "paused":
+            paused = response.paused
+            reason = _REASONS.get(paused.reason, "")
+            self._tell(Paused(paused.topic, paused.partition, paused.paused, reason, paused.offset))
+        return kind
+
+    def _disconnected(self) -> None:
+        self._going = []
+        self._ahead.disconnected()
+        self.session = ""
+        if not self._handed.settled_before:
+            self._queue.clear()
+            self._at = 0
+
+    def _is_idle(self) -> bool:
+        return not self._handed.open and not self._hello.lets_go
+
+    def _wake(self) -> None:
+        self._arrived.set()
+        self._progress.set()
+
+    def _welcome(self, welcome: bus_pb2.Welcome) -> None:
+        self.session = welcome.session
+        self.definition = welcome.definition
+        self._heartbeat_s = welcome.heartbeat_ms / 1000
+        self._handed.in_order = welcome.definition.ordering == bus_pb2.ORDERING_PARTITION
+        self._by_transaction = welcome.definition.semantics == bus_pb2.SEMANTICS_EXACTLY_ONCE
+        once = welcome.definition.semantics == bus_pb2.SEMANTICS_AT_MOST_ONCE
+        if self._handed.settled_before != once:  # no group changes this: it is another of the name
+            self._handed.settled_before, self._handed.open = once, 0
+            self._queue.clear()
+            self._at = 0
+        self._handed.welcome(welcome.kept)
+        if not self._hello.plain:
+            self._tell(Welcomed(welcome.member_id, welcome.note))
+
+    def _assign(self, assignment: bus_pb2.Assignment) -> None:
+        if assignment.heartbeat_ms:  # brokers of before do not say it here
+            self._heartbeat_s = assignment.heartbeat_ms / 1000
+        self._handed.assign(assignment.partitions)
+        self._tell_lost()
+        missing = frozenset(assignment.missing_topics)
+        for topic in sorted(missing - self._missing):
+            logger.warning("group %s: topic %r is not there; it is read once it is", self._hello.group, topic)
+            self._tell(TopicMissing(topic))
+        self._missing = missing
+        starts = {(part.topic, part.partition): part.start_offset for part in assignment.partitions}
+        self._starts = starts
+        self._progress.set()
+        self._soon()
+        fences = {(part.topic, part.partition): part.fence for part in assignment.partitions}
+        self._tell(Assigned(assignment.generation, starts, fences))
+
+    def _revoke(self, revoking: bus_pb2.Revoking) -> None:
+        numbers = set(revoking.slots)
+        released = Nack(bus_pb2.NACK_KIND_RELEASE)
+        for slot, offset in list(self._handed.waiting()):
+            if slot.number in numbers:
+                self._handed.nack(*slot.place, offset, released)
+        self._soon()
+        places = tuple(slot.place for slot in self._handed.slots.values() if slot.number in numbers)
+        self._tell(Revoking(places, revoking.within_ms / 1000))
+
+    def _take(self, delivery: bus_pb2.Delivery) -> None:
+        # Floors first: whoever waits for an ack is told where they are.
+        if delivery.HasField("committed"):
+            self._commit(delivery.committed)
+        if delivery.HasField("settled"):
+            self._confirmed(delivery.settled)
+        for stored in delivery.batches[:]:
+            self._ahead.came(len(data := stored.batch))
+            slot = self._handed.by_place.get((stored.topic, stored.partition))
+            number = 0 if slot is None else slot.number
+            self._enqueue(number, delivery.lease, from_stored(stored, data, self._owner()))
+        for sparse in delivery.sparse[:]:
+            self._ahead.came(len(data := sparse.batch))
+            slot = self._handed.slots.get(sparse.slot)
+            place = ("", 0) if slot is None else slot.place
+            self._enqueue(sparse.slot, delivery.lease, from_sparse(place, sparse, data, self._owner()))
+
+    def _enqueue(self, slot_number: int, lease: int, delivered: Delivered) -> None:
+        count = len(delivered.offsets)
+        self._granted = max(0, self._granted - count)
+        if self._metrics is not None:
+            self._metrics.received(delivered.topic, self._hello.group, self._server, count)
+        slot = self._handed.deliver(slot_number, lease, delivered.offsets)
+        if slot is None:
+            self._soon()
+            return
+        if self._handed.lost:
+            self._tell_lost()
+        if slot.acked:
+            self._soon()  # of what comes again, having been handled
+        self._queue.append((slot, lease, delivered))
+        if self._ending:
+            # What was before it has been given back, and comes before it again.
+            self._give_back()
+        self._arrived.set()
+
+    def _confirmed(self, settled: bus_pb2.Settled) -> None:
+        numbers = settled.number, *settled.also
+        places = self._handed.places_of(numbers) if settled.refusals else {}
+        for refusal in settled.refusals:
+            if refusal.error.reason == LeaseExpiredError.reason:
+                self._handed.came_late(numbers, refusal.slot, refusal.first_offset, refusal.last_offset)
+        for number in numbers:
+            self._handed.settled(number)
+        self._progress.set()
+        for refusal in settled.refusals:
+            if refusal.slot not in places:
+                continue  # more time for what has been taken away: Lost has said so
+            topic, partition = places[refusal.slot]
+            error = from_result(refusal.error)
+            logger.debug(
+                "%s[%d] %d..%d refused: %s",
+                topic,
+                partition,
+                refusal.first_offset,
+                refusal.last_offset,
+                error,
+            )
+            self._tell(AckRefused(topic, partition, refusal.first_offset, refusal.last_offset, error))
+
+    def _commit(self, committed: bus_pb2.Committed) -> None:
+        offsets = {(part.topic, part.partition): part.offset for part in committed.offsets}
+        self._committed.update(offsets)
+        self._progress.set()
+        self._tell(Committed(offsets))
+
+    def _tell_lost(self) -> None:
+        lost, self._handed.lost = self._handed.lost, []
+        for place in lost:
+            self._tell(Lost(*place))

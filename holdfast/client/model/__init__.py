@@ -1,0 +1,1 @@
+"""Defines the values that users pass and receive, and converts them for the wire. No I/O."""

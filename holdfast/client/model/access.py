@@ -1,0 +1,79 @@
+"""Who may do what, as users see it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Literal
+
+from holdfast.client.model.times import moment
+from holdfast.errors import InvalidArgumentError
+from holdfast.v1 import access_pb2
+
+Action = Literal["publish", "consume", "manage"]
+
+_ACTIONS: dict[str, access_pb2.Action] = {
+    "publish": access_pb2.ACTION_PUBLISH,
+    "consume": access_pb2.ACTION_CONSUME,
+    "manage": access_pb2.ACTION_MANAGE,
+}
+_NAMES = {number: name for name, number in _ACTIONS.items()}
+
+
+@dataclass(frozen=True, slots=True)
+class Grant:
+    """What somebody may do: ``manage`` on ``*`` is everything."""
+
+    identity: str
+    action: str
+    #: A name of topics and groups, in which `*` stands for any characters; `topic:` or `group:` restricts it.
+    pattern: str
+
+
+@dataclass(frozen=True, slots=True)
+class AccessCheck:
+    """Whether somebody may do something, and why."""
+
+    identity: str
+    allowed: bool
+    #: What allows it; None: nothing does, or nothing has to.
+    by: Grant | None
+    explanation: str
+
+
+@dataclass(frozen=True, slots=True)
+class TokenInfo:
+    """A token, without its secret, which nobody but its owner has."""
+
+    id: str
+    identity: str
+    created_at: datetime
+    #: None: never.
+    expires_at: datetime | None
+    note: str
+
+
+def to_action(action: str) -> access_pb2.Action:
+    """What the wire has for an action.
+
+    Raises:
+        InvalidArgumentError: there is no such action.
+    """
+    try:
+        return _ACTIONS[action]
+    except KeyError:
+        raise InvalidArgumentError(
+            f"an action is {', '.join(_ACTIONS)}, not {action!r}", metadata={"field": "action"}
+        ) from None
+
+
+def to_grant(grant: access_pb2.Grant) -> Grant:
+    """A grant as users see it."""
+    # A newer broker may know more actions.
+    return Grant(grant.identity, _NAMES.get(grant.action, str(grant.action)), grant.pattern)
+
+
+def to_token_info(token: access_pb2.Token) -> TokenInfo:
+    """A listed token as users see it."""
+    expires_at = moment(token.expires_at_us) if token.expires_at_us else None
+    return TokenInfo(token.id, token.identity, moment(token.created_at_us), expires_at, token.note)

@@ -1,0 +1,159 @@
+"""From what a program publishes to a record's value: the way back of ``handlers.payloads``.
+
+What a handler annotated with the value's type is called with equals what was published.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from datetime import datetime
+from enum import Enum
+from functools import lru_cache, partial
+from numbers import Integral, Real
+from types import NoneType
+from typing import Any, TypeAlias
+
+import msgspec
+
+from holdfast.client.model.inputs import to_key
+from holdfast.client.model.payloads import is_pydantic, needs_pydantic
+from holdfast.client.model.types import Record
+from holdfast.errors import InvalidArgumentError
+
+#: What can be published: bytes and text; as JSON dicts, lists, dataclasses, msgspec and pydantic objects.
+Value: TypeAlias = object
+
+#: Types whose encoders are kept at hand; programs that make classes as they go are not to fill the memory.
+_MAX_TYPES = 1_000
+
+
+def to_value(value: Value) -> bytes:
+    """Encode a record's value: bytes as they are, text as UTF-8, anything else as JSON.
+
+    Raises:
+        InvalidArgumentError: no handler could decode it.
+    """
+    kind: Any = type(value)
+    try:
+        return _encoder(kind)(value)
+    except (InvalidArgumentError, MemoryError):
+        raise
+    except Exception as error:
+        raise _refused(f"value, a {kind.__qualname__}, has no form in JSON: {error}; give bytes") from error
+
+
+def to_values(values: Iterable[Value]) -> Sequence[bytes]:
+    """Encode the values of many records; a list or tuple of bytes comes back as it is.
+
+    Raises:
+        InvalidArgumentError: it is a single value, or one of them cannot be encoded.
+    """
+    if _is_one(values):
+        raise InvalidArgumentError(
+            f"values must be a sequence with one value for each record, not a {type(values).__qualname__}",
+            metadata={"field": "values"},
+        )
+    column: Any = values if isinstance(values, list | tuple) else list(values)
+    return [to_value(value) for value in column] if set(map(type, column)) - {bytes} else column
+
+
+def _is_one(values: object) -> bool:
+    """Whether these are no values but one, even if it can be iterated over: models and named tuples can."""
+    return (
+        isinstance(values, bytes | bytearray | memoryview | str | Mapping)
+        or not isinstance(values, Iterable)
+        or hasattr(values, "_fields")
+        or is_pydantic(type(values))
+    )
+
+
+@lru_cache(_MAX_TYPES)
+def _encoder(kind: Any) -> Callable[[Any], bytes]:
+    """The encoder that goes with the decoder of a handler that takes this type.
+
+    Raises:
+        InvalidArgumentError: it is published by mistake.
+    """
+    if issubclass(kind, bytes | bytearray | memoryview):
+        return bytes
+    if issubclass(kind, str) and not issubclass(kind, Enum):  # that of an Enum is decoded from JSON
+        return partial(to_key, field="value")
+    if kind is NoneType:
+        raise _refused("value is None: give b'' for an empty record, or b'null' for the null of JSON")
+    if kind is Record:
+        raise _refused("value is a whole Record: give its .value, and its .key as the key")
+    if hasattr(kind, "model_dump_json"):
+        # Aliases: by these the model is validated.
+        return _without_nan(
+            lambda model: bytes(model.model_dump_json(by_alias=True), "utf-8"),
+            lambda model: model.model_dump(),
+        )
+    if needs_pydantic(kind):
+        from pydantic import TypeAdapter  # noqa: PLC0415  (the user's type has brought it)
+
+        adapter = TypeAdapter(kind)
+        return _without_nan(partial(adapter.dump_json, by_alias=True), adapter.dump_python)
+    return _without_nan(
+        partial(msgspec.json.encode, enc_hook=_convert), partial(msgspec.to_builtins, enc_hook=_to_plain)
+    )
+
+
+def _without_nan(encode: Callable[[Any], bytes], plain: Callable[[Any], Any]) -> Callable[[Any], bytes]:
+    """Refuse numbers that JSON does not have: encoders write null, which a handler's type may not take.
+
+    Args:
+        plain: gives the value in plain Python objects.
+    """
+
+    def checked(value: Any) -> bytes:
+        encoded = encode(value)
+        if b"null" in encoded and _has_nan(plain(value)):
+            raise _refused("value holds a number that is not finite (nan or inf), which JSON does not have")
+        return encoded
+
+    return checked
+
+
+def _has_nan(value: Any) -> bool:
+    if isinstance(value, float):
+        return not math.isfinite(value)
+    if isinstance(value, Mapping):
+        return any(map(_has_nan, value.values()))
+    return isinstance(value, list | tuple | set | frozenset) and any(map(_has_nan, value))
+
+
+def _to_plain(value: object) -> object:
+    """Turn what msgspec does not know into plain objects."""
+    kind: Any = type(value)
+    if not is_pydantic(kind):
+        return _convert(value)
+    from pydantic import TypeAdapter  # noqa: PLC0415  (the user's type has brought it)
+
+    found = TypeAdapter(kind).dump_python(value)
+    return None if type(found) is kind else found  # a URL, say, stays what it is
+
+
+def _convert(value: object) -> object:
+    """Turn what msgspec does not know into something that it does."""
+    kind: Any = type(value)
+    if is_pydantic(kind):
+        return msgspec.Raw(_encoder(kind)(value))
+    # Subclasses, as numpy and pandas have them.
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, Integral):
+        return int(value)
+    if isinstance(value, Real):
+        return float(value)
+    if isinstance(value, datetime):
+        return datetime.combine(value.date(), value.timetz())
+    if isinstance(value, Mapping):
+        return dict(value)
+    if isinstance(value, Sequence | Set):
+        return list(value)
+    raise TypeError(f"{kind.__qualname__} is not supported")
+
+
+def _refused(text: str) -> InvalidArgumentError:
+    return InvalidArgumentError(text, metadata={"field": "value"})

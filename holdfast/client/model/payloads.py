@@ -1,0 +1,177 @@
+"""Decodes a record's value into the type that a handler takes.
+
+JSON, decoded by msgspec into structs, dataclasses, typed dictionaries and what
+they hold; by pydantic where a type is pydantic's. ``bytes`` and ``str`` pass
+as they are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Annotated, Any, NewType, TypeAlias, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from holdfast.client.model.handler_errors import PayloadError
+from holdfast.errors import InvalidArgumentError
+
+#: Raises PayloadError when the bytes are not what they should be.
+Decoder: TypeAlias = Callable[[bytes], Any]
+
+#: Characters of an error that are told.
+_TOLD = 180
+#: Errors of pydantic's that are told.
+_TOLD_ERRORS = 3
+
+
+def decoder_for(kind: Any) -> Decoder:
+    """Return a decoder of values into this type.
+
+    Raises:
+        InvalidArgumentError: nothing can be decoded into it.
+    """
+    bare = _bare(kind)
+    if bare in (bytes, bytes | None):  # a value is always there
+        return _as_bytes
+    if bare in (str, str | None):
+        return _as_text
+    if any(map(is_pydantic, _parts(kind))):
+        return _pydantic_decoder(kind)
+    try:
+        customs = _customs_of(kind)
+        if any(map(is_pydantic, customs)):
+            return _pydantic_decoder(kind)
+        if customs:
+            raise TypeError(f"{', '.join(sorted(_name(custom) for custom in customs))} has no form in JSON")
+        decode = msgspec.json.Decoder(kind).decode
+    except Exception as error:
+        raise InvalidArgumentError(
+            f"payload: cannot decode JSON into {_name(kind)}: {error}; take a msgspec.Struct, a dataclass, "
+            "a pydantic model, dict, list, str or bytes, or give decode=",
+            metadata={"field": "payload"},
+        ) from error
+    return guarded(decode)
+
+
+def needs_pydantic(kind: Any) -> bool:
+    """Tell whether values of this type are decoded by pydantic, and not by msgspec."""
+    if any(map(is_pydantic, _parts(kind))):
+        return True
+    try:
+        return any(map(is_pydantic, _customs_of(kind)))
+    except Exception:  # noqa: BLE001  (annotations can fail with anything; then msgspec's own message is best)
+        return False
+
+
+def guarded(decode: Callable[[bytes], Any]) -> Decoder:
+    """Wrap a decoder so that it fails with PayloadError: a value that does not parse never will."""
+
+    def decoded(value: bytes) -> Any:
+        try:
+            return decode(value)
+        except (PayloadError, MemoryError):
+            raise
+        except Exception as error:
+            raise PayloadError(_told(error)) from error
+
+    return decoded
+
+
+def _as_bytes(value: bytes) -> bytes:
+    return value
+
+
+def _as_text(value: bytes) -> str:
+    try:
+        return value.decode()
+    except UnicodeDecodeError as error:
+        raise PayloadError(f"not UTF-8: {error.reason} at byte {error.start}") from error
+
+
+def _pydantic_decoder(kind: Any) -> Decoder:
+    from pydantic import TypeAdapter, ValidationError  # noqa: PLC0415  (the user's type has brought it)
+
+    try:
+        validate = TypeAdapter(kind).validate_json
+    except Exception as error:
+        raise InvalidArgumentError(
+            f"payload: pydantic cannot decode into {_name(kind)}: {error}", metadata={"field": "payload"}
+        ) from error
+
+    def decoded(value: bytes) -> Any:
+        try:
+            return validate(value)
+        except ValidationError as error:
+            # Its own text quotes the value, which is nobody's business.
+            told = [
+                f"{'.'.join(map(str, each['loc'])) or 'value'}: {each['msg']}"
+                for each in error.errors(include_url=False, include_context=False, include_input=False)
+            ]
+            more = f" (and {len(told) - _TOLD_ERRORS} more)" if len(told) > _TOLD_ERRORS else ""
+            raise PayloadError(("; ".join(told[:_TOLD_ERRORS]) + more)[:_TOLD]) from error
+
+    return guarded(decoded)
+
+
+def _bare(kind: Any) -> Any:
+    """Strip ``NewType`` and ``Annotated`` from a type."""
+    if isinstance(kind, NewType):
+        return _bare(kind.__supertype__)
+    return _bare(kind.__origin__) if get_origin(kind) is Annotated else kind
+
+
+def is_pydantic(kind: Any) -> bool:
+    """Tell whether a type or an annotation is pydantic's."""
+    if hasattr(kind, "__pydantic_validator__") or hasattr(kind, "__get_pydantic_core_schema__"):
+        return True
+    return any(
+        (getattr(each, "__module__", None) or "").partition(".")[0] in ("pydantic", "annotated_types")
+        for each in (kind, type(kind))
+    )
+
+
+def _parts(kind: Any) -> Iterator[Any]:
+    """Yield a type and, recursively, its arguments: four types for ``list[Order] | None``."""
+    yield kind
+    for part in get_args(kind):
+        yield from _parts(part)
+
+
+def _customs_of(kind: Any) -> set[Any]:
+    return {custom.cls for custom in _customs(msgspec.inspect.type_info(kind))}
+
+
+def _customs(info: Any, seen: set[int] | None = None) -> Iterator[msgspec.inspect.CustomType]:
+    """Yield the nested types that msgspec does not know, or would only half honour: pydantic's."""
+    seen = set() if seen is None else seen
+    if isinstance(info, msgspec.inspect.CustomType):
+        yield info
+    elif isinstance(info, list | tuple):
+        for each in info:
+            yield from _customs(each, seen)
+    elif isinstance(info, msgspec.inspect.Type | msgspec.inspect.Field):
+        if id(info) in seen:
+            return  # a type that holds itself
+        seen.add(id(info))
+        if isinstance(info, msgspec.inspect.DataclassType) and is_pydantic(info.cls):
+            yield msgspec.inspect.CustomType(info.cls)
+            return
+        fields = getattr(info, "cls", None)
+        for hint in get_type_hints(get_origin(fields) or fields or object, include_extras=True).values():
+            # Of what a field is annotated with, msgspec keeps only what is its own.
+            yield from map(msgspec.inspect.CustomType, filter(is_pydantic, _parts(hint)))
+        for field in info.__struct_fields__:
+            yield from _customs(getattr(info, field), seen)
+
+
+def _told(error: Exception) -> str:
+    if isinstance(error, RecursionError):
+        return "nested too deeply"
+    text = " ".join(str(error)[:1_000].split())
+    if isinstance(error, msgspec.MsgspecError):
+        return text[:_TOLD]
+    return f"{type(error).__name__}: {text}"[:_TOLD]
+
+
+def _name(kind: Any) -> str:
+    return kind.__qualname__ if isinstance(kind, type) and not get_args(kind) else str(kind)

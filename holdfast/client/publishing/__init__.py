@@ -1,0 +1,1 @@
+"""Batches, sends and retries published records and transactions."""

@@ -1,0 +1,492 @@
+"""Takes records, and decides what leaves when. No I/O, no clock of its own.
+
+Records go into the open batch of their partition; a batch is encoded into
+one batch when it leaves. Per partition, batches leave, are repeated and are
+acknowledged strictly in order; that and the sequence numbers make a repeated
+batch harmless.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from itertools import repeat
+from operator import itemgetter
+from typing import Any, TypeVar
+
+import xxhash
+
+from holdfast.client.publishing.batches import (
+    RECORD_OVERHEAD,
+    AckFuture,
+    Delivery,
+    PartitionQueue,
+    PublishBatch,
+    Request,
+    TopicQueue,
+    next_epoch,
+)
+from holdfast.client.publishing.settlement import OnSettled, Settlement
+from holdfast.errors import HoldfastError, InvalidArgumentError, OverloadedError, RecordTooLargeError
+from holdfast.records import Compression, Headers
+from holdfast.v1 import bus_pb2
+from holdfast.wire_format import varint
+
+#: Bound on the batches of one request; brokers take 16 MiB, gRPC 64 MiB, but larger requests are no faster.
+_MAX_REQUEST_BYTES = 4 << 20
+
+#: What does not fit a message, whatever brokers are set to.
+_MAX_RECORD_BYTES = 60 << 20
+
+#: Batches are delivered whole: one of very many small records would be sent several times over to a
+#: consumer that takes them a thousand at a time.
+MAX_RECORDS = 4096
+
+#: A batch of ``publish_many`` that holds so much waits for no more: what an entry, a batch and an
+#: acknowledgement cost beside it is little.
+_WELL_FILLED = 64 << 10
+
+_hash_key = xxhash.xxh64_intdigest
+_T = TypeVar("_T")
+
+
+class Batcher(Settlement):
+    """All topics of one producer.
+
+    Args:
+        on_work: called with a topic that had nothing to send and now has; sets ``armed``.
+        on_full: called with a topic that has a full batch.
+        on_lost: called with the error of records nobody waits for one by one.
+        priority: of all requests, as on the wire; 0: that of their topics.
+        on_settled: see ``Settlement``.
+        traced: tell brokers which records belong to traces that are sampled.
+    """
+
+    def __init__(
+        self,
+        *,
+        producer_id: int,
+        batch_bytes: int,
+        max_in_flight: int,
+        max_buffered_bytes: int,
+        compression: Compression,
+        now: Callable[[], float],
+        on_work: Callable[[TopicQueue], None],
+        on_full: Callable[[TopicQueue], None],
+        on_lost: Callable[[HoldfastError], None],
+        priority: int = 0,
+        on_settled: OnSettled | None = None,
+        traced: bool = False,
+    ) -> None:
+        super().__init__(compression, on_lost, on_settled)
+        self._priority: Any = int(priority)
+        #: Topics whose records have no priority but theirs.
+        self.go_by_topic: set[str] = set()
+        self._traced = traced
+        self._producer_id = producer_id
+        self._batch_bytes = batch_bytes
+        self._max_in_flight = max_in_flight
+        self.max_buffered = max_buffered_bytes
+        self._now = now
+        self._on_work = on_work
+        self._on_full = on_full
+        self._numbers = 0
+        #: The next request is the first one after a refusal, in the same stream.
+        self.resumes = False
+        #: Those of the last record, and their size: within a span of the program all have the same.
+        self._sized: Headers = ()
+        self._headers_size = 0
+
+    # -- taking records ----------------------------------------------------------
+
+    def topic(self, name: str) -> TopicQueue:
+        """The topic's queue.
+
+        Raises:
+            InvalidArgumentError: no name.
+        """
+        topic = self.topics.get(name)
+        if topic is None:
+            if not isinstance(name, str) or not name:
+                raise InvalidArgumentError("topic must be a name", metadata={"field": "topic"})
+            topic = self.topics[name] = TopicQueue(name, self._epochs.get(name, 0))
+        return topic
+
+    def add(
+        self,
+        name: str,
+        value: bytes,
+        key: bytes,
+        time_us: int,
+        headers: Headers | None,
+        future: AckFuture | None,
+        timeout: float,
+    ) -> None:
+        """Take one record.
+
+        Raises:
+            OverloadedError: ``max_buffered_bytes`` are waiting already. While the buffer is at most half full
+                any one record is taken: whoever waited for that would wait for nothing else.
+            RecordTooLargeError: over the limit the topic is known to have.
+        """
+        topic = self.topics.get(name) or self.topic(name)
+        size = len(value) + len(key) + RECORD_OVERHEAD
+        if headers:
+            if headers is not self._sized:
+                self._sized, self._headers_size = headers, _size_of(headers)
+            size += self._headers_size
+        if self.buffered + size > self.max_buffered and self.buffered > self.max_buffered // 2:
+            raise self._overloaded(size)
+        if size > _MAX_RECORD_BYTES or 0 < topic.max_record_bytes < size - RECORD_OVERHEAD:
+            raise _too_large(size - RECORD_OVERHEAD, topic)
+        queue = topic.queues[_hash_key(key) % topic.partitions] if key and topic.partitions else topic.sticky
+        batch = queue.open
+        if (
+            batch is None
+            or batch.size + size > self._batch_bytes
+            or len(batch.values) >= MAX_RECORDS
+            or batch.timeout != timeout
+        ):
+            batch = self._next_batch(queue, size, timeout, keyed=bool(key))
+        self.buffered += size
+        batch.size += size
+        # Not a method of PublishBatch: this line is run for every record there is.
+        if future is not None:
+            if batch.futures is None:
+                batch.futures = [None] * len(batch.values)
+            batch.futures.append(future)
+        elif batch.futures is not None:
+            batch.futures.append(None)
+        if headers:
+            batch.headers[len(batch.values)] = headers
+        batch.values.append(value)
+        batch.keys.append(key)
+        batch.times.append(time_us)
+        if not topic.armed:
+            self._on_work(topic)
+
+    def _next_batch(self, queue: PartitionQueue, size: int, timeout: float, *, keyed: bool) -> PublishBatch:
+        """An open batch with room, when the queue's present one has none."""
+        topic = queue.topic
+        if queue.open is not None:
+            queue.close()
+            self._on_full(topic)
+            if queue is topic.sticky:
+                self._move_sticky(topic)
+                if not keyed:
+                    queue = topic.sticky
+        batch = queue.open
+        if batch is not None:
+            if (
+                batch.size + size <= self._batch_bytes
+                and len(batch.values) < MAX_RECORDS
+                and batch.timeout == timeout
+            ):
+                return batch
+            queue.close()
+        batch = queue.open = PublishBatch(queue, self._now(), timeout)
+        topic.pending[queue] = None
+        return batch
+
+    def add_columns(
+        self,
+        topic: TopicQueue,
+        values: Sequence[bytes],
+        keys: Sequence[bytes] | None,
+        times: Sequence[int],
+        headers: Headers | None,
+        timeout: float,
+        delivery: Delivery,
+        at: int,
+    ) -> None:
+        """Take many records of a call, from its ``at``-th on; the topic's partitions must be known.
+
+        ``headers`` go onto every record. Those with a key join what their partition's open batch holds:
+        over many partitions a call alone makes small batches.
+        """
+        if keys is None:
+            step = self._fitting(_average(values))
+            for start in range(0, len(values), step):
+                cut = slice(start, start + step)
+                part = values[cut]
+                queue = topic.sticky
+                queue.close()
+                self._take(queue, part, [b""] * len(part), times[cut], headers, timeout, delivery, at + start)
+                queue.close()
+                self._move_sticky(topic)
+            self._alert(topic, full=True)
+            return
+        full = False
+        for number, rows in _spread(keys, topic.partitions, topic.sticky.number).items():
+            queue = topic.queues[number]
+            column = _pick(values, rows)
+            step = self._fitting(_average(column))
+            for start in range(0, len(rows), step):
+                cut = slice(start, start + step)
+                some = rows[cut]
+                queue_full = self._take(
+                    queue,
+                    column[cut],
+                    _pick(keys, some),
+                    _pick(times, some),
+                    headers,
+                    timeout,
+                    delivery,
+                    at + some[0],
+                )
+                full = full or queue_full
+        self._alert(topic, full=full)
+
+    def whole_batches(self, values: Sequence[bytes], size: int) -> int:
+        """How many of these records are about ``size`` bytes in whole batches, at least one of them."""
+        average = _average(values)
+        step = self._fitting(average)
+        return step * max(1, size // (step * average))
+
+    def _fitting(self, average: int) -> int:
+        """How many records of this size make a batch."""
+        return max(1, min(MAX_RECORDS, self._batch_bytes // average))
+
+    def _take(
+        self,
+        queue: PartitionQueue,
+        values: Sequence[bytes],
+        keys: Sequence[bytes],
+        times: Sequence[int],
+        headers: Headers | None,
+        timeout: float,
+        delivery: Delivery,
+        at: int,
+    ) -> bool:
+        """Put records that fit a batch into the open batch, or a new one; True when one is full."""
+        count = len(values)
+        size = sum(map(len, values)) + sum(map(len, keys)) + RECORD_OVERHEAD * count
+        if headers:
+            size += count * _size_of(headers)
+        full = False
+        batch = queue.open
+        if batch is not None and (
+            batch.size + size > self._batch_bytes
+            or len(batch.values) + count > MAX_RECORDS
+            or batch.timeout != timeout
+        ):
+            queue.close()
+            batch, full = None, True
+        if batch is None:
+            batch = queue.open = PublishBatch(queue, self._now(), timeout)
+            queue.topic.pending[queue] = None
+        batch.extend(values, keys, times, headers, delivery, at)
+        batch.size += size
+        self.buffered += size
+        if batch.size >= _WELL_FILLED:
+            queue.close()
+            full = True
+        return full
+
+    def _alert(self, topic: TopicQueue, *, full: bool) -> None:
+        """Records were taken."""
+        if not topic.armed:
+            self._on_work(topic)
+        # With a request under way, work alone waits for linger; a full batch does not.
+        if full and not topic.hurried:
+            self._on_full(topic)
+
+    def route(self, topic: TopicQueue, partitions: int, max_record_bytes: int) -> None:
+        """The topic's partitions are known: records that waited for that go to theirs."""
+        topic.partitions = partitions
+        topic.max_record_bytes = max_record_bytes
+        topic.queues = [PartitionQueue(topic, number) for number in range(partitions)]
+        topic.sticky = topic.queues[self._producer_id % partitions]
+        for batch in self._take_unrouted(topic):
+            self._reroute(topic, batch)
+
+    def hand_over(self, topic: TopicQueue, other: Batcher) -> None:
+        """Give records to another batcher that wait for the topic to be known; none has been sent."""
+        for batch in self._take_unrouted(topic):
+            other._reroute(other.topic(topic.name), batch)
+
+    def _take_unrouted(self, topic: TopicQueue) -> list[PublishBatch]:
+        unrouted = topic.unrouted
+        waiting = list(unrouted.batches())
+        unrouted.waiting.clear()
+        unrouted.open = None
+        topic.pending.pop(unrouted, None)
+        self.buffered -= sum([batch.size for batch in waiting])
+        return waiting
+
+    def _reroute(self, topic: TopicQueue, batch: PublishBatch) -> None:
+        futures = batch.futures or repeat(None)
+        rows = zip(batch.values, batch.keys, batch.times, futures, strict=False)
+        bound, self.max_buffered = self.max_buffered, 1 << 62  # they were let in before
+        for index, (value, key, time_us, future) in enumerate(rows):
+            try:
+                self.add(topic.name, value, key, time_us, batch.headers.get(index), future, batch.timeout)
+            except RecordTooLargeError as error:
+                if future is None:
+                    self._on_lost(error)
+                elif not future.done():
+                    future.set_exception(error)
+        self.max_buffered = bound
+
+    def _overloaded(self, size: int) -> OverloadedError:
+        return OverloadedError(
+            f"{self.buffered} bytes wait for acknowledgement; {size} more would exceed max_buffered_bytes="
+            f"{self.max_buffered}: await drain() between publishes",
+        )
+
+    # -- sending -----------------------------------------------------------------
+
+    def ready(self, topic: TopicQueue) -> bool:
+        """Whether something should leave now.
+
+        With nothing under way, everything. Else full batches, and small ones
+        when linger is over and not more than one request is on its way:
+        under load, waiting for an answer makes better batches than haste.
+        """
+        if self.refused or topic.in_flight >= self._max_in_flight:
+            return False
+        if not topic.pending or not topic.partitions:
+            return False
+        if topic.in_flight == 0 or (topic.due and topic.in_flight < 2):
+            return True
+        return any(queue.waiting for queue in topic.pending)
+
+    def next_request(self, topic: TopicQueue) -> Request | None:
+        """Take the next batches of the topic, at most one per partition; None when none may leave."""
+        batches: list[PublishBatch] = []
+        size = 0
+        emptied: list[PartitionQueue] = []
+        for queue in topic.pending:
+            if batches and size + queue.first_size() > _MAX_REQUEST_BYTES:
+                continue  # it stays open for more
+            batch = self._leaving(queue)
+            if batch is None:
+                emptied.append(queue)
+                continue
+            if not queue.may_leave(batch) or (
+                batches
+                and (
+                    size + batch.size > _MAX_REQUEST_BYTES
+                    or batch.alone
+                    or next_epoch(batch) != batches[0].epoch
+                )
+            ):
+                continue
+            self._depart(queue, batch)
+            batches.append(batch)
+            size += batch.size
+            if not queue.waiting and queue.open is None:
+                emptied.append(queue)
+            if batch.alone:
+                break
+        sent = {batch.queue for batch in batches}
+        for queue in emptied:
+            topic.pending.pop(queue, None)
+        for queue in [queue for queue in topic.pending if queue in sent]:
+            # To the back, so that a small request bound serves all in turn.
+            del topic.pending[queue]
+            topic.pending[queue] = None
+        if not topic.pending:
+            topic.due = False
+        if not batches:
+            return None
+        self._numbers += 1
+        request = Request(self._numbers, topic, batches)
+        topic.in_flight += 1
+        self.requests.append(request)
+        return request
+
+    def _leaving(self, queue: PartitionQueue) -> PublishBatch | None:
+        """The queue's next batch, encoded; those that cannot be are given up."""
+        while True:
+            if not queue.waiting:
+                if queue.open is None:
+                    return None
+                queue.close()
+                if queue.topic.sticky is queue:
+                    self._move_sticky(queue.topic)
+            queue.join_epoch()
+            batch = queue.waiting[0]
+            if batch.data:
+                return batch
+            try:
+                batch.encode(self._compression, traced=self._traced)
+            except HoldfastError as error:
+                queue.waiting.popleft()
+                self._fail(batch, error)
+            else:
+                return batch
+
+    def _depart(self, queue: PartitionQueue, batch: PublishBatch) -> None:
+        queue.waiting.popleft()
+        if batch.base_sequence < 0:
+            batch.epoch = queue.epoch
+            batch.base_sequence = queue.next_sequence
+            queue.next_sequence += batch.count
+        queue.in_flight.append(batch)
+
+    def message(self, request: Request) -> bytes:
+        """The request on the wire, put together by hand: a message class copies the batches four times."""
+        topic = request.topic.name.encode()
+        parts = [b"\x0a", varint(len(topic)), topic]
+        for batch in request.batches:
+            size = sum(map(len, batch.data))
+            # The batch has the highest field number, so it ends the encoding.
+            head = bus_pb2.PartitionBatch(
+                partition=batch.queue.number, base_sequence=batch.base_sequence
+            ).SerializeToString()
+            head += b"\x1a" + varint(size)
+            parts += (b"\x1a", varint(len(head) + size), head, *batch.data)
+        priority: Any = 0 if request.topic.name in self.go_by_topic else self._priority
+        parts.append(
+            bus_pb2.PublishRequest(
+                producer_id=self._producer_id,
+                producer_epoch=request.batches[0].epoch,
+                request_id=request.number,
+                takes_refusals=True,
+                priority=priority,
+                traces=[trace for batch in request.batches for trace in batch.traces],
+                resumes=self.resumes,
+            ).SerializeToString()
+        )
+        self.resumes = False
+        return b"".join(parts)
+
+    def _move_sticky(self, topic: TopicQueue) -> None:
+        if topic.queues:
+            topic.sticky = topic.queues[(topic.sticky.number + 1) % topic.partitions]
+
+
+def _size_of(headers: Headers) -> int:
+    size = 0
+    for name, value in headers:
+        size += len(name) + len(value)
+    return size
+
+
+def _average(values: Sequence[bytes]) -> int:
+    return sum(map(len, values)) // len(values) + RECORD_OVERHEAD
+
+
+def _spread(keys: Sequence[bytes], partitions: int, keyless: int) -> dict[int, list[int]]:
+    """The indexes of the records by partition, in order."""
+    rows: defaultdict[int, list[int]] = defaultdict(list)
+    for index, number in enumerate([_hash_key(key) % partitions if key else keyless for key in keys]):
+        rows[number].append(index)
+    return rows
+
+
+def _pick(column: Sequence[_T], rows: Sequence[int]) -> Sequence[_T]:
+    """The column's entries in these rows; one statement for all."""
+    if len(rows) == 1:
+        return (column[rows[0]],)
+    picked: tuple[_T, ...] = itemgetter(*rows)(column)
+    return picked
+
+
+def _too_large(size: int, topic: TopicQueue) -> RecordTooLargeError:
+    limit = topic.max_record_bytes or _MAX_RECORD_BYTES
+    return RecordTooLargeError(
+        f"record of {size} bytes is over the limit of {limit} bytes of topic {topic.name}",
+        metadata={"size": str(size), "limit": str(limit)},
+    )

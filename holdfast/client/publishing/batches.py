@@ -1,0 +1,394 @@
+"""Batches of records, and the queues they stand in. No I/O, no clock."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import repeat
+from operator import itemgetter
+from typing import NamedTuple
+
+from holdfast.client.model.types import Ack, BatchAck
+from holdfast.client.telemetry.record_traces import traces_of
+from holdfast.errors import HoldfastError
+from holdfast.records import Compression, Headers, decode_batch, encode_parts
+from holdfast.v1 import bus_pb2
+
+#: What a waiting record costs beside its key and value, roughly.
+RECORD_OVERHEAD = 64
+
+_make_ack = partial(tuple.__new__, Ack)
+_PLACE = itemgetter(0)
+
+AckFuture = asyncio.Future[Ack]
+
+
+class Delivery:
+    """The records of one call of ``publish_many``, in whatever batches they travel.
+
+    ``future`` resolves when all are settled: to their acknowledgements, ordered by the first
+    record of each, or to the first error there was.
+    """
+
+    __slots__ = ("_acks", "_error", "future", "left")
+
+    def __init__(self, count: int, future: asyncio.Future[list[BatchAck]]) -> None:
+        self.future = future
+        #: Records not settled.
+        self.left = count
+        self._acks: list[tuple[int, BatchAck]] = []
+        self._error: HoldfastError | None = None
+
+    def acknowledge(self, at: int, ack: BatchAck) -> None:
+        """These records, the first of which was the call's ``at``-th, are stored."""
+        self._acks.append((at, ack))
+        self._settle(ack.count)
+
+    def fail(self, count: int, error: HoldfastError) -> None:
+        """So many records are not stored, or nobody knows."""
+        self._error = self._error or error
+        self._settle(count)
+
+    def _settle(self, count: int) -> None:
+        self.left -= count
+        if self.left or self.future.done():
+            return
+        if self._error is not None:
+            self.future.set_exception(self._error)
+        else:
+            self._acks.sort(key=_PLACE)
+            self.future.set_result([ack for _, ack in self._acks])
+
+
+class Share(NamedTuple):
+    """Records within a batch that one call of ``publish_many`` handed over, one after the other."""
+
+    delivery: Delivery
+    first: int  # index within the batch
+    records: int
+    at: int  # index within the call of the first of them: acknowledgements come in this order
+
+
+class PublishBatch:
+    """Records of one partition that travel together."""
+
+    __slots__ = (
+        "alone",
+        "base_sequence",
+        "count",
+        "data",
+        "deadline",
+        "epoch",
+        "futures",
+        "headers",
+        "keys",
+        "opened",
+        "queue",
+        "restarts",
+        "settled",
+        "shares",
+        "size",
+        "timeout",
+        "times",
+        "traces",
+        "uncertain",
+        "values",
+        "watchers",
+    )
+
+    def __init__(self, queue: PartitionQueue, opened: float, timeout: float) -> None:
+        self.queue = queue
+        self.opened = opened
+        self.timeout = timeout
+        self.deadline = opened + timeout
+        self.values: list[bytes] = []
+        self.keys: list[bytes] = []
+        self.times: list[int] = []
+        #: Sparse: by index within the batch.
+        self.headers: dict[int, Headers] = {}
+        #: One per record once a record brought one.
+        self.futures: list[AckFuture | None] | None = None
+        #: Of calls that wait for many records, in order.
+        self.shares: list[Share] = []
+        #: Told when the batch is settled, well or not.
+        self.watchers: list[asyncio.Future[None]] = []
+        self.size = 0
+        self.count = 0
+        #: The serialised batch, in parts; empty before it is made and after it was settled.
+        self.data: tuple[bytes, ...] = ()
+        #: -1 until the batch first leaves.
+        self.base_sequence = -1
+        self.epoch = 0
+        self.uncertain = False
+        self.settled = False
+        #: Travels without batches of other partitions, to find which one is refused.
+        self.alone = False
+        self.restarts = 0
+        #: Contexts of records in traces that are sampled, for the broker; once the batch is made.
+        self.traces: list[bus_pb2.RecordTrace] = []
+
+    def extend(
+        self,
+        values: Sequence[bytes],
+        keys: Sequence[bytes],
+        times: Sequence[int],
+        headers: Headers | None,
+        delivery: Delivery,
+        at: int,
+    ) -> None:
+        """Take these records of a call, from its ``at``-th on; ``headers`` go onto each."""
+        first, count = len(self.values), len(values)
+        if headers:
+            self.headers.update(dict.fromkeys(range(first, first + count), headers))
+        if self.futures is not None:
+            self.futures += [None] * count
+        self.values += values
+        self.keys += keys
+        self.times += times
+        last = self.shares[-1] if self.shares else None
+        if last is not None and last.delivery is delivery and last.first + last.records == first:
+            self.shares[-1] = last._replace(records=last.records + count)
+        else:
+            self.shares.append(Share(delivery, first, count, at))
+
+    def watch(self, new_future: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
+        """Resolves when the batch is settled, well or not."""
+        future = new_future()
+        self.watchers.append(future)
+        return future
+
+    def _settle(self) -> None:
+        self.settled = True
+        self.data = ()
+        for watcher in self.watchers:
+            if not watcher.done():
+                watcher.set_result(None)
+
+    def encode(self, compression: Compression, *, traced: bool = False) -> None:
+        """Make the batch; the columns are let go.
+
+        Args:
+            traced: the program traces: look for the contexts of its records.
+
+        Raises:
+            MalformedBatchError: a record does not fit the wire.
+        """
+        headers = None
+        if self.headers:
+            headers = list(map(self.headers.get, range(len(self.values))))
+            if traced:
+                self.traces = traces_of(self.headers, self.queue.number)
+        self.data = encode_parts(self.values, self.keys, self.times, headers, compression)
+        self.count = len(self.values)
+        self.values, self.keys, self.times, self.headers = [], [], [], {}
+
+    def resolve(self, topic: str, base_offset: int) -> None:
+        self._settle()
+        if self.futures is not None:
+            partition = self.queue.number
+            offsets = range(base_offset, base_offset + self.count)
+            acks = map(_make_ack, zip(repeat(topic), repeat(partition), offsets, repeat(False), strict=False))
+            for future, ack in zip(self.futures, acks, strict=True):
+                if future is not None and not future.done():
+                    future.set_result(ack)
+            self.futures = None
+        for delivery, first, records, at in self.shares:
+            delivery.acknowledge(at, BatchAck(topic, self.queue.number, base_offset + first, records))
+        self.shares = []
+
+    def fail(self, error: HoldfastError) -> bool:
+        """Give up. False when records had nobody who would hear of it."""
+        self._settle()
+        told = 0
+        for future in self.futures or ():
+            if future is not None:
+                told += 1
+                if not future.done():
+                    future.set_exception(error)
+        self.futures = None
+        for share in self.shares:
+            told += share.records
+            share.delivery.fail(share.records, error)
+        self.shares = []
+        return told == (self.count or len(self.values))
+
+    def halves(self, compression: Compression) -> list[PublishBatch]:
+        """Two batches of the same records and sequences; they take over who waits for this one.
+
+        Should the whole have been stored after all, the broker knows the
+        halves as parts of it.
+        """
+        columns = decode_batch(b"".join(self.data))
+        middle = self.count // 2
+        halves: list[PublishBatch] = []
+        for cut in (slice(0, middle), slice(middle, self.count)):
+            half = PublishBatch(self.queue, self.opened, self.timeout)
+            half.data = encode_parts(
+                columns.values[cut],
+                columns.keys[cut],
+                columns.timestamps_us[cut],
+                columns.headers[cut],
+                compression,
+            )
+            half.count = len(columns.values[cut])
+            half.size = sum(map(len, columns.values[cut])) + half.count * RECORD_OVERHEAD
+            half.alone = True
+            half.uncertain = self.uncertain
+            half.epoch = self.epoch
+            half.base_sequence = self.base_sequence + cut.start
+            if self.futures is not None:
+                half.futures = self.futures[cut]
+            half.shares = _cut_shares(self.shares, cut.start, cut.stop)
+            halves.append(half)
+        halves[1].watchers = self.watchers
+        self.settled = True
+        return halves
+
+
+class PartitionQueue:
+    """The batches of one partition: open, waiting to leave, under way."""
+
+    __slots__ = ("epoch", "in_flight", "next_sequence", "number", "open", "topic", "waiting")
+
+    def __init__(self, topic: TopicQueue, number: int) -> None:
+        self.topic = topic
+        self.number = number
+        self.open: PublishBatch | None = None
+        self.waiting: deque[PublishBatch] = deque()
+        self.in_flight: deque[PublishBatch] = deque()
+        self.epoch = topic.epoch
+        self.next_sequence = 0
+
+    def batches(self) -> Iterator[PublishBatch]:
+        """All of them, in order."""
+        yield from self.in_flight
+        yield from self.waiting
+        if self.open is not None:
+            yield self.open
+
+    def first_size(self) -> int:
+        """Of the batch that is next to leave; 0: there is none."""
+        batch = self.waiting[0] if self.waiting else self.open
+        return 0 if batch is None else batch.size
+
+    def close(self) -> None:
+        """Let nothing more into the open batch."""
+        if self.open is not None:
+            self.waiting.append(self.open)
+            self.open = None
+
+    def drop(self, batch: PublishBatch) -> None:
+        """Take a batch out, wherever it stands."""
+        if self.open is batch:
+            self.open = None
+        elif batch in self.waiting:
+            self.waiting.remove(batch)
+        elif batch in self.in_flight:
+            self.in_flight.remove(batch)
+
+    def clear(self) -> None:
+        self.open = None
+        self.waiting.clear()
+        self.in_flight.clear()
+
+    def behind(self, batch: PublishBatch) -> list[PublishBatch]:
+        """The batches that follow this one."""
+        batches = list(self.batches())
+        return batches[batches.index(batch) + 1 :]
+
+    def new_epoch(self, batches: Sequence[PublishBatch]) -> None:
+        """Number these, the last ones of the queue, anew; those before them keep their sequences."""
+        # Higher than that of any partition of the topic: see `join_epoch`.
+        self.topic.epoch += 1
+        self.epoch = self.topic.epoch
+        self.next_sequence = 0
+        for batch in batches:
+            batch.base_sequence = -1
+
+    def join_epoch(self) -> None:
+        """Go over to the topic's epoch once nothing older is left: batches of one epoch travel together."""
+        if self.epoch < self.topic.epoch and not self.in_flight and self.waiting[0].base_sequence < 0:
+            self.epoch = self.topic.epoch
+            self.next_sequence = 0
+
+    def may_leave(self, batch: PublishBatch) -> bool:
+        """Whether the first batch may follow those under way.
+
+        A new epoch fences the one before: it has to wait until that is done.
+        """
+        return not self.in_flight or self.in_flight[-1].epoch == next_epoch(batch)
+
+
+@dataclass(eq=False, slots=True)
+class Request:
+    """Batches that travel in one PublishRequest: one log entry, all or none."""
+
+    number: int
+    topic: TopicQueue
+    batches: list[PublishBatch]
+    #: Set when the broker refused it.
+    error: HoldfastError | None = None
+    #: It was refused early, and the broker goes on with its stream.
+    may_resume: bool = False
+
+
+class TopicQueue:
+    """The partitions of one topic. Until their number is known, all records wait in ``unrouted``."""
+
+    __slots__ = (
+        "armed",
+        "due",
+        "epoch",
+        "hurried",
+        "in_flight",
+        "max_record_bytes",
+        "name",
+        "partitions",
+        "pending",
+        "queues",
+        "sticky",
+        "unrouted",
+    )
+
+    def __init__(self, name: str, epoch: int = 0) -> None:
+        self.name = name
+        #: The highest one of its partitions.
+        self.epoch = epoch
+        self.partitions = 0
+        self.max_record_bytes = 0
+        self.queues: list[PartitionQueue] = []
+        self.unrouted = PartitionQueue(self, -1)
+        #: Takes the keyless records until its batch leaves.
+        self.sticky = self.unrouted
+        #: Requests under way.
+        self.in_flight = 0
+        #: Queues that hold something to send, oldest first.
+        self.pending: dict[PartitionQueue, None] = {}
+        #: Somebody will look at this topic; true whenever it holds something to send.
+        self.armed = False
+        #: A look is scheduled for this turn of the event loop.
+        self.hurried = False
+        #: Linger is over: what is here leaves as soon as there is room.
+        self.due = False
+
+    def all_queues(self) -> Iterator[PartitionQueue]:
+        yield self.unrouted
+        yield from self.queues
+
+
+def next_epoch(batch: PublishBatch) -> int:
+    """The epoch the batch leaves under."""
+    return batch.epoch if batch.base_sequence >= 0 else batch.queue.epoch
+
+
+def _cut_shares(shares: Sequence[Share], start: int, stop: int) -> list[Share]:
+    """What of them lies within these records of their batch."""
+    parts: list[Share] = []
+    for delivery, first, records, at in shares:
+        begin, end = max(first, start), min(first + records, stop)
+        if begin < end:
+            parts.append(Share(delivery, begin - start, end - begin, at))
+    return parts

@@ -1,0 +1,481 @@
+"""Publishing with idempotency keys: a call at a time per topic and priority, repeated until it is answered.
+
+The key makes a repeat harmless, whoever sends it: there is no producer id, no
+sequence and no epoch, and a program that starts again may repeat what it was at.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from holdfast.client.model.encoding import Value, to_value
+from holdfast.client.model.inputs import HeadersInput, to_headers, to_idempotency_key, to_key
+from holdfast.client.model.options import ClientOptions
+from holdfast.client.model.times import to_us
+from holdfast.client.model.types import Ack
+from holdfast.client.process.unsent_at_exit import leftovers
+from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture
+from holdfast.client.publishing.expiry import Expiry
+from holdfast.client.publishing.pauses import Pauses
+from holdfast.client.telemetry.metrics import client_metrics
+from holdfast.client.telemetry.publish_spans import PublishSpans
+from holdfast.client.telemetry.record_traces import traces_of
+from holdfast.client.transport.connection import Connection, Tries
+from holdfast.client.transport.endpoint import GET_TOPIC, PUBLISH
+from holdfast.client.transport.tasks import settle
+from holdfast.errors import (
+    ClosedError,
+    DeadlineExceededError,
+    FailedPreconditionError,
+    HoldfastError,
+    InternalError,
+    InvalidArgumentError,
+    OutcomeUnknownError,
+    OverloadedError,
+    RecordTooLargeError,
+    StorageFullError,
+    UnknownTopicError,
+)
+from holdfast.priorities import Priority, parse_priority
+from holdfast.records import Headers
+from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
+
+#: Brokers take no more of them in one call.
+MAX_RECORDS = 1000
+#: What does not fit a message, whatever brokers are set to.
+_MAX_RECORD_BYTES = 60 << 20
+#: Seconds by which a publish outlives its call: the call's end says what may have become of the record.
+_LAST_WORD = 0.5
+#: Seconds; a timer that fires just before a deadline must not make a sender spin.
+_SHORTEST_SLEEP = 0.001
+
+logger = logging.getLogger("holdfast.client.idempotent")
+
+
+@dataclass(eq=False, slots=True)
+class _Item:
+    """A record that was handed in; ``deadline`` in seconds of the loop's clock."""
+
+    record: records_pb2.Record
+    idempotency_key: bytes
+    future: AckFuture
+    size: int
+    deadline: float
+    timeout: float
+    priority: Any
+
+
+@dataclass(eq=False, slots=True)
+class _Lane:
+    """Tracks the pauses and the buffered bytes of one priority, so that it holds up no other."""
+
+    pauses: Pauses
+    buffered: int = 0
+
+
+@dataclass(eq=False, slots=True)
+class _Queue:
+    """Holds the records of one topic and priority.
+
+    Attributes:
+        under_way: those of the call that is not answered.
+        window: seconds for which the topic remembers keys; 0: not looked up.
+        sender: runs while there is something to send.
+    """
+
+    topic: str
+    lane: _Lane
+    waiting: deque[_Item] = field(default_factory=deque)
+    under_way: list[_Item] = field(default_factory=list)
+    window: float = 0.0
+    sender: asyncio.Task[None] | None = None
+
+    def put_back(self) -> None:
+        """Return the records that were taken, and not sent, to the front of the queue."""
+        self.waiting.extendleft(reversed(self.under_way))
+        self.under_way = []
+
+
+class KeyedProducer:
+    """The half of publishing that goes by idempotency keys."""
+
+    def __init__(self, connection: Connection, options: ClientOptions) -> None:
+        self._connection = connection
+        self._options = options
+        self.loop = self._loop = asyncio.get_running_loop()
+        self._spans = PublishSpans(enabled=bool(options.trace_context), unsampled=options.propagate_unsampled)
+        self._metrics = client_metrics()
+        self._queues: dict[tuple[str, _Lane], _Queue] = {}
+        self._expiry = Expiry(self._loop)
+        #: By priority, as on the wire; 0: of records without one, unless their topic is in ``_by_topic``.
+        self._lanes = {
+            rank: _Lane(Pauses(self._loop.time, connection.effects.jitter)) for rank in (0, *Priority)
+        }
+        #: Of topics found to be critical or bulk. They stay: later records must not pass earlier ones.
+        self._by_topic: dict[str, _Lane] = {}
+        self._fails_at_once = options.when_refused == "fail"
+        self._room: deque[asyncio.Future[None]] = deque()
+        self._closed = False
+
+    @property
+    def buffered(self) -> int:
+        """Bytes of records that were handed in and are not settled."""
+        return sum(lane.buffered for lane in self._lanes.values())
+
+    @property
+    def pauses(self) -> list[Pauses]:
+        """Return the pauses of each priority."""
+        return [lane.pauses for lane in self._lanes.values()]
+
+    @property
+    def waiting(self) -> int:
+        """Records that are not acknowledged."""
+        return sum(len(queue.waiting) + len(queue.under_way) for queue in self._queues.values())
+
+    # -- the public calls ----------------------------------------------------------
+
+    def publish(
+        self,
+        topic: str,
+        value: Value,
+        key: bytes | str | None,
+        headers: HeadersInput,
+        timestamp: Any,
+        timeout: float | None,
+        idempotency_key: bytes | str,
+        priority: str | None = None,
+    ) -> AckFuture:
+        """See ``Client.publish``."""
+        if self._closed:
+            raise ClosedError("the client has been closed")
+        token = to_idempotency_key(idempotency_key)
+        rank = 0 if priority is None else int(parse_priority(priority))
+        self._spans.refill()
+        extra = self._spans.begin(topic)
+        try:
+            pairs = extra if headers is None else to_headers(headers, extra)
+            future = self._publish(topic, value, key, pairs, timestamp, timeout, token, rank)
+        except BaseException as error:
+            self._spans.end(error)
+            raise
+        self._spans.end_with(future)
+        return future
+
+    def _publish(
+        self,
+        topic: str,
+        value: Value,
+        key: bytes | str | None,
+        pairs: Headers | None,
+        timestamp: Any,
+        timeout: float | None,
+        token: bytes,
+        priority: int,
+    ) -> AckFuture:
+        record = records_pb2.Record(
+            key=b"" if key is None else to_key(key),
+            value=to_value(value),
+            timestamp_us=self._connection.effects.wall_us() if timestamp is None else to_us(timestamp),
+        )
+        for name, text in pairs or ():
+            record.headers.add(name=name, value=text)
+        size = record.ByteSize() + len(token) + RECORD_OVERHEAD
+        if size > _MAX_RECORD_BYTES:
+            raise RecordTooLargeError(
+                f"a record of {size} bytes; no broker takes more than {_MAX_RECORD_BYTES}",
+                metadata={"size": str(size), "limit": str(_MAX_RECORD_BYTES)},
+            )
+        future: AckFuture = self._loop.create_future()
+        lane = self._lanes[priority] if priority else self._by_topic.get(topic, self._lanes[0])
+        if self._fails_at_once and (refusal := lane.pauses.refusal(topic)) is not None:
+            future.set_exception(refusal)
+            return future
+        bound = self._options.max_buffered_bytes
+        if lane.buffered + size > bound and lane.buffered > bound // 2:
+            future.set_exception(
+                OverloadedError(f"{lane.buffered} bytes wait already: await drain() between publishes")
+            )
+            return future
+        wait = self._options.delivery_timeout if timeout is None else timeout
+        patience = max(wait, self._options.delivery_timeout)
+        item = _Item(record, token, future, size, self._loop.time() + patience, patience, priority)
+        self._expiry.watch(future, wait if wait < patience else wait + _LAST_WORD)
+        self._enqueue(topic, lane, item)
+        return future
+
+    async def flush(self) -> None:
+        """Wait until everything handed in is settled."""
+        while senders := [queue.sender for queue in self._queues.values() if queue.sender is not None]:
+            await asyncio.wait(senders)
+
+    async def drain(self) -> None:
+        """See ``Client.drain``.
+
+        Raises:
+            OverloadedError: the buffer did not empty in time.
+        """
+        deadline = self._loop.time() + self._options.delivery_timeout
+        while any(lane.buffered > self._options.max_buffered_bytes // 2 for lane in self._lanes.values()):
+            future = self._loop.create_future()
+            self._room.append(future)
+            try:
+                async with asyncio.timeout_at(deadline):
+                    await future
+            except TimeoutError:
+                raise OverloadedError("no room in the buffer, and brokers acknowledge nothing") from None
+            if self._closed:
+                raise ClosedError("the client has been closed")
+
+    def forget(self, topic: str) -> None:
+        """What was known of a topic holds no longer."""
+        for lane in self._lanes.values():
+            if (queue := self._queues.get((topic, lane))) is not None:
+                queue.window = 0.0
+
+    async def close(self) -> None:
+        """Send what waits, then stop."""
+        self._closed = True
+        await self.flush()
+
+    async def abort(self, error: HoldfastError) -> None:
+        """Stop at once."""
+        self._closed = True
+        senders = [queue.sender for queue in self._queues.values() if queue.sender is not None]
+        for sender in senders:
+            sender.cancel()
+        await settle(senders)
+        for queue in self._queues.values():
+            self._fail(queue, [*queue.under_way, *queue.waiting], error)
+            queue.waiting.clear()
+            queue.sender = None  # somebody may be in flush()
+        self._expiry.close()
+
+    # -- sending -------------------------------------------------------------------
+
+    def _enqueue(self, topic: str, lane: _Lane, item: _Item) -> _Queue:
+        """Append a record to the topic's queue in this lane, and return that queue."""
+        if not lane.buffered:
+            leftovers().hold(self)
+        lane.buffered += item.size
+        queue = self._queues.setdefault((topic, lane), _Queue(topic, lane))
+        queue.waiting.append(item)
+        if queue.sender is None:
+            # It begins after this turn of the loop: what is handed in together travels together.
+            queue.sender = self._loop.create_task(self._send_all(queue))
+        return queue
+
+    async def _send_all(self, queue: _Queue) -> None:
+        try:
+            while items := self._take(queue):
+                if not queue.window:
+                    await self._route(queue, items)
+                elif pause := queue.lane.pauses.left(queue.topic):
+                    await self._hold_back(queue, items, pause)
+                else:
+                    await self._send(queue, items)
+                queue.under_way = []
+        except Exception as failure:
+            # Nothing may wait for a sender that has failed through a fault of ours.
+            logger.exception("publishing to %s stopped unexpectedly", queue.topic)
+            error = InternalError(f"the producer stopped unexpectedly: {failure!r}")
+            self._fail(queue, [*queue.under_way, *queue.waiting], error)
+            queue.waiting.clear()
+        finally:
+            # Also when it was cancelled, as all tasks are at the end of a program: flush() waits for it.
+            queue.sender = None
+        if not queue.window:
+            # Never found, or forgotten: topics that are not there take no memory.
+            self._queues.pop((queue.topic, queue.lane), None)
+
+    async def _route(self, queue: _Queue, items: Sequence[_Item]) -> None:
+        """Look up the topic, and move records without a priority to the lane of the topic's."""
+        try:
+            priority = await self._look_up(queue, max(item.deadline for item in items))
+        except HoldfastError as error:
+            self._fail(queue, items, error)
+            self._measure(queue, items, error)
+            return
+        queue.put_back()
+        if queue.lane is not self._lanes[0] or priority not in (Priority.CRITICAL, Priority.BULK):
+            return
+        lane = self._by_topic[queue.topic] = self._lanes[priority]
+        while queue.waiting:
+            item = queue.waiting.popleft()
+            queue.lane.buffered -= item.size
+            self._enqueue(queue.topic, lane, item).window = queue.window
+        queue.window = 0.0
+        self._make_room()
+
+    async def _hold_back(self, queue: _Queue, items: Sequence[_Item], pause: float) -> None:
+        """Wait until the pause ends or a record is late; after a refusal, fail at once if so chosen."""
+        if self._fails_at_once and (refusal := queue.lane.pauses.refusal(queue.topic)) is not None:
+            self._fail(queue, items, refusal)
+            self._measure(queue, items, refusal)
+            return
+        left = min(item.deadline for item in items) - self._loop.time()
+        queue.put_back()
+        await asyncio.sleep(max(min(pause, left), _SHORTEST_SLEEP))
+
+    def _take(self, queue: _Queue) -> list[_Item]:
+        """What leaves next; its deadlines are not over."""
+        items = queue.under_way
+        waiting, now, size = queue.waiting, self._loop.time(), 0
+        while waiting and len(items) < MAX_RECORDS:
+            if items and size + waiting[0].size > self._options.batch_bytes:
+                break
+            if items and waiting[0].priority != items[0].priority:
+                break
+            item = waiting.popleft()
+            if item.deadline <= now:
+                late = f"topic {queue.topic}: not acknowledged within {item.timeout:g} s; nothing was stored"
+                self._fail(queue, [item], DeadlineExceededError(late))
+                continue
+            size += item.size
+            items.append(item)
+        return items
+
+    async def _send(self, queue: _Queue, items: Sequence[_Item]) -> None:
+        """Publish these, and settle them."""
+        request = bus_pb2.PublishRequest(
+            topic=queue.topic,
+            records=[item.record for item in items],
+            idempotency_keys=[item.idempotency_key for item in items],
+            takes_refusals=True,
+            priority=items[0].priority,
+        )
+        if self._spans.traces:
+            headers = {
+                at: tuple([(header.name, header.value) for header in item.record.headers])
+                for at, item in enumerate(items)
+                if item.record.headers
+            }
+            request.traces.extend(traces_of(headers))
+        last = max(items, key=lambda item: item.deadline)
+        failed: HoldfastError | None = None
+        try:
+            response = await self._deliver(queue, request, last)
+            if len(response.positions) != len(items):
+                raise InternalError(f"{len(response.positions)} places for {len(items)} records")
+        except InvalidArgumentError as error:
+            if len(items) > 1:
+                # One of them is refused, which one is not said; the others must not suffer.
+                middle = len(items) // 2
+                await self._send(queue, items[:middle])
+                await self._send(queue, items[middle:])
+                return
+            failed = error
+            self._fail(queue, items, error)
+        except HoldfastError as error:
+            if isinstance(error, UnknownTopicError | FailedPreconditionError):
+                queue.window = 0.0
+            failed = error
+            self._fail(queue, items, error)
+        else:
+            for item, place in zip(items, response.positions, strict=True):
+                self._settled(queue, item)
+                if not item.future.done():
+                    item.future.set_result(Ack(queue.topic, place.partition, place.offset, place.duplicate))
+            self._make_room()
+            queue.lane.pauses.served(queue.topic)
+            if response.pause_ms:
+                queue.lane.pauses.hint(queue.topic, response.pause_ms)
+        self._measure(queue, items, failed)
+
+    def _measure(self, queue: _Queue, items: Sequence[_Item], failed: HoldfastError | None) -> None:
+        if self._metrics is not None:
+            since = min([item.deadline - item.timeout for item in items])
+            server = self._connection.address
+            self._metrics.published(queue.topic, server, self._loop.time() - since, len(items), failed)
+
+    async def _deliver(
+        self, queue: _Queue, request: bus_pb2.PublishRequest, last: _Item
+    ) -> bus_pb2.PublishResponse:
+        """Repeat the request until it is answered.
+
+        Raises:
+            DeadlineExceededError: not in time; the message says whether anything may be stored.
+            OutcomeUnknownError: it may be stored, and a repeat might not be known as one any more.
+            HoldfastError: refused.
+        """
+        if not queue.window:  # forgotten between the halves of a refused call
+            await self._look_up(queue, last.deadline)
+        window = queue.window
+        backoff = self._connection.backoff()
+        tries = Tries()
+        until = last.deadline
+        while True:
+            began = self._loop.time()
+            try:
+                return await self._connection.attempt(PUBLISH, request, until - began, tries)
+            except HoldfastError as failed:
+                error = failed
+            if not error.retriable and not isinstance(error, InternalError):
+                raise error
+            if isinstance(error, OverloadedError):
+                queue.lane.pauses.refused(error)
+            no_room = isinstance(error, OverloadedError | StorageFullError)
+            if no_room and self._fails_at_once and not tries.uncertain:
+                raise error
+            if tries.uncertain:
+                # For so long after the first try that may have been stored, a repeat is known as one.
+                until = min(until, began + window)
+            delay = backoff.delay(error)
+            if self._loop.time() + delay < until:
+                await asyncio.sleep(delay)
+            elif until < last.deadline:
+                raise OutcomeUnknownError(
+                    f"topic {queue.topic}: not acknowledged within the {window:g} s for which it remembers "
+                    f"idempotency keys; it may be stored or not: {error.message}"
+                )
+            else:
+                outcome = "it may be stored or not" if tries.uncertain else "nothing was stored"
+                raise DeadlineExceededError(
+                    f"topic {queue.topic}: not acknowledged within {last.timeout:g} s; {outcome}: "
+                    f"{error.message}"
+                )
+
+    async def _look_up(self, queue: _Queue, deadline: float) -> int:
+        """Note for how long the topic remembers keys, and return its priority.
+
+        Brokers that do not know keys would pass over them: their topics have no such window.
+
+        Raises:
+            FailedPreconditionError: it remembers none.
+            HoldfastError: it could not be looked up.
+        """
+        request = topics_pb2.GetTopicRequest(name=queue.topic, to_publish=True)
+        found = await self._connection.call(GET_TOPIC, request, max(deadline - self._loop.time(), 0.001))
+        if not found.limits.idempotency_ttl_ms:
+            raise FailedPreconditionError(
+                f"topic {queue.topic!r} takes no idempotency keys; give it a window first: "
+                f"update_topic({queue.topic!r}, idempotency_ttl_ms=...)",
+                metadata={"field": "idempotency_key", "topic": queue.topic},
+            )
+        queue.window = found.limits.idempotency_ttl_ms / 1000
+        return found.limits.priority
+
+    # -- settling ------------------------------------------------------------------
+
+    def _fail(self, queue: _Queue, items: Sequence[_Item], error: HoldfastError) -> None:
+        for item in items:
+            self._settled(queue, item)
+            if not item.future.done():
+                item.future.set_exception(error)
+        self._make_room()
+
+    def _settled(self, queue: _Queue, item: _Item) -> None:
+        queue.lane.buffered -= item.size
+        item.size = 0
+
+    def _make_room(self) -> None:
+        if not self.buffered:
+            leftovers().release(self)
+        waiting, self._room = self._room, deque()
+        for future in waiting:
+            if not future.done():
+                future.set_result(None)

@@ -1,0 +1,1 @@
+"""Reports the client's metrics and spans."""

@@ -1,0 +1,209 @@
+"""A span for each publish of a traced program; its context travels with the record."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING
+
+from holdfast.client.model.trace_headers import headers_of, make_inject
+from holdfast.client.model.types import Ack
+from holdfast.client.telemetry.metrics import server_attributes
+from holdfast.records import Headers
+
+if TYPE_CHECKING:
+    from opentelemetry.context import Context
+    from opentelemetry.trace import Span, Tracer
+
+#: Publishes outside any span that begin a trace, in each tenth of a second. A span costs as much as ten
+#: publishes: of a flood some are traced.
+_ROOTS = 100
+#: Fewer begin one after a tenth of a second with more publishes than this: time is short then.
+_FLOOD, _ROOTS_IN_FLOOD = 1_000, 10
+
+
+class PublishSpans:
+    """Makes the spans of one producer, if its program has set up tracing by then.
+
+    Within a span that is not sampled there is none: the record carries that span's context, so that all that
+    comes of it is not sampled either, and is found by the trace's id. Records that are published together
+    outside a span carry a context only if it is sampled: it would cost as much as they do.
+
+    Args:
+        unsampled: False: no record carries a context that is not sampled.
+
+    Attributes:
+        started: the span that the last call of ``begin`` made, which is to be ended; None: there is none.
+        server: address of the broker that records are sent to; empty: not known.
+    """
+
+    def __init__(self, *, enabled: bool, unsampled: bool = True) -> None:
+        self._unsampled = unsampled
+        self.started: Span | None = None
+        self.server = ""
+        self._inject = make_inject(enabled, unsampled=unsampled)
+        self._tracer = _tracer() if enabled else None
+        self._roots = _ROOTS
+        self._outside = 0
+        #: The context of the last publish, and what follows for all within it: the headers that records
+        #: carry where the span is not sampled, and whether there is a span.
+        self._context: Context | None = None
+        self._headers: Headers | None = None
+        self._within: bool = False
+        if self._tracer is not None:
+            from opentelemetry.context import get_current  # noqa: PLC0415  (only when wanted)
+            from opentelemetry.trace import get_current_span  # noqa: PLC0415
+
+            self._current = get_current
+            self._span_of = get_current_span
+
+    @property
+    def traces(self) -> bool:
+        """Tell whether the program has set up tracing."""
+        return self._tracer is not None
+
+    def refill(self) -> None:
+        """Let further publishes begin traces; call it every tenth of a second."""
+        self._roots = _ROOTS_IN_FLOOD if self._outside > _FLOOD else _ROOTS
+        self._outside = 0
+
+    def begin(self, topic: str, records: int = 1) -> Headers | None:
+        """Begin the span of a publish if it is traced; gives the headers that its records carry."""
+        if self._tracer is None:
+            return self._inject()
+        context = self._current()
+        if context is not self._context:
+            self._enter(context)
+        if self._headers is not None:
+            return self._headers or None
+        if not self._within:
+            self._outside += 1
+            if self._outside > self._roots:
+                return None
+        return self._start(self._tracer, topic, records)
+
+    def _enter(self, context: Context) -> None:
+        """Look at the span that publishes are within now: each time, it would cost a third of a publish."""
+        span = self._span_of(context).get_span_context()
+        self._context = context
+        self._within = span.is_valid
+        if not self._within or span.trace_flags.sampled:
+            self._headers = None
+        else:
+            self._headers = headers_of(span) if self._unsampled else ()
+
+    def _start(self, tracer: Tracer, topic: str, records: int) -> Headers | None:
+        from opentelemetry.trace import SpanKind  # noqa: PLC0415
+
+        attributes: dict[str, str | int] = {
+            "messaging.system": "holdfast",
+            "messaging.operation.name": "send",
+            "messaging.operation.type": "send",
+            "messaging.destination.name": topic,
+        }
+        if records > 1:
+            attributes["messaging.batch.message_count"] = records
+        span = tracer.start_span(f"send {topic}", kind=SpanKind.PRODUCER, attributes=attributes)
+        if span.is_recording():
+            self.started = span
+        context = span.get_span_context()
+        return (
+            headers_of(context) if context.trace_flags.sampled or (records == 1 and self._unsampled) else None
+        )
+
+    def end(self, error: BaseException | None = None) -> None:
+        """End the span that was begun, if there is one."""
+        span, self.started = self.started, None
+        if span is not None:
+            _end(span, error)
+
+    def end_with(self, future: asyncio.Future[Ack] | None) -> None:
+        """End the span that was begun with the acknowledgement; None: nobody waits for one."""
+        span, self.started = self.started, None
+        if span is not None and future is not None:
+            future.add_done_callback(partial(self._acknowledged, span))
+        elif span is not None:
+            span.end()
+
+    def _acknowledged(self, span: Span, future: asyncio.Future[Ack]) -> None:
+        if future.cancelled():
+            _end(span, asyncio.CancelledError())
+            return
+        # Not ``exception()``: asyncio would take the error for seen, and not report one that nobody awaits.
+        error: BaseException | None = getattr(future, "_exception", None)
+        if error is None:
+            place = _place(future.result())
+            span.set_attributes(place | server_attributes(self.server) if self.server else place)
+        _end(span, error)
+
+
+class TransactionSpans:
+    """The spans of the records that one transaction publishes; they end with it."""
+
+    def __init__(self, *, enabled: bool, unsampled: bool = True) -> None:
+        self._spans = PublishSpans(enabled=enabled, unsampled=unsampled)
+        self._begun: dict[int, Span] = {}
+
+    def begin(self, topic: str, number: int) -> Headers | None:
+        """Begin the span of the record with this number if it is traced; gives the record's headers."""
+        headers = self._spans.begin(topic)
+        span, self._spans.started = self._spans.started, None
+        if span is not None:
+            self._begun[number] = span
+        return headers
+
+    def committed(self, acks: Sequence[Ack]) -> None:
+        """End them with the places of all records."""
+        for number, span in self._begun.items():
+            span.set_attributes(_place(acks[number]))
+            span.end()
+        self._begun.clear()
+
+    def failed(self, error: BaseException) -> None:
+        """End them with what the commit failed with."""
+        for span in self._begun.values():
+            _end(span, error)
+        self._begun.clear()
+
+    def given_up(self) -> None:
+        """End them: nothing was published."""
+        for span in self._begun.values():
+            span.set_attribute("messaging.holdfast.committed", False)
+            span.end()
+        self._begun.clear()
+
+
+@contextmanager
+def ending(span: Span) -> Iterator[None]:
+    """End a span with what is done within."""
+    try:
+        yield
+    except BaseException as error:
+        _end(span, error)
+        raise
+    _end(span, None)
+
+
+def _place(ack: Ack) -> dict[str, str | int]:
+    return {"messaging.destination.partition.id": str(ack.partition), "messaging.holdfast.offset": ack.offset}
+
+
+def _tracer() -> Tracer | None:
+    """Give the program's tracer; None: it has set up no tracing."""
+    from opentelemetry import trace  # noqa: PLC0415  (only when wanted)
+
+    provider = trace.get_tracer_provider()
+    if isinstance(provider, trace.ProxyTracerProvider | trace.NoOpTracerProvider):
+        return None
+    return provider.get_tracer("holdfast")
+
+
+def _end(span: Span, error: BaseException | None) -> None:
+    if error is not None:
+        from opentelemetry.trace import StatusCode  # noqa: PLC0415
+
+        span.set_status(StatusCode.ERROR, type(error).__name__)
+        span.set_attribute("error.type", type(error).__qualname__)
+    span.end()

@@ -1,0 +1,1 @@
+"""Finds the leader, keeps channels to the brokers, and retries calls."""

@@ -1,0 +1,189 @@
+"""Asks all brokers for their status until one has the status that is wanted.
+
+After a leader's death every client searches at once, and a busy broker gets to each call, given up or not.
+So a search has one call at each broker, gives it much time, and lets it wait there for news.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+
+import grpc
+
+from holdfast.client.transport.endpoint import GET_STATUS, Endpoint
+from holdfast.client.transport.tasks import cancel
+from holdfast.errors import (
+    ClosedError,
+    DeadlineExceededError,
+    HoldfastError,
+    PermissionDeniedError,
+    TlsError,
+    UnauthenticatedError,
+)
+from holdfast.v1.cluster_pb2 import ROLE_LEADER, ClusterStatus, GetStatusRequest
+
+#: Time for an answer: at first, and at most. It doubles whenever it was too short.
+_PATIENCE_SECONDS = (4.0, 16.0)
+#: A call waits so long for an election, and a fallback is taken when it has been one for so long.
+_WAIT_SECONDS = 1.0
+#: Between two calls to a broker that answers at once, because it is away or of an earlier release: a part
+#: of the time already searched, within these bounds. So a short outage ends for the client when it ends.
+_PAUSE_SECONDS = (0.02, 0.25)
+_PAUSE_SHARE = 0.25
+
+Condition = Callable[[ClusterStatus], bool]
+
+
+class BrokerSearch:
+    """One search, for as long as somebody waits for its ``result``.
+
+    Args:
+        learn: is given each status, and returns further brokers to ask.
+        fallback: tells which brokers will do when none is as wanted.
+        starts: the client does not run yet: it need not wait for certificates to be renewed.
+    """
+
+    def __init__(
+        self,
+        endpoints: Iterable[Endpoint],
+        wanted: Condition,
+        learn: Callable[[ClusterStatus], Iterable[Endpoint]],
+        jitter: Callable[[], float],
+        *,
+        fallback: Condition = lambda _: False,
+        starts: bool = False,
+    ) -> None:
+        self._wanted = wanted
+        self._learn = learn
+        self._jitter = jitter
+        self._is_fallback = fallback
+        self._starts = starts
+        self._loop = asyncio.get_running_loop()
+        self._began = self._loop.time()
+        self._outcome: asyncio.Future[Endpoint | BaseException] = self._loop.create_future()
+        self._waiting = 0
+        #: The status of each fallback, and since when it has been one in that term.
+        self._fallbacks: dict[Endpoint, tuple[ClusterStatus, float]] = {}
+        self._refusals: dict[Endpoint, HoldfastError] = {}
+        self._last_failure = "no answer"
+        self._polls: dict[Endpoint, asyncio.Task[None]] = {}
+        self.ask(endpoints)
+
+    @property
+    def over(self) -> bool:
+        """Tell whether a further caller needs a search of its own."""
+        return self._outcome.done()
+
+    def ask(self, endpoints: Iterable[Endpoint]) -> None:
+        """Ask these brokers as well."""
+        for endpoint in endpoints:
+            if endpoint not in self._polls and not self.over:
+                poll = self._polls[endpoint] = self._loop.create_task(self._poll(endpoint))
+                poll.add_done_callback(self._poll_ended)
+
+    async def result(self, timeout: float) -> Endpoint:
+        """Wait for the broker that is found.
+
+        Raises:
+            DeadlineExceededError: there was none within so many seconds.
+            UnauthenticatedError, PermissionDeniedError: every broker refuses the client.
+            TlsError: client and brokers do not trust each other.
+            ClosedError: the client has been closed.
+        """
+        self._waiting += 1
+        try:
+            await asyncio.wait([self._outcome], timeout=timeout)
+            outcome = self._outcome.result() if self.over else self._at_deadline(timeout)
+        finally:
+            self._waiting -= 1
+            if not self._waiting:
+                await self.close()
+        if isinstance(outcome, BaseException):
+            raise outcome.copy() if isinstance(outcome, HoldfastError) else outcome
+        return outcome
+
+    async def close(self) -> None:
+        """End the search and its calls."""
+        self._end(ClosedError("the client has been closed"))
+        await cancel(list(self._polls.values()))
+        self._polls.clear()
+
+    def _at_deadline(self, timeout: float) -> Endpoint | HoldfastError:
+        for endpoint, (status, since) in reversed(self._fallbacks.items()):
+            # One that has not confirmed its status in time has stopped answering.
+            if self._is_fallback(status) and self._loop.time() - since < 1.5 * _WAIT_SECONDS:
+                return _described(endpoint, status)
+        # That somebody refuses tells more than that others are away.
+        why = next((refusal.message for refusal in self._refusals.values()), self._last_failure)
+        return DeadlineExceededError(f"no leader found within {timeout:g} s: {why}", metadata={"last": why})
+
+    async def _poll(self, endpoint: Endpoint) -> None:
+        patience, most_patience = _PATIENCE_SECONDS
+        least_pause, most_pause = _PAUSE_SECONDS
+        request = GetStatusRequest()
+        while not self.over:
+            asked = self._loop.time()
+            pause = max(least_pause, _PAUSE_SHARE * (asked - self._began))
+            try:
+                status = await endpoint.unary(GET_STATUS, request, patience + request.wait_ms / 1000)
+            except grpc.aio.AioRpcError as failure:
+                if failure.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+                    patience = min(2 * patience, most_patience)
+                self._failed(endpoint, await endpoint.explain(failure))
+                request = GetStatusRequest()
+                least_pause = min(2 * least_pause, most_pause)  # a start takes longer than an election
+            except grpc.aio.UsageError:
+                for known_of in (self._fallbacks, self._refusals, self._polls):
+                    known_of.pop(endpoint, None)
+                return  # it has left the cluster
+            else:
+                self._answered(endpoint, status)
+                # The term that the broker is in may yet get its leader.
+                known = status.term if status.leader_id else max(0, status.term - 1)
+                request = GetStatusRequest(after_term=known, wait_ms=round(_WAIT_SECONDS * 1000))
+            pause = min(pause, most_pause) * (0.5 + self._jitter() / 2)
+            await asyncio.sleep(asked + pause - self._loop.time() if request.wait_ms else pause)
+
+    def _answered(self, endpoint: Endpoint, status: ClusterStatus) -> None:
+        self._refusals.pop(endpoint, None)
+        self.ask(self._learn(status))
+        now = self._loop.time()
+        before, since = self._fallbacks.pop(endpoint, (status, now))
+        if self._wanted(status):
+            self._end(_described(endpoint, status))
+        elif self._is_fallback(status):
+            since = since if before.term == status.term else now
+            self._fallbacks[endpoint] = status, since
+            if now - since >= _WAIT_SECONDS:
+                self._end(_described(endpoint, status))
+
+    def _failed(self, endpoint: Endpoint, error: HoldfastError) -> None:
+        self._last_failure = error.message
+        self._fallbacks.pop(endpoint, None)
+        if isinstance(error, UnauthenticatedError | PermissionDeniedError):
+            self._refusals[endpoint] = error
+        elif self._starts and error.metadata.get("fault") == "tls":
+            self._refusals[endpoint] = TlsError(error.message, metadata=error.metadata)
+        else:
+            self._refusals.pop(endpoint, None)
+        if endpoint in self._refusals and len(self._refusals) == len(self._polls):
+            self._end(self._refusals[endpoint])
+
+    def _poll_ended(self, poll: asyncio.Task[None]) -> None:
+        # A fault of ours must not look like a cluster without a leader.
+        if not poll.cancelled() and (failure := poll.exception()) is not None:
+            self._end(failure)
+
+    def _end(self, outcome: Endpoint | BaseException) -> None:
+        if not self.over:
+            self._outcome.set_result(outcome)
+
+
+def _described(endpoint: Endpoint, status: ClusterStatus) -> Endpoint:
+    """Note on an endpoint what streams to it have to know, and return it."""
+    leads = endpoint.leads = status.role == ROLE_LEADER
+    # Who forwards may do so to any member. Brokers of release 0.1 know of no levels.
+    level = status.highest_level if leads else status.level
+    endpoint.first_protocol = level <= (0 if leads else 1)
+    return endpoint

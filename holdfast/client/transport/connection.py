@@ -1,0 +1,501 @@
+"""The brokers of a cluster, the search for the leader, and calls that survive a broker's failure."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TypeVar
+
+import grpc
+from google.protobuf.message import Message
+
+from holdfast.client.model.options import ClientOptions
+from holdfast.client.process.forking import FORKS
+from holdfast.client.process.green_threads import check_threads
+from holdfast.client.transport.backoff import Backoff
+from holdfast.client.transport.broker_search import BrokerSearch, Condition
+from holdfast.client.transport.circuit_breaker import CircuitBreaker
+from holdfast.client.transport.effects import REAL, Effects
+from holdfast.client.transport.election_watch import ElectionWatch
+from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
+from holdfast.client.transport.failures import is_uncertain, said_by_broker
+from holdfast.client.transport.retry_budget import RetryBudget
+from holdfast.client.transport.single_flight import SharedLook
+from holdfast.client.transport.tasks import cancel
+from holdfast.client.transport.throttle import Throttle
+from holdfast.errors import (
+    ClosedError,
+    DeadlineExceededError,
+    HoldfastError,
+    InvalidArgumentError,
+    NoLeaderError,
+    OverloadedError,
+    PermissionDeniedError,
+    StaleGroupError,
+    StorageFullError,
+    TlsError,
+    UnauthenticatedError,
+    UnavailableError,
+)
+from holdfast.v1 import cluster_pb2
+
+#: Longest a single try of a call may take, so that one hung broker does not eat the deadline.
+_TRY_SECONDS = 4.0
+#: No other try begins with less time left: it would hide what was wrong behind the end of the time.
+_LEAST_TRY_SECONDS = 0.1
+_PROBE_SECONDS = 0.5
+#: How long a follower is looked for, to take the place of a leader whose calls fail.
+_FOLLOWER_SECONDS = 1.0
+#: A status call waits for an election for up to so long.
+_WATCH_SECONDS = 60.0
+#: Between two looks at the files of certificates and tokens.
+_FILES_SECONDS = 5.0
+#: What still runs on the connection to a broker that has left the cluster may end for so long.
+_FAREWELL_SECONDS = 5.0
+#: Members of one client that leave their groups together. A broker's gRPC has one queue for the messages of
+#: all streams: thousands of Leaves in it hold up status calls and heartbeats for seconds.
+_LEAVING_AT_ONCE = 4
+
+_Request = TypeVar("_Request", bound=Message)
+_Response = TypeVar("_Response", bound=Message)
+
+
+@dataclass(slots=True)
+class Tries:
+    """What happened on the way to an answer.
+
+    Attributes:
+        uncertain: an earlier try may have taken effect although it failed.
+    """
+
+    uncertain: bool = False
+
+
+def parse_endpoints(endpoints: str | Sequence[str]) -> list[str]:
+    """``"a:1,b:2"`` or ``["a:1", "b:2"]``.
+
+    Raises:
+        InvalidArgumentError: none, or one that is not host:port.
+    """
+    parts = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
+    found = list(dict.fromkeys(part.strip() for part in parts if part.strip()))
+    if not found:
+        raise InvalidArgumentError("connect() needs at least one host:port", metadata={"field": "endpoints"})
+    for address in found:
+        host, _, port = address.rpartition(":")
+        if not host or not port.isdigit() or not 0 < int(port) < 65536:
+            raise InvalidArgumentError(f"{address!r} is not host:port", metadata={"field": "endpoints"})
+    return found
+
+
+class Connection:
+    """Channels to the brokers of one cluster, and who leads them.
+
+    Any broker takes any call and forwards it; the leader itself is only faster.
+    """
+
+    def __init__(
+        self, endpoints: str | Sequence[str], options: ClientOptions, effects: Effects = REAL
+    ) -> None:
+        self.effects = effects
+        self._seeds = parse_endpoints(endpoints)
+        self._options = options
+        self._credentials = effects.credentials(options)
+        self._endpoints: dict[str, Endpoint] = {}
+        self._breakers: dict[Endpoint, CircuitBreaker] = {}
+        self.budget = RetryBudget(options.retry_budget, _loop_time)
+        #: The last search for the leader (None), and for a follower instead of a leader that fails.
+        self._searches: dict[Endpoint | None, BrokerSearch] = {}
+        self._looks = SharedLook(self._look_for_newer)
+        self._elections = ElectionWatch(self._await_election)
+        #: The broker that the last subscription was opened at, until one of them ends.
+        self.subscribed_at: Endpoint | None = None
+        self.leaving = Throttle(_LEAVING_AT_ONCE)
+        self._preferred: Endpoint | None = None
+        self._following: list[asyncio.Task[None]] = []
+        self._term = 0
+        self._closed = False
+
+    @property
+    def circuit_openings(self) -> int:
+        """How often a present broker was left alone."""
+        return sum(breaker.openings for breaker in self._breakers.values())
+
+    @property
+    def left_alone(self) -> tuple[str, ...]:
+        """Addresses of the brokers that are asked nothing for a while, because they fail."""
+        now = _loop_time()
+        return tuple(endpoint.address for endpoint, one in self._breakers.items() if one.until > now)
+
+    @property
+    def address(self) -> str:
+        """Of the broker that was asked last; empty: none was. Asking for it is no try, as ``any`` is."""
+        return "" if self._preferred is None else self._preferred.address
+
+    @property
+    def closed(self) -> bool:
+        return self._closed
+
+    @property
+    def term(self) -> int:
+        """The highest term a broker has named."""
+        return self._term
+
+    @property
+    def endpoints(self) -> list[Endpoint]:
+        return list(self._endpoints.values())
+
+    def backoff(self) -> Backoff:
+        """Delays for one sequence of tries, which takes part in the client's budget."""
+        return Backoff(jitter=self.effects.jitter, budget=self.budget.take, answered=self.budget.answered)
+
+    async def start(self) -> None:
+        """Find a first broker.
+
+        Raises:
+            UnavailableError: none answered within ``connect_timeout``.
+            FailedPreconditionError: gRPC does not work in this process; the message says why.
+        """
+        check_threads()
+        self.loop = asyncio.get_running_loop()
+        FORKS.add(self)
+        # Clients with the same list spread over its brokers.
+        seeds = list(self._seeds)
+        self.effects.shuffle(seeds)
+        for address in seeds:
+            self._endpoint(address)
+        try:
+            search = BrokerSearch(
+                self.endpoints, lambda _: True, self._learn, self.effects.jitter, starts=True
+            )
+            await search.result(self._options.connect_timeout)
+        except (TlsError, UnauthenticatedError, PermissionDeniedError):
+            await self.close()
+            raise
+        except DeadlineExceededError as error:
+            await self.close()
+            where = ", ".join(self._seeds)
+            raise UnavailableError(
+                f"no broker answers at {where}: {error.metadata.get('last', 'no answer')}"
+            ) from None
+        if self._options.discover and self.effects.look_seconds:
+            self._following.append(self.loop.create_task(self._follow_members()))
+        if self._credentials.follows_files:
+            self._following.append(self.loop.create_task(self._follow_files()))
+
+    async def disconnect(self) -> None:
+        """Cut off all calls, which are made again, and keep nothing of gRPC's until then."""
+        await asyncio.gather(*[endpoint.disconnect() for endpoint in self.endpoints])
+
+    async def close(self) -> None:
+        self._closed = True
+        FORKS.discard(self)
+        await cancel([*self._following, *self._elections.calls])
+        for search in list(self._searches.values()):
+            await search.close()
+        await self._looks.close()
+        endpoints, self._endpoints = self._endpoints, {}
+        await asyncio.gather(*[endpoint.close() for endpoint in endpoints.values()])
+
+    # -- calls -----------------------------------------------------------------
+
+    async def call(
+        self,
+        method: Method[_Request, _Response],
+        request: _Request,
+        timeout: float | None = None,
+        tries: Tries | None = None,
+        *,
+        try_seconds: float = _TRY_SECONDS,
+    ) -> _Response:
+        """A unary call, tried again on other brokers until it is answered or ``timeout`` seconds are over.
+
+        Only for calls that may be repeated; ``tries`` tells whether one was, and one takes at most
+        ``try_seconds``.
+
+        Raises:
+            HoldfastError: the broker's answer, or the last failure.
+        """
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + (self._options.timeout if timeout is None else timeout)
+        backoff = self.backoff()
+        no_leader: NoLeaderError | None = None
+        while True:
+            try:
+                return await self.attempt(
+                    method, request, deadline - loop.time(), tries, try_seconds=try_seconds
+                )
+            except HoldfastError as error:
+                if isinstance(error, NoLeaderError):
+                    no_leader = error
+                if not error.retriable:
+                    raise
+                delay = backoff.delay(error)
+                if loop.time() + delay + _LEAST_TRY_SECONDS >= deadline:
+                    if no_leader is not None and error.reason == UnavailableError.reason:
+                        # That one broker is away matters less than that the others have no leader.
+                        raise no_leader from None
+                    raise
+            await asyncio.sleep(delay)
+
+    async def attempt(
+        self,
+        method: Method[_Request, _Response],
+        request: _Request,
+        timeout: float,
+        tries: Tries | None = None,
+        *,
+        try_seconds: float = _TRY_SECONDS,
+    ) -> _Response:
+        """One try of a unary call, of at most ``timeout`` seconds; the next one may go to another broker.
+
+        Raises:
+            HoldfastError: the broker's answer, or what became of the connection.
+        """
+        endpoint = self.any()
+        try:
+            response = await endpoint.unary(method, request, max(min(timeout, try_seconds), 0.001))
+            self.budget.answered()
+            self.answered(endpoint)
+            return response
+        except grpc.aio.AioRpcError as failure:
+            error = await endpoint.explain(failure)
+            if tries is not None and (is_uncertain(error) or not said_by_broker(failure)):
+                tries.uncertain = True
+        except grpc.aio.UsageError as failure:
+            raise ClosedError("the client has been closed") from failure
+        except asyncio.CancelledError as cancelled:
+            if tries is not None:
+                tries.uncertain = True
+            error = self.cut_short(cancelled)
+        self.failed(endpoint, error)
+        raise error
+
+    def cut_short(self, cancelled: asyncio.CancelledError) -> UnavailableError:
+        """What it means that a call was cancelled; it may be made again when this returns.
+
+        Raises:
+            CancelledError: somebody cancelled the task.
+            ClosedError: nobody did, but the client has been closed: the task would take itself for cancelled.
+        """
+        task = asyncio.current_task()
+        if task is not None and task.cancelling():
+            raise cancelled
+        if self._closed:
+            raise ClosedError("the client has been closed") from None
+        return UnavailableError("the connection was given up for a moment, for the process forks")
+
+    def any(self) -> Endpoint:
+        """A broker believed to answer: the one that last did, else any.
+
+        Raises:
+            ClosedError: the client has been closed.
+        """
+        if self._closed or not self._endpoints:
+            raise ClosedError("the client is not connected")
+        if self._preferred is None:
+            self._preferred = next(iter(self._endpoints.values()))
+        if self._breakers[self._preferred].admits():
+            return self._preferred
+        for endpoint in self.endpoints:
+            if endpoint is not self._preferred and self._breakers[endpoint].admits():
+                self._preferred = endpoint
+                return endpoint
+        # All fail: whoever waits would not learn that one is back.
+        return min(self.endpoints, key=lambda endpoint: self._breakers[endpoint].until)
+
+    def answered(self, endpoint: Endpoint) -> None:
+        """A call to this broker went well."""
+        breaker = self._breakers.get(endpoint)
+        if breaker is not None:  # else it has left the cluster meanwhile
+            breaker.answered()
+
+    def failed(self, endpoint: Endpoint, error: HoldfastError) -> None:
+        """A call to this broker failed: turn to the leader it named, or to the next one."""
+        breaker = self._breakers.get(endpoint)
+        if breaker is not None:
+            if _blames_broker(error) and not isinstance(error, NoLeaderError | StaleGroupError):
+                breaker.failed()
+            else:
+                breaker.answered()
+        hint = error.metadata.get("leader_address") or error.metadata.get("leader", "")
+        if isinstance(error, NoLeaderError) and hint in self._endpoints:
+            self._preferred = self._endpoints[hint]
+        elif self._preferred is endpoint and _blames_broker(error):
+            self._preferred = self.after(endpoint)
+
+    def after(self, endpoint: Endpoint) -> Endpoint:
+        """The next broker of the list, in turn."""
+        endpoints = self.endpoints
+        if not endpoints:
+            raise ClosedError("the client has been closed")
+        at = endpoints.index(endpoint) if endpoint in endpoints else -1
+        return endpoints[(at + 1) % len(endpoints)]
+
+    # -- the leader ----------------------------------------------------------------
+
+    async def leader(self, timeout: float) -> Endpoint:
+        """Find the leader, or a follower that forwards to it; callers of the same time share one search.
+
+        Raises:
+            NoLeaderError: nobody answers, or nobody knows of one.
+        """
+        if self._closed or not self._endpoints:
+            raise ClosedError("the client is not connected")
+        try:
+            leader = await self._search(self.endpoints, self._is_nearest_to_leader).result(timeout)
+        except DeadlineExceededError as error:
+            raise NoLeaderError(error.message) from None
+        return await self._or_follower(leader, min(_FOLLOWER_SECONDS, timeout))
+
+    async def leader_to_subscribe(self, timeout: float) -> Endpoint:
+        """Return the leader that serves other subscriptions, or else find it as ``leader`` does."""
+        if self.subscribed_at is not None and self.subscribed_at.leads:
+            return self.subscribed_at
+        return await self.leader(timeout)
+
+    async def _or_follower(self, leader: Endpoint, timeout: float) -> Endpoint:
+        """The leader, unless what is sent to it fails over and over: then a follower, which passes it on."""
+        breaker = self._breakers.get(leader)
+        if breaker is None or breaker.admits():  # None: it has left the cluster meanwhile
+            return leader
+        others = [other for other in self.endpoints if other is not leader and self._breakers[other].admits()]
+        if not others:
+            return leader
+        try:
+            return await self._search(others, self._knows_leader, instead_of=leader).result(timeout)
+        except DeadlineExceededError:
+            return leader
+
+    def _search(
+        self, endpoints: list[Endpoint], wanted: Condition, instead_of: Endpoint | None = None
+    ) -> BrokerSearch:
+        """Join the search that is under way, or begin one."""
+        search = self._searches.get(instead_of)
+        if search is None or search.over:
+            # The leader may not be reachable from here, behind a proxy for instance.
+            search = self._searches[instead_of] = BrokerSearch(
+                endpoints, wanted, self._learn, self.effects.jitter, fallback=self._knows_leader
+            )
+        search.ask(endpoints)
+        return search
+
+    async def newer_leader(self, than: int, *, besides: str = "") -> bool:
+        """Whether a broker has been elected in a term after this one.
+
+        One look at each broker serves all who ask at about the same time.
+
+        Args:
+            besides: the address of a broker that is not asked. A stream asks when its broker is silent: most
+                often that has too much to do, and status calls of all its clients would add to it. When it is
+                elected anew, it ends the streams of earlier terms itself. The others answer when there is
+                news, which a later call finds.
+        """
+        if not besides:
+            return await self._looks.shared(than)
+        return await self._elections.elected((one for one in self.endpoints if one.address != besides), than)
+
+    async def _leads_after(self, endpoint: Endpoint, than: int, wait: float = 0.0) -> bool:
+        """Ask a broker whether it leads in a later term; it may wait so many seconds for an election."""
+        request = cluster_pb2.GetStatusRequest(after_term=than, wait_ms=round(wait * 1000))
+        try:
+            status = await endpoint.unary(GET_STATUS, request, wait + _PROBE_SECONDS)
+        except (grpc.aio.AioRpcError, grpc.aio.UsageError):
+            return False
+        self._learn(status)
+        return status.role == cluster_pb2.ROLE_LEADER and status.term > than
+
+    async def _await_election(self, endpoint: Endpoint, than: int) -> bool:
+        return await self._leads_after(endpoint, than, _WATCH_SECONDS * (0.5 + self.effects.jitter() / 2))
+
+    async def _look_for_newer(self, than: int) -> bool:
+        looks = [asyncio.ensure_future(self._leads_after(endpoint, than)) for endpoint in self.endpoints]
+        try:
+            for look in asyncio.as_completed(looks):
+                if await look:
+                    return True
+            return False
+        finally:
+            await cancel(looks)
+
+    def _knows_leader(self, status: cluster_pb2.ClusterStatus) -> bool:
+        return bool(status.leader_id) and status.term >= self._term
+
+    def _is_nearest_to_leader(self, status: cluster_pb2.ClusterStatus) -> bool:
+        """Tell whether this broker leads, or follows a leader that is not to be looked for."""
+        if status.role == cluster_pb2.ROLE_LEADER:
+            return status.term >= self._term
+        hidden = not self._options.discover and status.leader_address not in self._endpoints
+        return hidden and self._knows_leader(status)
+
+    def _learn(self, status: cluster_pb2.ClusterStatus) -> list[Endpoint]:
+        """Note the term and its leader, and return the brokers that were not known yet."""
+        if status.term > self._term:
+            self._term = status.term
+            for endpoint in self._endpoints.values():
+                endpoint.leads = False
+            self.subscribed_at = None
+        if self._knows_leader(status) and status.leader_address in self._endpoints:
+            self._endpoints[status.leader_address].leads = True
+        if not self._options.discover or self._closed:
+            return []
+        addresses = [member.client_address for member in status.members] + [status.leader_address]
+        return [
+            self._endpoint(address) for address in addresses if address and address not in self._endpoints
+        ]
+
+    async def _follow_members(self) -> None:
+        """Know the members of now: those that the client began with may leave, or die, one by one."""
+        informed = True
+        while True:
+            await asyncio.sleep(self.effects.look_seconds * (0.75 + self.effects.jitter() / 2))
+            endpoint = self.any()
+            if endpoint.leads and informed:
+                endpoint = self.after(endpoint)  # a follower knows them as well, and has more time
+            informed = False
+            try:
+                status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), _TRY_SECONDS)
+            except grpc.aio.AioRpcError as failure:
+                self.failed(endpoint, await endpoint.explain(failure))
+                continue
+            self._learn(status)
+            if status.leader_id and status.term >= self._term:
+                informed = True
+                await self._forget_others(status)
+
+    async def _follow_files(self) -> None:
+        """Use certificates and tokens that are renewed on disk, from the next call on."""
+        while True:
+            await asyncio.sleep(_FILES_SECONDS)
+            self._credentials.renew()
+
+    async def _forget_others(self, status: cluster_pb2.ClusterStatus) -> None:
+        """Let go of brokers that have left the cluster."""
+        present = {member.client_address for member in status.members} | {status.leader_address, *self._seeds}
+        for address in self._endpoints.keys() - present:
+            endpoint = self._endpoints.pop(address)
+            self._breakers.pop(endpoint, None)
+            self._searches.pop(endpoint, None)
+            if self._preferred is endpoint:
+                self._preferred = None
+            await endpoint.close(_FAREWELL_SECONDS)
+
+    def _endpoint(self, address: str) -> Endpoint:
+        endpoint = self._endpoints.get(address)
+        if endpoint is None:
+            endpoint = Endpoint(address, self.effects.channel, self._credentials)
+            self._endpoints[address] = endpoint
+            self._breakers[endpoint] = CircuitBreaker(
+                self._options.breaker_failures, _loop_time, self.effects.jitter
+            )
+        return endpoint
+
+
+def _loop_time() -> float:
+    return asyncio.get_running_loop().time()
+
+
+def _blames_broker(error: HoldfastError) -> bool:
+    """Whether another broker may do better."""
+    return error.retriable and not isinstance(error, OverloadedError | StorageFullError)

@@ -1,0 +1,186 @@
+"""Clusters that a person has named: a file in the user's configuration folder. It names files of secrets."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any, Self
+
+from holdfast.client.transport.target import Target
+from holdfast.errors import ConfigurationError, InvalidArgumentError
+
+MAX_CONTEXTS = 1_000
+_MAX_BYTES = 4 << 20
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
+_KEPT = ("endpoints", "ca", "cert", "key", "token_file")
+
+
+@dataclass(slots=True)
+class Contexts:
+    """Clusters by name.
+
+    Attributes:
+        current: the one that is in use; empty: none.
+    """
+
+    current: str = ""
+    targets: dict[str, Target] = field(default_factory=dict)
+
+    @property
+    def current_target(self) -> Target:
+        """Of the context that is in use; an empty one when none is."""
+        return self.get(self.current) if self.current else Target()
+
+    def get(self, name: str) -> Target:
+        """A context's cluster.
+
+        Raises:
+            ConfigurationError: there is none of this name.
+        """
+        found = self.targets.get(name)
+        if found is None:
+            known = ", ".join(sorted(self.targets)[:20]) or "none yet"
+            raise ConfigurationError(
+                f"no context is called {name!r}; there are: {known} (`holdfast context add`)",
+                metadata={"field": "context"},
+            )
+        return found
+
+    def add(self, name: str, target: Target) -> None:
+        """Name a cluster, or name another one so.
+
+        Raises:
+            InvalidArgumentError: it is no name, or there are too many.
+        """
+        if _NAME.fullmatch(name) is None:
+            raise InvalidArgumentError(
+                f"{name[:80]!r} is no name of a context: 1 to 63 characters of A-Z a-z 0-9 . _ -, starting "
+                "with one of A-Z a-z 0-9"
+            )
+        if name not in self.targets and len(self.targets) >= MAX_CONTEXTS:
+            raise InvalidArgumentError(f"there are {MAX_CONTEXTS} contexts already: remove one first")
+        self.targets[name] = target
+
+    def remove(self, name: str) -> None:
+        """Forget a cluster.
+
+        Raises:
+            ConfigurationError: there is none of this name.
+        """
+        self.get(name)
+        del self.targets[name]
+        if self.current == name:
+            self.current = ""
+
+
+class ContextFile:
+    """Where contexts are kept, readable by the user alone."""
+
+    def __init__(self, path: Path | None) -> None:
+        self.path = path
+
+    @classmethod
+    def of(cls, environment: Mapping[str, str]) -> Self:
+        """The user's: under ``XDG_CONFIG_HOME``, else ``~/.config``."""
+        folder = Path(environment.get("XDG_CONFIG_HOME", ""))
+        if not folder.is_absolute():  # which the standard has everybody ignore
+            try:
+                folder = Path(environment.get("HOME") or Path.home()) / ".config"
+            except RuntimeError:  # a user without a home, as in some containers
+                return cls(None)
+        return cls(folder / "holdfast" / "contexts.json")
+
+    def read(self) -> Contexts:
+        """The contexts; none when there is no file.
+
+        Raises:
+            ConfigurationError: it cannot be read, or others may change it.
+        """
+        if self.path is None:
+            return Contexts()
+        try:
+            with self.path.open("rb") as file:
+                if os.fstat(file.fileno()).st_mode & 0o022:
+                    raise ConfigurationError(
+                        f"others may change {self.path}, and lead you to their brokers: chmod 600 {self.path}"
+                    )
+                content = file.read(_MAX_BYTES + 1)
+        except (FileNotFoundError, NotADirectoryError):
+            return Contexts()
+        except OSError as error:
+            raise ConfigurationError(f"contexts in {self.path}: {error.strerror or error}") from None
+        try:
+            return _parse(json.loads(content))
+        except (ValueError, TypeError, AttributeError, RecursionError):
+            raise ConfigurationError(
+                f"{self.path} is damaged: mend it, or remove it and add your contexts again"
+            ) from None
+
+    @contextmanager
+    def change(self) -> Iterator[Contexts]:
+        """Change the contexts: all that the block does, or nothing when it fails.
+
+        Raises:
+            ConfigurationError: as ``read``, or there is no place for the file.
+        """
+        if self.path is None:
+            raise ConfigurationError("this user has no home directory: set XDG_CONFIG_HOME to keep contexts")
+        try:
+            self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            with _locked(self.path.with_suffix(".lock")):
+                contexts = self.read()
+                yield contexts
+                self._write(contexts)
+        except OSError as error:
+            raise ConfigurationError(f"contexts in {self.path}: {error.strerror or error}") from None
+
+    def _write(self, contexts: Contexts) -> None:
+        assert self.path is not None
+        targets = {name: _to_json(target) for name, target in sorted(contexts.targets.items())}
+        text = json.dumps({"current": contexts.current, "contexts": targets}, indent=2)
+        place = self.path.resolve()  # a link leads to where somebody keeps their settings
+        number, staged = tempfile.mkstemp(prefix=".contexts-", dir=place.parent)  # for its owner alone
+        try:
+            with open(number, "w", encoding="utf-8") as file:
+                file.write(text + "\n")
+                file.flush()
+                os.fsync(file.fileno())
+            Path(staged).replace(place)
+        finally:
+            with suppress(FileNotFoundError):
+                Path(staged).unlink()
+
+
+@contextmanager
+def _locked(path: Path) -> Iterator[None]:
+    """Let one process at a time change the file."""
+    import fcntl  # noqa: PLC0415  (not there on Windows, where contexts can be read)
+
+    with path.open("w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield
+
+
+def _to_json(target: Target) -> dict[str, str]:
+    values = asdict(target)
+    return {name: str(values[name]) for name in _KEPT if values[name]}
+
+
+def _parse(content: Any) -> Contexts:
+    """
+    Raises:
+        ValueError, TypeError, AttributeError: it has another form.
+    """
+    found = Contexts(current=content.get("current", ""))
+    for name, values in content.get("contexts", {}).items():
+        known = {key: value for key, value in values.items() if key in _KEPT}
+        if not all(isinstance(value, str) for value in known.values()) or not known.get("endpoints"):
+            raise ValueError(name)
+        found.targets[name] = Target(**known)
+    return found

@@ -1,0 +1,62 @@
+"""Notices that a silent leader has been replaced, by status calls that the other brokers answer then."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+
+from holdfast.client.transport.endpoint import Endpoint
+from holdfast.client.transport.single_flight import FRESH_SECONDS
+
+#: The caller that begins a call waits so long for its answer; later callers find it.
+_ANSWER_SECONDS = 0.1
+
+
+class ElectionWatch:
+    """Keeps one waiting call at each broker for all silent streams of a client.
+
+    Most often a leader is silent because it has nothing to say, or too much to do. Clients that asked again
+    and again would then keep its followers from replicating.
+
+    Args:
+        ask: tells whether a broker leads in a term after the given one. It may wait until there is news.
+    """
+
+    def __init__(self, ask: Callable[[Endpoint, int], Awaitable[bool]]) -> None:
+        self._ask = ask
+        self._calls: dict[tuple[Endpoint, int], asyncio.Task[None]] = {}
+        #: By address: the highest term after which a broker is known to have been elected.
+        self._elected_after: dict[str, int] = {}
+
+    async def elected(self, endpoints: Iterable[Endpoint], than: int) -> bool:
+        """Tell whether one of these brokers is known to have been elected in a term after this one."""
+        endpoints = list(endpoints)
+        new = [endpoint for endpoint in endpoints if (endpoint, than) not in self._calls]
+        if new and not self._is_known(endpoints, than):
+            for endpoint in new:
+                self._calls[endpoint, than] = asyncio.create_task(self._call(endpoint, than))
+            calls = [self._calls[endpoint, than] for endpoint in new]
+            await asyncio.wait(calls, timeout=_ANSWER_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+        return self._is_known(endpoints, than)
+
+    @property
+    def calls(self) -> list[asyncio.Task[None]]:
+        """List the calls under way, for the client to end them."""
+        return list(self._calls.values())
+
+    def _is_known(self, endpoints: list[Endpoint], than: int) -> bool:
+        return any(self._elected_after.get(endpoint.address, -1) >= than for endpoint in endpoints)
+
+    async def _call(self, endpoint: Endpoint, than: int) -> None:
+        now = asyncio.get_running_loop().time
+        began = now()
+        try:
+            if await self._ask(endpoint, than):
+                self._elected_after[endpoint.address] = max(
+                    than, self._elected_after.get(endpoint.address, 0)
+                )
+            else:
+                # A broker that is away, or of an earlier release, answers at once.
+                await asyncio.sleep(began + FRESH_SECONDS - now())
+        finally:
+            del self._calls[endpoint, than]

@@ -1,0 +1,218 @@
+"""One broker as a client sees it: the calls of the wire contract, and the channel they go over."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Generic, TypeVar
+from weakref import WeakKeyDictionary
+
+import grpc
+from google.protobuf.message import Message
+
+from holdfast.client.process.forking import FORKS
+from holdfast.client.transport.credentials import Credentials
+from holdfast.client.transport.failures import from_rpc
+from holdfast.client.transport.link import Channel, Link
+from holdfast.client.transport.stored import ReplayMessage, parse_replay
+from holdfast.client.transport.trust import TrustCheck, explain_refusal, is_about_trust
+from holdfast.errors import HoldfastError, UnauthenticatedError, UnavailableError
+from holdfast.v1 import bus_pb2, cluster_pb2, topics_pb2
+
+#: Why a call failed by nobody's fault.
+_FORKS = "the connection was given up for a moment, for the process forks"
+_RENEWED = "the certificate or the token has been renewed"
+
+_Request = TypeVar("_Request", bound=Message)
+_Response = TypeVar("_Response", bound=Message)
+
+
+class Method(Generic[_Request, _Response]):
+    """A call of the wire contract that takes one request."""
+
+    def __init__(self, service: str, name: str, response: type[_Response]) -> None:
+        self.path = f"/holdfast.v1.{service}/{name}"
+        self.response = response
+
+
+GET_STATUS: Method[cluster_pb2.GetStatusRequest, cluster_pb2.ClusterStatus] = Method(
+    "Cluster", "GetStatus", cluster_pb2.ClusterStatus
+)
+GET_DIGEST: Method[cluster_pb2.GetDigestRequest, cluster_pb2.GetDigestResponse] = Method(
+    "Cluster", "GetDigest", cluster_pb2.GetDigestResponse
+)
+CREATE_TOPIC: Method[topics_pb2.CreateTopicRequest, topics_pb2.Topic] = Method(
+    "Topics", "CreateTopic", topics_pb2.Topic
+)
+GET_TOPIC: Method[topics_pb2.GetTopicRequest, topics_pb2.Topic] = Method(
+    "Topics", "GetTopic", topics_pb2.Topic
+)
+LIST_TOPICS: Method[topics_pb2.ListTopicsRequest, topics_pb2.ListTopicsResponse] = Method(
+    "Topics", "ListTopics", topics_pb2.ListTopicsResponse
+)
+UPDATE_TOPIC: Method[topics_pb2.UpdateTopicRequest, topics_pb2.Topic] = Method(
+    "Topics", "UpdateTopic", topics_pb2.Topic
+)
+PUBLISH: Method[bus_pb2.PublishRequest, bus_pb2.PublishResponse] = Method(
+    "EventBus", "Publish", bus_pb2.PublishResponse
+)
+DELETE_TOPIC: Method[topics_pb2.DeleteTopicRequest, topics_pb2.DeleteTopicResponse] = Method(
+    "Topics", "DeleteTopic", topics_pb2.DeleteTopicResponse
+)
+
+
+class Endpoint:
+    """One broker's client address and the way to it."""
+
+    def __init__(
+        self,
+        address: str,
+        connect: Callable[[str, grpc.ChannelCredentials | None], grpc.aio.Channel],
+        credentials: Credentials,
+    ) -> None:
+        self.address = address
+        self._credentials = credentials
+        #: It leads to a leader that may be of release 0.1; see ``first_protocol.py``.
+        self.first_protocol = False
+        #: It leads in the highest term that a broker has named.
+        self.leads = False
+        self._trust = TrustCheck(address, credentials)
+        self._link = Link(partial(connect, address), credentials)
+        #: Which version of the credentials streams were begun with.
+        self._streams: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
+        self._closed = False
+
+    async def disconnect(self, grace: float | None = None) -> None:
+        """Cut off all calls, after seconds of grace, and keep nothing of gRPC's until the next one."""
+        await self._link.close(grace)
+
+    async def close(self, grace: float | None = None) -> None:
+        """End it. It may be remembered for long, by an error for instance, but keeps nothing of gRPC's."""
+        self._closed = True
+        await self.disconnect(grace)
+
+    async def unary(
+        self, method: Method[_Request, _Response], request: _Request, timeout: float
+    ) -> _Response:
+        """One try.
+
+        Raises:
+            grpc.aio.AioRpcError: it failed.
+        """
+        if FORKS.under_way:
+            raise _unavailable(_FORKS)
+        channel = self._channel()
+        call = channel.unary.get(method.path)
+        if call is None:
+            call = channel.unary[method.path] = channel.grpc.unary_unary(
+                method.path,
+                request_serializer=type(request).SerializeToString,
+                response_deserializer=method.response.FromString,
+            )
+        version = self._credentials.version
+        channel.calls += 1
+        try:
+            response: _Response = await call(request, timeout=timeout, **self._credentials.call_options)
+        except asyncio.CancelledError:
+            task = asyncio.current_task()
+            if self._closed or task is None or task.cancelling():
+                raise
+            raise _unavailable(_FORKS) from None
+        except grpc.aio.AioRpcError as failure:
+            if failure.code() is grpc.StatusCode.UNAUTHENTICATED and self._renewed_since(version):
+                raise _unavailable(_RENEWED) from None
+            raise
+        finally:
+            self._link.ended(channel)
+        return response
+
+    def stream(
+        self, method: Method[_Request, _Response], request: _Request
+    ) -> grpc.aio.UnaryStreamCall[_Request, _Response]:
+        """A call that is answered by a stream; one try."""
+        write, read = type(request).SerializeToString, method.response.FromString
+        stream: grpc.aio.UnaryStreamCall[_Request, _Response] = self._begin(
+            "unary_stream", method.path, write, read, request
+        )
+        return stream
+
+    def publish_stream(self) -> grpc.aio.StreamStreamCall[bytes, bus_pb2.PublishStreamResponse]:
+        path, read = "/holdfast.v1.EventBus/PublishStream", bus_pb2.PublishStreamResponse.FromString
+        stream: grpc.aio.StreamStreamCall[bytes, bus_pb2.PublishStreamResponse] = self._begin(
+            "stream_stream", path, None, read
+        )
+        return stream
+
+    def replay(
+        self, request: bus_pb2.ReplayRequest
+    ) -> grpc.aio.UnaryStreamCall[bus_pb2.ReplayRequest, ReplayMessage]:
+        path, write = "/holdfast.v1.EventBus/Replay", bus_pb2.ReplayRequest.SerializeToString
+        stream: grpc.aio.UnaryStreamCall[bus_pb2.ReplayRequest, ReplayMessage] = self._begin(
+            "unary_stream", path, write, parse_replay, request
+        )
+        return stream
+
+    def subscribe(
+        self,
+    ) -> grpc.aio.StreamStreamCall[bus_pb2.SubscribeRequest, bus_pb2.SubscribeResponse]:
+        path, write = "/holdfast.v1.EventBus/Subscribe", bus_pb2.SubscribeRequest.SerializeToString
+        stream: grpc.aio.StreamStreamCall[bus_pb2.SubscribeRequest, bus_pb2.SubscribeResponse] = self._begin(
+            "stream_stream", path, write, bus_pb2.SubscribeResponse.FromString
+        )
+        return stream
+
+    def is_outdated(self, stream: Any) -> bool:
+        """Whether the stream was begun with certificates or a token that have been renewed since."""
+        return self._streams.get(stream, self._credentials.version) != self._credentials.version
+
+    async def explain(self, failure: grpc.aio.AioRpcError, stream: Any = None) -> HoldfastError:
+        """The typed error of a failed call.
+
+        It is retriable when the call was begun with a certificate or token that has been renewed since. When
+        the two sides do not trust each other, it says why.
+
+        Args:
+            stream: the call, unless it was unary.
+        """
+        error = from_rpc(failure, self.address)
+        version = self._credentials.version if stream is None else self._streams.get(stream, 0)
+        if isinstance(error, UnauthenticatedError) and self._renewed_since(version):
+            return UnavailableError(_RENEWED, metadata={"address": self.address})
+        if isinstance(error, UnavailableError) and is_about_trust(failure.details() or ""):
+            self._credentials.renew()
+            if fault := await self._trust.fault():
+                text = f"broker {self.address}: {fault}"
+                return UnavailableError(text, metadata={"address": self.address, "fault": "tls"})
+        return explain_refusal(error, self.address, self._credentials)
+
+    def _channel(self) -> Channel:
+        """
+        Raises:
+            grpc.aio.UsageError: it has been closed.
+        """
+        if self._closed:
+            raise grpc.aio.UsageError("Channel is closed.")
+        return self._link.channel()
+
+    def _begin(self, kind: str, path: str, write: Any, read: Any, *request: Any) -> Any:
+        channel = self._channel()
+        method = getattr(channel.grpc, kind)(path, request_serializer=write, response_deserializer=read)
+        call = method(*request, **self._credentials.call_options)
+        if self._credentials.follows_files:
+            self._link.carry(channel, call)
+            self._streams[call] = self._credentials.version
+        return call
+
+    def _renewed_since(self, version: int) -> bool:
+        """Whether the files have other certificates or another token by now."""
+        self._credentials.renew()
+        return self._credentials.version != version
+
+    def __repr__(self) -> str:
+        return f"Endpoint({self.address})"
+
+
+def _unavailable(text: str) -> grpc.aio.AioRpcError:
+    nothing = grpc.aio.Metadata()
+    return grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, nothing, nothing, text, None)

@@ -1,0 +1,96 @@
+"""Which cluster a program or a command speaks to, and what it shows there."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
+from typing import Any
+
+from holdfast.local_addresses import LOCAL
+
+#: The ports for TLS beside a broker's plain one, by custom: for tokens, and for certificates.
+TOKEN_PORT, CERTIFICATE_PORT = 2, 3
+
+FileName = str | os.PathLike[str]
+
+_IDENTITY = ("cert", "key", "token", "token_file")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Target:
+    """Addresses, authority and identity, as far as they are known.
+
+    Attributes:
+        endpoints: ``host:port``, several with commas or as a sequence.
+    """
+
+    endpoints: str | Sequence[str] | None = None
+    ca: FileName | None = None
+    cert: FileName | None = None
+    key: FileName | None = None
+    token: str | None = field(default=None, repr=False)
+    token_file: FileName | None = None
+
+    @property
+    def security(self) -> dict[str, Any]:
+        """The options of ``connect`` that say how to trust and what to show."""
+        return {name: getattr(self, name) for name in ("ca", *_IDENTITY)}
+
+    def completed_by(self, other: Target) -> Target:
+        """Take what is missing from another one; a certificate or a token as a whole."""
+        missing = [name for name in ("endpoints", "ca") if getattr(self, name) is None]
+        if all(getattr(self, name) is None for name in _IDENTITY):
+            missing += _IDENTITY
+        return replace(self, **{name: getattr(other, name) for name in missing})
+
+    def or_local(self) -> Target:
+        """The brokers of this machine, unless there is an address."""
+        if self.endpoints is not None:
+            return self
+        above = CERTIFICATE_PORT if self.cert else TOKEN_PORT if any(self.security.values()) else 0
+        addresses = [address.rpartition(":") for address in LOCAL]
+        return replace(self, endpoints=[f"{host}:{int(port) + above}" for host, _, port in addresses])
+
+
+#: No address, and nothing to show.
+PLAIN = Target()
+
+
+def from_environment(environment: Mapping[str, str]) -> Target:
+    """What ``HOLDFAST_ENDPOINTS``, ``HOLDFAST_CA`` and so on say; empty ones say nothing."""
+    names = [each.name for each in fields(Target)]
+    return Target(
+        **{name: environment[_variable(name)] for name in names if environment.get(_variable(name))}
+    )
+
+
+def find(given: Target, context: str | None, environment: Mapping[str, str]) -> Target:
+    """Complete what was given: by the environment, a context, or the brokers of this machine.
+
+    Args:
+        context: the name of one; None: that of ``HOLDFAST_CONTEXT`` or, where no address is known, the one
+            that is in use. Empty: take nothing but what was given.
+
+    Raises:
+        ConfigurationError: there is no such context, or contexts cannot be read.
+    """
+    if context == "":
+        return given
+    # Most programs name their cluster, and need not know of contexts.
+    from holdfast.client.transport.contexts import ContextFile  # noqa: PLC0415
+
+    file = ContextFile.of(environment)
+    around = from_environment(environment)
+    if context is not None:
+        return given.completed_by(file.read().get(context)).completed_by(around)
+    found = given.completed_by(around)
+    if named := environment.get(_variable("context")):
+        return found.completed_by(file.read().get(named))
+    if found.endpoints is None:
+        found = found.completed_by(file.read().current_target)
+    return found.or_local()
+
+
+def _variable(name: str) -> str:
+    return f"HOLDFAST_{name.upper()}"

@@ -1,0 +1,1 @@
+"""Forwards calls from a follower to the leader."""

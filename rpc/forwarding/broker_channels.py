@@ -1,0 +1,101 @@
+"""Channels to the client ports of other brokers: plain, or with this broker's certificate."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from inspect import isawaitable
+from weakref import WeakKeyDictionary
+
+import grpc
+
+from holdfast.rpc.node.caller import Port, at_port
+from holdfast.rpc.node.certificates import Certificates, Files, dns_names
+from holdfast.rpc.settings import Address
+
+#: Makes a channel to the client address of a broker.
+ChannelFactory = Callable[[str], grpc.aio.Channel | Awaitable[grpc.aio.Channel]]
+
+_MAX_MESSAGE = 64 << 20
+_OPTIONS = (
+    ("grpc.max_receive_message_length", _MAX_MESSAGE),
+    ("grpc.max_send_message_length", _MAX_MESSAGE),
+    ("grpc.keepalive_time_ms", 15_000),
+    ("grpc.keepalive_timeout_ms", 5_000),
+    ("grpc.http2.ping_timeout_ms", 15_000),
+    ("grpc.use_local_subchannel_pool", 1),
+    # Brokers are inside: a proxy for the internet does not know them.
+    ("grpc.enable_http_proxy", 0),
+    # Another address of the leader's name is found within a second, not within gRPC's thirty.
+    ("grpc.dns_min_time_between_resolutions_ms", 1000),
+)
+#: How long a broker may take to accept a connection at its port for certificates, and how long it is taken
+#: for one that has none, seconds.
+_ACCEPT_S = 1.0
+_PLAIN_S = 10.0
+
+
+def insecure_channel(address: str) -> grpc.aio.Channel:
+    """A plain-text channel to another broker."""
+    return grpc.aio.insecure_channel(address, options=_OPTIONS)
+
+
+async def open_channel(connect: ChannelFactory, address: str) -> grpc.aio.Channel:
+    """Have a channel made."""
+    made = connect(address)
+    return await made if isawaitable(made) else made
+
+
+class SecureChannels:
+    """Makes channels with this broker's certificate; plain ones to brokers that have none yet.
+
+    Args:
+        only: never make plain ones.
+        name_of: gives the name that the certificate of the broker at an address has; None: not known.
+    """
+
+    def __init__(
+        self, certificates: Certificates, name_of: Callable[[str], str | None], *, only: bool = False
+    ) -> None:
+        self._certificates = certificates
+        self._name_of = name_of
+        self._only = only
+        #: The files that a channel was made with, or until when a plain one may be used.
+        self._made: WeakKeyDictionary[grpc.aio.Channel, Files | float] = WeakKeyDictionary()
+
+    async def __call__(self, address: str) -> grpc.aio.Channel:
+        """Make a channel to the broker whose port for plain text is at this address."""
+        secure = at_port(address, Port.CERTIFICATE)
+        if not self._only and not await _accepts(Address.parse(secure)):
+            channel = insecure_channel(address)
+            self._made[channel] = asyncio.get_running_loop().time() + _PLAIN_S
+            return channel
+        files = self._certificates.current()
+        options: tuple[tuple[str, int | str], ...] = _OPTIONS
+        name = self._name_of(address)
+        # Certificates from elsewhere may have the broker's name as their common name alone, which counts for
+        # nobody who connects. The host is checked then.
+        if name is not None and self._certificates.name in dns_names(files.cert):
+            options = (*options, ("grpc.ssl_target_name_override", name))
+        credentials = grpc.ssl_channel_credentials(files.ca, files.key, files.cert)
+        channel = grpc.aio.secure_channel(secure, credentials, options=options)
+        self._made[channel] = files
+        return channel
+
+    def fits(self, channel: grpc.aio.Channel) -> bool:
+        """Whether a channel is as it would be made now."""
+        made = self._made.get(channel)
+        if isinstance(made, float):
+            return asyncio.get_running_loop().time() < made
+        return made is self._certificates.current()
+
+
+async def _accepts(address: Address) -> bool:
+    """Whether somebody listens there."""
+    try:
+        async with asyncio.timeout(_ACCEPT_S):
+            _, writer = await asyncio.open_connection(address.host, address.port)
+    except (OSError, TimeoutError):
+        return False
+    writer.close()
+    return True

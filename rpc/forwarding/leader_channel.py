@@ -1,0 +1,151 @@
+"""One channel to whichever broker leads, and the calls on it that are passed on."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import grpc
+
+from holdfast.cluster.results import Progress
+from holdfast.errors import NoLeaderError
+from holdfast.rpc.access.identify import FORWARDED
+from holdfast.rpc.forwarding.broker_channels import (
+    ChannelFactory,
+    SecureChannels,
+    insecure_channel,
+    open_channel,
+)
+from holdfast.rpc.node.handlers import Context
+from holdfast.rpc.node.topology import Topology
+
+_DETAILS_KEY = "grpc-status-details-bin"
+
+
+class RemoteStatusError(Exception):
+    """The leader ended the call with a Holdfast status, to be passed on as it is."""
+
+    def __init__(self, error: grpc.aio.AioRpcError, details: bytes) -> None:
+        super().__init__(error.details())
+        self.code = error.code()
+        self.text = error.details() or ""
+        self.details = details
+
+    async def pass_on(self, context: Context) -> None:
+        """End the client's call the way the leader ended ours."""
+        await context.abort(self.code, self.text, ((_DETAILS_KEY, self.details),))
+
+
+class LeaderChannel:
+    """The channel to the present leader, made when it is first needed, and the calls that go through it.
+
+    Args:
+        connect: makes a channel to a client address.
+    """
+
+    def __init__(self, connect: ChannelFactory = insecure_channel) -> None:
+        self._connect = connect
+        self._channel: grpc.aio.Channel | None = None
+        self._address = ""
+        self._making = asyncio.Lock()
+        #: Call -> address of the leader it goes to, and the channel.
+        self._calls: dict[Any, tuple[str, grpc.aio.Channel | None]] = {}
+        #: Channels of earlier certificates, whose last calls are under way.
+        self._retired: set[grpc.aio.Channel] = set()
+        self._closing: set[asyncio.Task[None]] = set()
+
+    @property
+    def active(self) -> int:
+        """Calls under way."""
+        return len(self._calls)
+
+    async def to(self, address: str) -> grpc.aio.Channel:
+        """The channel to this leader; one to another is closed."""
+        async with self._making:
+            old = self._channel
+            if old is not None and self._address == address:
+                if not isinstance(self._connect, SecureChannels) or self._connect.fits(old):
+                    return old
+                self._retired.add(old)
+            elif old is not None:
+                self._close(old, 1.0)
+            self._channel = None
+            self._channel = channel = await open_channel(self._connect, address)
+            self._address = address
+            self._close_retired()
+            return channel
+
+    def add(self, call: Any, address: str) -> None:
+        """A call goes to the leader at this address, through the channel that ``to`` has just given."""
+        self._calls[call] = address, self._channel
+
+    def given_up(self, call: Any) -> bool:
+        """Whether ``leader_is`` ended the call."""
+        return call not in self._calls
+
+    def end(self, call: Any) -> None:
+        """The call is over."""
+        self._calls.pop(call, None)
+        call.cancel()
+        if self._retired:
+            self._close_retired()
+
+    def leader_is(self, address: str | None) -> None:
+        """Another leader is known: end the calls that go to the old one."""
+        for call, (there, _) in list(self._calls.items()):
+            if there != address:
+                del self._calls[call]
+                call.cancel()
+
+    async def close(self) -> None:
+        self.leader_is(None)
+        self._close_retired()
+        if self._channel is not None:
+            channel, self._channel = self._channel, None
+            await channel.close(None)
+        if self._closing:
+            await asyncio.gather(*self._closing)
+
+    def _close_retired(self) -> None:
+        for channel in self._retired.difference([channel for _, channel in self._calls.values()]):
+            self._retired.discard(channel)
+            self._close(channel, None)
+
+    def _close(self, channel: grpc.aio.Channel, grace: float | None) -> None:
+        task = asyncio.ensure_future(channel.close(grace))
+        self._closing.add(task)
+        task.add_done_callback(self._closing.discard)
+
+
+def leader_address(progress: Progress, topology: Topology, context: Context) -> str:
+    """Where the leader takes calls; not asked on the leader.
+
+    Raises:
+        NoLeaderError: none is known, or the node that passed the call on took this one for it.
+    """
+    leader = progress.leader_id
+    if leader is None or leader == topology.node_id:
+        raise NoLeaderError("no leader is known; try again")
+    address = topology.client_address(leader)
+    forwarded = any(key == FORWARDED for key, _ in context.invocation_metadata() or ())
+    if address is None or forwarded:
+        raise moved(leader, address)
+    return address
+
+
+def moved(leader: str | None, address: str | None) -> NoLeaderError:
+    """This node does not lead, or no longer."""
+    facts = {} if leader is None else {"leader": leader}
+    if address is not None:
+        facts["leader_address"] = address
+    where = "" if leader is None else f"; the leader is {leader}"
+    return NoLeaderError(f"this node does not lead{where}; call it there", metadata=facts)
+
+
+def status_details(error: grpc.aio.AioRpcError) -> bytes | None:
+    """What a Holdfast status says beyond code and text; None: the status is gRPC's own."""
+    pairs: Any = error.trailing_metadata() or ()
+    for key, value in pairs:
+        if key == _DETAILS_KEY:
+            return value if isinstance(value, bytes) else value.encode("latin-1")
+    return None

@@ -1,0 +1,1 @@
+"""Runs a broker's background work."""

@@ -1,0 +1,147 @@
+"""What a leader does from time to time: propose retention, expiry and sweeps.
+
+What to forget is decided by pure functions in ``cluster.state.retention``;
+replicas forget the same because it travels through the log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from holdfast.cluster.commands import encode_op
+from holdfast.cluster.ports import Clock
+from holdfast.cluster.results import Role
+from holdfast.cluster.state.retention import plan_expiry, plan_mark_expiry, plan_trims
+from holdfast.cluster.state.sweep import plan_sweep
+from holdfast.errors import HoldfastError
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.storage.port import Store
+from holdfast.v1 import log_pb2
+
+logger = logging.getLogger("holdfast.rpc.leader_jobs")
+
+_TIMEOUT_S = 10.0
+#: Operations that trim, that forget marks and that sweep, in one go each; what is left waits for the next
+#: interval.
+_MAX_STEPS = 1_024
+#: Trims of one look at all partitions.
+_PLANNED = 256
+#: After a step the engine has at least as long for others, up to this.
+_MAX_REST_S = 0.05
+
+
+class LeaderJobs:
+    """Runs on every node, acts on the leader.
+
+    Args:
+        interval_s: seconds between looks.
+        producer_idle_s: idempotence state of producers idle this long is dropped.
+    """
+
+    def __init__(
+        self, store: Store, bridge: EngineBridge, clock: Clock, *, interval_s: float, producer_idle_s: float
+    ) -> None:
+        self._store = store
+        self._bridge = bridge
+        self._clock = clock
+        self._interval_s = interval_s
+        self._producer_idle_us = int(producer_idle_s * 1_000_000)
+        self._after = (0, 0)
+        self._swept = b""
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        self._task = asyncio.create_task(self._run(), name="holdfast-leader-jobs")
+
+    async def close(self) -> None:
+        """Stop; what was proposed goes on."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
+
+    async def _run(self) -> None:
+        while True:
+            await asyncio.sleep(self._interval_s)
+            try:
+                await self.run_once()
+            except HoldfastError as error:
+                # Leadership may have moved, or the disk be full: the next look tries again.
+                logger.debug("retention was put off: %s", error)
+            except Exception:
+                logger.exception("retention failed, and is tried again; please report this traceback")
+
+    async def run_once(self) -> int:
+        """One look at everything; how many operations were proposed.
+
+        Raises:
+            HoldfastError: a proposal failed.
+        """
+        proposed = 0
+        while proposed < _MAX_STEPS:
+            if self._bridge.progress.role is not Role.LEADER:
+                return proposed
+            # A plan looks at every partition: not on the event loop.
+            ops = await asyncio.to_thread(self._plan_trims)
+            if not ops:
+                break
+            for op in ops:
+                # One that fails is not to hold up those behind it.
+                self._after = (op.trim.topic_id, op.trim.partition)
+                await self._propose(op)
+            proposed += len(ops)
+        expiry = await asyncio.to_thread(self._plan_expiry)
+        if expiry is not None and self._bridge.progress.role is Role.LEADER:
+            await self._propose(expiry)
+            proposed += 1
+        return proposed + await self._expire_marks() + await self._sweep()
+
+    async def _expire_marks(self) -> int:
+        proposed = 0
+        while proposed < _MAX_STEPS:
+            ops = await asyncio.to_thread(self._plan_mark_expiry)
+            if not ops or self._bridge.progress.role is not Role.LEADER:
+                break
+            for op in ops:
+                await self._propose(op)
+            proposed += len(ops)
+        return proposed
+
+    async def _sweep(self) -> int:
+        """Delete what groups keep of topics that are gone."""
+        op, self._swept = await asyncio.to_thread(self._plan_sweep)
+        proposed = 0
+        while op is not None and proposed < _MAX_STEPS and self._bridge.progress.role is Role.LEADER:
+            result = await self._propose(op)
+            proposed += 1
+            if not result.more:
+                break
+        return proposed
+
+    async def _propose(self, op: log_pb2.Op) -> log_pb2.OpResult:
+        """Have a step done, and leave the engine to others for as long as that took.
+
+        A step deletes hundreds of rows, which takes milliseconds. Of several at a time the log would make
+        one entry, and every publish would wait for all of them.
+        """
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        result, _ = await self._bridge.submit(encode_op(op), _TIMEOUT_S)
+        await asyncio.sleep(min(loop.time() - began, _MAX_REST_S))
+        return result
+
+    def _plan_trims(self) -> list[log_pb2.Op]:
+        with self._store.read() as reader:
+            return plan_trims(reader, self._clock.wall_us(), after=self._after, max_ops=_PLANNED)
+
+    def _plan_mark_expiry(self) -> list[log_pb2.Op]:
+        with self._store.read() as reader:
+            return plan_mark_expiry(reader, self._clock.wall_us())
+
+    def _plan_sweep(self) -> tuple[log_pb2.Op | None, bytes]:
+        with self._store.read() as reader:
+            return plan_sweep(reader, self._swept)
+
+    def _plan_expiry(self) -> log_pb2.Op | None:
+        with self._store.read() as reader:
+            return plan_expiry(reader, self._clock.wall_us(), idle_us=self._producer_idle_us)

@@ -1,0 +1,217 @@
+"""This broker's certificate, its key, and the authorities it trusts, from files that may change."""
+
+from __future__ import annotations
+
+import logging
+import os
+import threading
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from functools import lru_cache
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from holdfast.certificates.checks import look_at
+from holdfast.errors import ConfigurationError
+from holdfast.rpc.settings import Settings, Tls
+
+logger = logging.getLogger("holdfast.rpc.certificates")
+
+#: For so long before a certificate ends the log says so, once a day.
+_SOON = timedelta(days=14)
+_DAY_S = 24 * 3600.0
+#: Files that are replaced one after the other do not fit for a moment: that is said when it lasts.
+_PATIENCE_S = 10.0
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Files:
+    """What the files hold, in PEM; with the certificate comes what leads from it to an authority."""
+
+    cert: bytes
+    key: bytes = field(repr=False)
+    ca: bytes
+    expires_at: datetime
+
+
+class Certificates:
+    """The files that ``tls`` names. From any thread.
+
+    Args:
+        tls: with all three files.
+        node_id: whose certificate it is.
+
+    Raises:
+        ConfigurationError: they cannot be used; it names the file and the cause.
+    """
+
+    def __init__(self, tls: Tls, node_id: str) -> None:
+        self._tls = tls
+        self._node_id = node_id
+        #: Of this broker in its certificate.
+        self.name = broker_name(tls, node_id)
+        self._lock = threading.Lock()
+        #: The files as they were when they were read last.
+        self._read = self._stamps()
+        self._files = read(tls, node_id)
+        #: Why the files cannot be used as they are now; since when, and whether it was said.
+        self._error: ConfigurationError | None = None
+        self._error_since: float | None = None
+        self._error_said = False
+        self._end_said_at: float | None = None
+
+    @classmethod
+    def of(cls, settings: Settings) -> Certificates | None:
+        """Read the files that settings name; None: they name none.
+
+        Raises:
+            ConfigurationError: see the class.
+        """
+        return cls(settings.tls, settings.node_id) if settings.tls.cert else None
+
+    def current(self) -> Files:
+        """Give what the files hold, or held before they were changed into something that cannot be used."""
+        if self._stamps() != self._read:
+            with self._lock:
+                self._read_again()
+        return self._files
+
+    def look(self, now: float) -> None:
+        """Say in the log that new files cannot be used, and that the certificate ends soon.
+
+        Args:
+            now: in seconds of a clock that never goes back; asked from time to time.
+        """
+        files = self.current()
+        ends = _time(files.expires_at)
+        facts = {"expires_at": files.expires_at.isoformat()}
+        error = self._error
+        if error is None:
+            self._error_since, self._error_said = None, False
+        elif self._error_since is None:
+            self._error_since = now
+        elif not self._error_said and now - self._error_since >= _PATIENCE_S:
+            self._error_said = True
+            logger.warning("%s; the broker keeps the certificate it has, until %s", error, ends, extra=facts)
+        if files.expires_at - datetime.now(UTC) > _SOON:
+            return
+        if self._end_said_at is None or now - self._end_said_at >= _DAY_S:
+            self._end_said_at = now
+            logger.warning("this broker's certificate ends at %s: renew it", ends, extra=facts)
+
+    def _read_again(self) -> None:
+        stamps = self._stamps()
+        if stamps == self._read:
+            return
+        self._read = stamps
+        try:
+            self._files = files = read(self._tls, self._node_id)
+        except ConfigurationError as error:
+            self._error = error
+            return
+        except Exception as error:  # noqa: BLE001  (of a certificate like no other; connections go on)
+            self._error = _bad("tls.cert", self._tls.cert, f"it cannot be read: {error!r}")
+            return
+        self._error = None
+        facts = {"expires_at": files.expires_at.isoformat()}
+        logger.info("the certificate was renewed, until %s", _time(files.expires_at), extra=facts)
+
+    def _stamps(self) -> tuple[object, ...]:
+        return tuple(_stamp(path) for path in (self._tls.cert, self._tls.key, self._tls.ca))
+
+
+def read(tls: Tls, node_id: str) -> Files:
+    """Read and check the files.
+
+    Raises:
+        ConfigurationError: they cannot be used; it names the file and the cause.
+    """
+    cert, key, ca = _content("tls.cert", tls.cert), _content("tls.key", tls.key), _content("tls.ca", tls.ca)
+    try:
+        looked = look_at(Path(tls.cert), Path(tls.key), Path(tls.ca), datetime.now(UTC))
+    except (OSError, ValueError) as error:
+        raise _bad("tls.cert", tls.cert, str(error)) from None
+    if looked.faults:
+        raise _bad("tls.cert", tls.cert, "; ".join(looked.faults))
+    own = x509.load_pem_x509_certificates(cert)[0]
+    name, names = broker_name(tls, node_id), names_of(own)
+    if name not in names:
+        has = ", ".join(sorted(names)) or "no name"
+        raise _bad("tls.cert", tls.cert, f"it is for {has}, and tls.broker_name asks for {name}")
+    for usage, why in (
+        (ExtendedKeyUsageOID.SERVER_AUTH, "serverAuth, so clients refuse it"),
+        (ExtendedKeyUsageOID.CLIENT_AUTH, "clientAuth, so other brokers refuse it"),
+    ):
+        if not _has_usage(own, usage):
+            raise _bad("tls.cert", tls.cert, f"it lacks the extended key usage {why}")
+    return Files(cert, key, ca, looked.ends)
+
+
+def broker_name(tls: Tls, node_id: str) -> str:
+    """Give the name that a broker's certificate has."""
+    return tls.broker_name.replace("{node}", node_id)
+
+
+def names_of(certificate: x509.Certificate) -> frozenset[str]:
+    """Give the common name and the DNS names of a certificate."""
+    common = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    return frozenset((*(str(each.value) for each in common), *_dns_names(certificate)))
+
+
+@lru_cache(maxsize=16)
+def dns_names(pem: bytes) -> frozenset[str]:
+    """Give the DNS names of a certificate."""
+    return frozenset(_dns_names(x509.load_pem_x509_certificate(pem)))
+
+
+def _dns_names(certificate: x509.Certificate) -> list[str]:
+    try:
+        found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+    except x509.ExtensionNotFound:
+        return []
+    return found.value.get_values_for_type(x509.DNSName)
+
+
+@lru_cache(maxsize=1024)
+def broker_names(pem: bytes) -> frozenset[str]:
+    """Give the names under which a peer's certificate may speak for a broker; none: it is a client's."""
+    try:
+        certificate = x509.load_pem_x509_certificate(pem)
+        is_server = _has_usage(certificate, ExtendedKeyUsageOID.SERVER_AUTH)
+        return names_of(certificate) if is_server else frozenset()
+    except (ValueError, UnsupportedAlgorithm):
+        return frozenset()
+
+
+def _has_usage(certificate: x509.Certificate, usage: x509.ObjectIdentifier) -> bool:
+    try:
+        return usage in certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    except x509.ExtensionNotFound:
+        return False
+
+
+def _content(setting: str, path: str) -> bytes:
+    try:
+        with open(path, "rb") as file:
+            return file.read()
+    except OSError as error:
+        raise _bad(setting, path, f"it cannot be read: {error.strerror or error}") from None
+
+
+def _stamp(path: str) -> object:
+    try:
+        found = os.stat(path)
+    except OSError:
+        return None
+    return found.st_mtime_ns, found.st_size, found.st_ino
+
+
+def _time(when: datetime) -> str:
+    return when.strftime("%Y-%m-%d %H:%M UTC")
+
+
+def _bad(setting: str, path: str, why: str) -> ConfigurationError:
+    return ConfigurationError(f"{setting} = {path}: {why}", metadata={"field": setting})

@@ -1,0 +1,200 @@
+"""Consumers push back: how much a publish is held up by groups that are behind in its topic.
+
+The lag of a group follows from replicated rows. So each broker judges by itself what it is asked to publish,
+and a new leader knows as much as the old one. What a broker does not know holds nobody up.
+
+Pauses grow by factors with the share of a limit that is used. Whatever the pace of producers and consumers
+is, there is a share at which the one keeps to the other, and the backlog stays there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
+
+from holdfast.cluster.delivery.log.backlog import BacklogReading
+from holdfast.cluster.ports import Clock, EventSink
+from holdfast.errors import HoldfastError, OverloadedError, UnavailableError
+from holdfast.priorities import priority_of
+from holdfast.rpc.node.events import PublishShed
+from holdfast.rpc.overload.backlog_watch import LONGEST_PAUSE_MS, SLOW_FROM, WatchedTopic
+from holdfast.storage import topics
+from holdfast.storage.port import Store
+from holdfast.storage.topics import TopicRow
+
+#: Rows that are read at a time (2 ms). Reading takes at most this share of the event loop's time.
+_ROWS = 100
+_SHARE = 0.05
+#: How often it is looked whether a publish that is kept waiting may go on.
+_AGAIN_S = 0.25
+#: What nobody publishes to for so long is forgotten.
+_FORGOTTEN_S = 600.0
+
+
+class Pressure(NamedTuple):
+    """What a producer is to be told.
+
+    Attributes:
+        pause_ms: how long it is to wait before it sends more.
+        refusal: for a producer that takes refusals; None: its records are welcome.
+    """
+
+    pause_ms: int
+    refusal: OverloadedError | None = None
+
+
+class Backlogs:
+    """Holds up publishes to topics that limit the backlogs of groups; for one event loop.
+
+    Args:
+        store: read in short snapshots.
+        max_calls, max_bytes: requests that wait here, of producers that do not take refusals. They share the
+            room of all publishes with those to other topics, and must not fill it.
+        emit: hears of refusals; None: nobody does.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        clock: Clock,
+        *,
+        max_calls: int = 1_000,
+        max_bytes: int = 16 << 20,
+        emit: EventSink | None = None,
+        sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
+    ) -> None:
+        self._emit = emit
+        self._store = store
+        self._clock = clock
+        self._sleep = sleep
+        self._max_calls = max_calls
+        self._max_bytes = max_bytes
+        self._closed = False
+        self._held_calls = 0
+        self._held_bytes = 0
+        #: By topic id.
+        self._watched: dict[int, WatchedTopic] = {}
+
+    def close(self) -> None:
+        """Keep nobody waiting any more: the broker stops."""
+        self._closed = True
+
+    async def admit(self, topic: TopicRow, size: int, timeout: float, *, takes_refusals: bool) -> int:
+        """Let a publish go on, now or later, and return the pause to ask its producer for, in milliseconds.
+
+        Producers that do not take refusals know no pauses either: they are kept waiting instead.
+
+        Args:
+            size: of the request, in bytes.
+            timeout: seconds that it may be kept waiting.
+
+        Raises:
+            OverloadedError: a group is as far behind as it may be; nothing was done.
+            UnavailableError: the broker is stopping.
+        """
+        try:
+            return await self._admit(topic, size, timeout, takes_refusals=takes_refusals)
+        except OverloadedError as error:
+            if self._emit is not None:
+                self._emit(PublishShed(priority_of(topic.priority).word, "backlog", error.message))
+            raise
+
+    async def _admit(self, topic: TopicRow, size: int, timeout: float, *, takes_refusals: bool) -> int:
+        pressure = self.ask(topic)
+        if pressure is None:
+            return 0
+        if takes_refusals:
+            if pressure.refusal is not None:
+                raise pressure.refusal
+            return pressure.pause_ms
+        if self._held_calls >= self._max_calls or (
+            self._held_calls and self._held_bytes + size > self._max_bytes
+        ):
+            if pressure.refusal is not None:
+                raise pressure.refusal
+            return 0
+        self._held_calls += 1
+        self._held_bytes += size
+        try:
+            await self._hold(topic, pressure, timeout)
+        finally:
+            self._held_calls -= 1
+            self._held_bytes -= size
+        return 0
+
+    async def _hold(self, topic: TopicRow, pressure: Pressure, timeout: float) -> None:
+        deadline = self._clock.monotonic() + timeout
+        while pressure.refusal is not None:
+            left = deadline - self._clock.monotonic()
+            if left <= 0:
+                raise pressure.refusal
+            await self._sleep(min(_AGAIN_S, left))
+            if self._closed:
+                raise UnavailableError("the broker is stopping; use another one")
+            with self._store.read() as reader:
+                now = topics.read(reader, topic.id)  # its limits may have been changed because of this
+            again = None if now is None else self.ask(now)
+            if again is None:
+                return
+            pressure = again
+        # It has to be stored in what is left of its time.
+        left = deadline - self._clock.monotonic()
+        await self._sleep(min(pressure.pause_ms / 1_000, max(0.0, left / 2)))
+
+    def add(self, topic: TopicRow, records: int) -> None:
+        """Take note of records that are on their way: they count until they are stored and read."""
+        watched = self._watched.get(topic.id)
+        if watched is not None:
+            watched.added += records
+
+    def ask(self, topic: TopicRow) -> Pressure | None:
+        """Judge a publish; None: nothing holds it up."""
+        if not topic.backlog:
+            return None
+        now = self._clock.monotonic()
+        watched = self._watched.get(topic.id)
+        if watched is None or watched.topic.backlog != topic.backlog:
+            watched = self._watch(topic, now)
+        watched.asked_at = now
+        use = watched.use(now)
+        if watched.is_stale(now, use):
+            self._read(watched)
+            use = watched.use(now)
+        if use.share >= 1.0 and use.group is not None:
+            return Pressure(LONGEST_PAUSE_MS, watched.refusal(use.group, now))
+        return Pressure(pause_ms(use.expected)) if use.expected >= SLOW_FROM else None
+
+    def _watch(self, topic: TopicRow, now: float) -> WatchedTopic:
+        old = [key for key, each in self._watched.items() if now - each.asked_at > _FORGOTTEN_S]
+        for key in old:
+            del self._watched[key]
+        watched = self._watched[topic.id] = WatchedTopic(topic)
+        return watched
+
+    def _read(self, watched: WatchedTopic) -> None:
+        """Read a bounded number of rows; of what has more the rest is read later, and counts then."""
+        started = self._clock.monotonic()
+        reading = watched.reading = watched.reading or BacklogReading(watched.topic)
+        try:
+            with self._store.read() as reader:
+                done = reading.step(reader, _ROWS)
+        except HoldfastError:
+            # A damaged row, which scrubbing has repaired, or the store is closing.
+            reading.found, done = [], True
+        now = self._clock.monotonic()
+        watched.next_at = now + (now - started) / _SHARE
+        if done:
+            watched.reading = None
+            watched.take(reading.found, now)
+        elif self._watched.get(watched.topic.id) is watched:
+            # Those who were refused may not come back soon, so the reading does not wait for them.
+            asyncio.get_running_loop().call_later(watched.next_at - now, self._read, watched)
+
+
+def pause_ms(used: float) -> int:
+    """Return how long a producer is to pause: 1 ms when half of a limit is used, a second at its end."""
+    if used < SLOW_FROM:
+        return 0
+    return round(math.pow(LONGEST_PAUSE_MS, min(1.0, (used - SLOW_FROM) / (1.0 - SLOW_FROM))))

@@ -1,0 +1,255 @@
+"""Quotas: how much each caller may publish through this broker.
+
+Each bound is a token bucket, kept as the time at which it would be full again: the generic cell rate
+algorithm of ATM networks. A second's worth may come at once. A caller that has used half of that is asked to
+pause; one that has used all of it is refused, or answered later if it does not understand refusals.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+
+from holdfast.cluster.ports import EventSink
+from holdfast.cluster.state.quotas import EACH, read_quotas
+from holdfast.errors import HoldfastError, QuotaExceededError, UnavailableError
+from holdfast.priorities import Priority
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.caller import CALLER
+from holdfast.rpc.node.events import PublishShed
+from holdfast.storage.port import Store
+from holdfast.v1 import quotas_pb2
+
+logger = logging.getLogger("holdfast.rpc.quotas")
+
+#: So much of a quota may be used at once, in seconds, and so much before a caller is asked to pause.
+BURST_S = 1.0
+_FREE_S = 0.5
+#: A publish that is larger than the quota of so many seconds counts as these.
+LONGEST_S = 30.0
+#: Callers without a quota's worth of use are forgotten once there are so many.
+_MOST_BUCKETS = 10_000
+_READ_S = 10.0
+_STREAM_PAUSE_MS = 1_000
+
+#: The topics of a request, each with its bytes.
+Parts = Sequence[tuple[str, int]]
+
+
+class Bucket:
+    """What somebody has used of a quota: ``full_at`` is when it has all of it again."""
+
+    __slots__ = ("full_at",)
+
+    def __init__(self) -> None:
+        self.full_at = 0.0
+
+    def used(self, now: float) -> float:
+        """The seconds of quota that are used."""
+        return self.full_at - now
+
+    def take(self, seconds: float, now: float) -> None:
+        """Use so many seconds of quota."""
+        self.full_at = max(self.full_at, now) + min(seconds, LONGEST_S)
+
+
+class Quotas:
+    """Counts what callers publish, by the quotas of the cluster; event loop only.
+
+    Args:
+        store: read when quotas have changed.
+        bridge: tells when that is.
+        max_calls, max_bytes: of publishes that are answered later; others are refused.
+        emit: hears of refusals; None: nobody does.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        bridge: EngineBridge,
+        max_calls: int,
+        max_bytes: int,
+        emit: EventSink | None = None,
+    ) -> None:
+        self._store = store
+        self._bridge = bridge
+        self._max_calls = max_calls
+        self._max_bytes = max_bytes
+        self._emit = emit
+        self._quotas: Mapping[tuple[str, str], quotas_pb2.Quota] = {}
+        self._index = -1
+        self._reading: asyncio.Task[None] | None = None
+        self._buckets: dict[tuple[str, str], Bucket] = {}
+        self._streams = Counter[str]()
+        self._held_calls = self._held_bytes = 0
+        self._closed = asyncio.Event()
+
+    def close(self) -> None:
+        """Keep nobody waiting any more: the broker stops."""
+        self._closed.set()
+
+    @property
+    def exist(self) -> bool:
+        """Whether there are any."""
+        if self._bridge.progress.access_index != self._index:
+            self._read_soon()
+        return bool(self._quotas)
+
+    async def catch_up(self) -> None:
+        """Return when publishes are counted by the quotas that this broker has stored."""
+        self._read_soon()
+        assert self._reading is not None
+        await asyncio.shield(self._reading)
+
+    async def admit(self, parts: Parts, priority: Priority, timeout: float, *, refuse: bool) -> int:
+        """Count a request, and return the milliseconds for which its caller should pause.
+
+        Args:
+            parts: judged together, so that none is refused for what another one uses.
+            timeout: seconds for which the call may be held.
+            refuse: the caller understands refusals.
+
+        Raises:
+            QuotaExceededError: the caller has used up its quota; nothing was counted.
+        """
+        identity = CALLER.get().identity
+        now = asyncio.get_running_loop().time()
+        costs = list(self._costs(identity, parts))
+        if not costs:
+            return 0
+        size = sum(size for _, size in parts)
+        used, scope = max((bucket.used(now), name) for bucket, _, name in costs)
+        late = used - BURST_S
+        if late >= 0 and (refuse or not self._may_hold(size, late, timeout)):
+            error = _exceeded(identity, scope, used - _FREE_S)
+            if self._emit is not None:
+                self._emit(PublishShed(priority.word, "quota", error.message))
+            raise error
+        for bucket, seconds, _ in costs:
+            bucket.take(seconds, now)
+        if late > 0:
+            await self._hold(size, late)
+            return 0
+        most = max(bucket.used(now) for bucket, _, _ in costs)
+        return round(max(0.0, most - _FREE_S) * 1000)
+
+    def give_back(self, parts: Parts) -> None:
+        """Count a publish no longer that was refused after ``admit``, by somebody else."""
+        for bucket, seconds, _ in self._costs(CALLER.get().identity, parts):
+            bucket.full_at -= min(seconds, LONGEST_S)
+
+    @contextmanager
+    def stream(self) -> Iterator[None]:
+        """Count a stream of the caller while it is open.
+
+        Raises:
+            QuotaExceededError: it has as many as it may have.
+        """
+        identity = CALLER.get().identity
+        quota = self._find(identity, "") if self.exist else None
+        if quota is not None and quota.streams and self._streams[identity] >= quota.streams:
+            raise QuotaExceededError(
+                f"{identity} has {quota.streams} streams for publishing open, and may have no more",
+                retry_after_ms=_STREAM_PAUSE_MS,
+                metadata={"cause": "quota", "identity": identity},
+            )
+        self._streams[identity] += 1
+        try:
+            yield
+        finally:
+            self._streams[identity] -= 1
+            if not self._streams[identity]:
+                del self._streams[identity]
+
+    def _costs(self, identity: str, parts: Parts) -> Iterator[tuple[Bucket, float, str]]:
+        """Yield what each part uses of each quota that counts for it, in seconds, with the quota's topic."""
+        for topic, size in parts:
+            for name in ("", topic):
+                quota = self._find(identity, name)
+                if quota is not None and (seconds := _seconds(quota, size)):
+                    yield self._bucket(identity, name), seconds, name
+
+    def _find(self, identity: str, topic: str) -> quotas_pb2.Quota | None:
+        quotas = self._quotas
+        return quotas.get((identity, topic)) or quotas.get((EACH, topic))
+
+    def _bucket(self, identity: str, topic: str) -> Bucket:
+        bucket = self._buckets.get((identity, topic))
+        if bucket is None:
+            if len(self._buckets) >= _MOST_BUCKETS:
+                now = asyncio.get_running_loop().time()
+                self._buckets = {key: each for key, each in self._buckets.items() if each.used(now) > 0}
+            bucket = self._buckets[identity, topic] = Bucket()
+        return bucket
+
+    # -- callers that take no refusals ------------------------------------------------
+
+    def _may_hold(self, size: int, seconds: float, timeout: float) -> bool:
+        return (
+            seconds < timeout
+            and self._held_calls < self._max_calls
+            and self._held_bytes + size <= self._max_bytes
+        )
+
+    async def _hold(self, size: int, seconds: float) -> None:
+        """
+        Raises:
+            UnavailableError: the broker stops.
+        """
+        self._held_calls += 1
+        self._held_bytes += size
+        try:
+            async with asyncio.timeout(seconds):
+                await self._closed.wait()
+        except TimeoutError:
+            return
+        finally:
+            self._held_calls -= 1
+            self._held_bytes -= size
+        raise UnavailableError("the broker is stopping; use another one")
+
+    # -- quotas that changed --------------------------------------------------------------
+
+    def _read_soon(self) -> None:
+        if self._reading is None:
+            self._reading = asyncio.get_running_loop().create_task(self._read())
+
+    async def _read(self) -> None:
+        """Publishes go on by the old ones meanwhile."""
+        try:
+            while self._index != (index := self._bridge.progress.access_index):
+                await self._bridge.wait_applied(index, _READ_S)
+                self._quotas = await asyncio.to_thread(self._load)
+                self._index = index
+        except HoldfastError as error:
+            logger.debug("quotas are read again later: %s", error)
+        finally:
+            self._reading = None
+
+    def _load(self) -> Mapping[tuple[str, str], quotas_pb2.Quota]:
+        with self._store.read() as reader:
+            return {(quota.identity, quota.topic): quota for quota in read_quotas(reader)}
+
+
+def _seconds(quota: quotas_pb2.Quota, size: int) -> float:
+    """Return the seconds of a quota that one request of this size uses."""
+    by_bytes = size / quota.bytes_per_second if quota.bytes_per_second else 0.0
+    by_requests = 1 / quota.requests_per_second if quota.requests_per_second else 0.0
+    return max(by_bytes, by_requests)
+
+
+def _exceeded(identity: str, topic: str, seconds: float) -> QuotaExceededError:
+    facts = {"cause": "quota", "identity": identity}
+    where = "this broker"
+    if topic:
+        facts["topic"] = topic
+        where = f"topic {topic}"
+    pause_ms = max(1, round(seconds * 1000))
+    return QuotaExceededError(
+        f"{identity} has used up its quota of {where}; try again in {pause_ms} ms",
+        retry_after_ms=pause_ms,
+        metadata=facts,
+    )

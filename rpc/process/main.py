@@ -1,0 +1,169 @@
+"""A broker as a process: signals, logs, the ready line, the exit status."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import sys
+import threading
+from importlib.metadata import version
+
+import uvloop
+
+from holdfast.errors import RemovedError
+from holdfast.rpc.broker import Broker
+from holdfast.rpc.node import descriptors
+from holdfast.rpc.node.caller import Port
+from holdfast.rpc.process import garbage, logs
+from holdfast.rpc.process.malloc import give_back, keep_freed_memory
+from holdfast.rpc.settings import Settings, Telemetry
+
+logger = logging.getLogger("holdfast.broker")
+
+#: After a failed engine or a second signal, the process ends by force after this long.
+_LAST_RESORT_S = 10.0
+#: Engine and event loop take the interpreter from each other after so long. With 0.2 ms they switch so often
+#: that a busy broker stores a fifth fewer small publishes; with Python's 5 ms a publish beside readers of
+#: decoded records takes half as long again.
+SWITCH_INTERVAL_S = 0.001
+#: How often free memory and open files are looked at.
+_TIDY_S = 2.0
+
+
+def run(settings: Settings) -> None:
+    """See ``broker.run``."""
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    keep_freed_memory()
+    descriptors.raise_limit()
+    logs.configure(settings.log, settings.node_id)
+    _check_telemetry(settings.telemetry)
+    _check_open(settings)
+    # With 128 callers uvloop answers 1.4 times as many gRPC calls a second as asyncio's own loop.
+    if not uvloop.run(_main(settings)):
+        sys.exit(1)
+
+
+async def _main(settings: Settings) -> bool:
+    """True when it was stopped, or removed from its cluster; False when it failed."""
+    loop = asyncio.get_running_loop()
+    ended: asyncio.Future[BaseException | None] = loop.create_future()
+
+    def on_signal(name: str) -> None:
+        if ended.done():
+            logger.warning("%s again: ending at once", name)
+            os._exit(130)
+        logger.info("%s: stopping", name)
+        ended.set_result(None)
+
+    def on_failure(error: BaseException) -> None:
+        if not ended.done():
+            ended.set_result(error)
+
+    broker = Broker(settings, on_failure=on_failure)
+    await broker.start()
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(signum, on_signal, signum.name)
+    collector = garbage.take_over(broker.engine.stand_still)
+    _announce(broker)
+    tidier = asyncio.create_task(_tidy())
+    failure = await ended
+    tidier.cancel()
+    collector.cancel()
+    if failure is not None:
+        # The disk that failed may also block the way out.
+        last_resort = threading.Timer(_LAST_RESORT_S, os._exit, (1,))
+        last_resort.daemon = True
+        last_resort.start()
+    await broker.stop()
+    logger.info("stopped")
+    return failure is None or isinstance(failure, RemovedError)
+
+
+async def _tidy() -> None:
+    files = descriptors.Watch()
+    while True:
+        await asyncio.sleep(_TIDY_S)
+        await asyncio.to_thread(give_back)
+        await asyncio.to_thread(files.look)
+
+
+def _check_telemetry(telemetry: Telemetry) -> None:
+    """Half a setting is a mistake that shows only when the graphs stay empty."""
+    wanted = telemetry.prometheus or telemetry.otlp_endpoint
+    if wanted and not telemetry.enabled:
+        logger.warning("telemetry.enabled is false: nothing is served or sent at %s", wanted)
+    if telemetry.enabled and not wanted:
+        logger.warning(
+            "telemetry.enabled is true, but neither telemetry.prometheus nor telemetry.otlp_endpoint is set"
+        )
+
+
+def _check_open(settings: Settings) -> None:
+    """Warn of ports that other machines reach, and that let anybody do anything."""
+    secure = bool(settings.tls.cert)
+    if settings.auth.required and not secure:
+        logger.warning(
+            "auth.required is set, but without tls.cert, tls.key and tls.ca nobody can show who it is: "
+            "callers may do what is granted to anonymous"
+        )
+    if secure and settings.tls.only and settings.auth.required:
+        return
+    if not secure:
+        lacks = "authentication or encryption"
+        cure = "set tls.cert, tls.key and tls.ca, or name the address of a private network"
+    elif not settings.auth.required:
+        lacks = "authentication"
+        cure = "set auth.required once callers have what they need"
+    else:
+        lacks = "encryption"
+        cure = "set tls.only once every client and broker has what it needs"
+    ports = {"listen": settings.client_listen_address}
+    if len(settings.members) > 1:
+        ports["peer_listen"] = settings.peer_listen_address
+    for name, address in ports.items():
+        if address.is_loopback:
+            continue
+        where = "is open on every network interface" if address.is_every_interface else "is open to others"
+        logger.warning(
+            "%s = %s %s, without %s: %s",
+            name,
+            address,
+            where,
+            lacks,
+            cure,
+            extra={"setting": name, "address": str(address)},
+        )
+
+
+def _announce(broker: Broker) -> None:
+    settings = broker.settings
+    peers = broker.peer_address or "none (single node)"
+    message = (
+        f"holdfast {version('holdfast')} is serving: node {settings.node_id} of cluster "
+        f"{settings.cluster_id}, clients {_ports(broker)}, peers {peers}, "
+        f"data {settings.data_path.absolute()}"
+    )
+    facts = {
+        "event": "ready",
+        "cluster_id": settings.cluster_id,
+        "client_address": broker.client_address,
+        "tls_address": broker.address_of(Port.TLS) if settings.tls.cert else None,
+        "certificate_address": broker.address_of(Port.CERTIFICATE) if settings.tls.cert else None,
+        "peer_address": broker.peer_address,
+        "data_dir": str(settings.data_path.absolute()),
+        "pid": os.getpid(),
+    }
+    logger.info(message, extra=facts)
+
+
+def _ports(broker: Broker) -> str:
+    """Where clients are served, in words."""
+    tls = broker.settings.tls
+    if not tls.cert:
+        return broker.client_address
+    secure = (
+        f"{broker.address_of(Port.TLS)} (TLS), {broker.address_of(Port.CERTIFICATE)} (with a certificate)"
+    )
+    return secure if tls.only else f"{broker.client_address}, {secure}"

@@ -1,0 +1,213 @@
+"""The gRPC server: options, binding, and what a taken port is called."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+import grpc
+
+from holdfast.errors import ConfigurationError, PortInUseError
+from holdfast.rpc.node import descriptors
+from holdfast.rpc.node.caller import Port
+from holdfast.rpc.node.certificates import Certificates, Files
+from holdfast.rpc.process import call_intake
+from holdfast.rpc.process.logs import quiet_grpc
+from holdfast.rpc.settings import Address, Limits
+
+MAX_MESSAGE_BYTES = 64 << 20
+
+#: No compression among them: batches are compressed by their producers. The sizes of chunks, frames and write
+#: buffers and zerocopy are left at gRPC's defaults: changing them gains nothing.
+OPTIONS: tuple[tuple[str, int], ...] = (
+    # On by default in gRPC: a second broker on the same port would start silently.
+    ("grpc.so_reuseport", 0),
+    ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
+    ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
+    # A dead or frozen peer is noticed within 20 s, whichever ping it leaves unanswered: while one of
+    # gRPC's own is on its way, which by default has a minute, it sends no other. Pings of clients
+    # every 5 s are welcome, where the default would answer them with GOAWAY.
+    ("grpc.keepalive_time_ms", 15_000),
+    ("grpc.keepalive_timeout_ms", 5_000),
+    ("grpc.http2.ping_timeout_ms", 15_000),
+    ("grpc.keepalive_permit_without_calls", 1),
+    ("grpc.http2.max_pings_without_data", 0),
+    ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
+    ("grpc.http2.max_ping_strikes", 0),
+    ("grpc.max_concurrent_streams", 4096),
+    # For TLS and the first frames of HTTP/2 together. Who connects and says nothing is gone after that, by
+    # default after two minutes.
+    ("grpc.server_handshake_timeout_ms", 10_000),
+    # Without a call, by default for ever. Clients of gRPC leave by themselves after half an hour.
+    ("grpc.max_connection_idle_ms", 3_600_000),
+    # Statistics for a debugging service that nobody serves here: a few percent of a bare round trip.
+    ("grpc.enable_channelz", 0),
+)
+
+#: What a broker with too much to do answers all the same. Members send acks and heartbeats over open streams.
+URGENT = (
+    "/holdfast.v1.Cluster/GetStatus",
+    "/holdfast.v1.EventBus/Settle",
+    "/holdfast.v1.EventBus/Transact",
+    "/grpc.health.v1.Health/Check",
+    # What clients need to go on at a new leader.
+    "/holdfast.v1.Topics/GetTopic",
+    "/holdfast.v1.EventBus/PublishStream",
+    "/holdfast.v1.EventBus/Subscribe",
+)
+
+
+def create(read_ahead_bytes: int = Limits().read_ahead_bytes, *, ports: int = 1) -> grpc.aio.Server:
+    """A server without handlers and ports; to be made on the loop it runs on.
+
+    Args:
+        read_ahead_bytes: what gRPC takes in of a call that nobody reads. By itself it probes how much a
+            connection carries, and holds up to 4 MiB of each.
+        ports: that will be opened.
+    """
+    quiet_grpc()
+    # Accepted and closed at once: a client tries another broker, and this one can still open its files.
+    # gRPC counts for each port by itself.
+    most = ("grpc.max_allowed_incoming_connections", descriptors.most_connections(ports))
+    window = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", read_ahead_bytes))
+    return call_intake.server((*OPTIONS, most, *window))
+
+
+def queue_apart(server: grpc.aio.Server, handlers: Iterable[Any], paths: Iterable[str] = URGENT) -> None:
+    """Have the calls of each of these methods wait in a queue of its own; before the server starts.
+
+    gRPC takes a new call out of a queue in about five turns of the event loop. With much to do in each turn,
+    a few publishes in the queue hold up a status call for seconds. See also ``call_intake``.
+
+    Args:
+        handlers: generic ones, that serve these methods.
+    """
+    known = list(handlers)
+    for path in paths:
+        found = (handler.service(SimpleNamespace(method=path, invocation_metadata=())) for handler in known)
+        method = next((each for each in found if each is not None), None)
+        if method is not None:
+            _, service, name = path.split("/")
+            # The stubs do not know it yet.
+            server.add_registered_method_handlers(service, {name: method})  # type: ignore[attr-defined]
+
+
+def bind(server: grpc.aio.Server, address: Address) -> Address:
+    """Listen on the address; port 0 picks a free one. Returns the bound address.
+
+    Raises:
+        PortInUseError: another process has the port.
+        ConfigurationError: the address cannot be bound for another reason.
+    """
+    return _bound(address, lambda: server.add_insecure_port(str(address)))
+
+
+def bind_secure(server: grpc.aio.Server, address: Address, certificates: Certificates) -> None:
+    """Listen with TLS on the two ports for it above the address: see ``Port``.
+
+    The certificate is looked up anew for each connection.
+
+    Raises:
+        PortInUseError, ConfigurationError: as ``bind``.
+    """
+    for kind in (Port.TLS, Port.CERTIFICATE):
+        at = Address(address.host, address.port + kind.value)
+        credentials = _credentials(certificates, ask=kind is Port.CERTIFICATE)
+        _bound(at, partial(server.add_secure_port, str(at), credentials), " for TLS")
+
+
+def pick_port(host: str) -> int:
+    """Find a free port whose neighbours for TLS are free as well.
+
+    Raises:
+        PortInUseError: there is none.
+        ConfigurationError: the host is not this machine.
+    """
+    for _ in range(100):
+        first = _free(Address(host, 0))
+        if first and first + 3 < 65536 and all(_free(Address(host, first + kind.value)) for kind in Port):
+            return first
+    raise PortInUseError(f"no three free ports on {host}; name one with --listen")
+
+
+def _credentials(certificates: Certificates, *, ask: bool) -> grpc.ServerCredentials:
+    """Those of the files as they are by each handshake.
+
+    Args:
+        ask: demand a certificate of the caller.
+    """
+    seen = certificates.current()
+
+    def renewed() -> grpc.ServerCertificateConfiguration | None:
+        nonlocal seen
+        files = certificates.current()
+        if files is seen:
+            return None  # gRPC goes on with what it has
+        seen = files
+        return _configuration(files)
+
+    # The stubs do not know that None is an answer.
+    return grpc.dynamic_ssl_server_credentials(_configuration(seen), renewed, ask)  # type: ignore[arg-type]
+
+
+def _configuration(files: Files) -> grpc.ServerCertificateConfiguration:
+    return grpc.ssl_server_certificate_configuration([(files.key, files.cert)], files.ca)
+
+
+def _bound(address: Address, add: Callable[[], int], what: str = "") -> Address:
+    try:
+        port = add()
+    except RuntimeError as error:
+        raise _why(address, what) from error
+    if port == 0:
+        raise _why(address, what)
+    return Address(address.host, port)
+
+
+def _free(address: Address) -> int:
+    """The port, or for 0 any; 0 when it is taken.
+
+    Raises:
+        ConfigurationError: nobody can listen there.
+    """
+    try:
+        with _listening(address) as probe:
+            return int(probe.getsockname()[1])
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE:
+            raise _why(address) from error
+        return 0
+
+
+@contextmanager
+def _listening(address: Address) -> Iterator[socket.socket]:
+    family, kind, proto, _, where = socket.getaddrinfo(
+        address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+    )[0]
+    with socket.socket(family, kind, proto) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        probe.bind(where)
+        probe.listen(1)
+        yield probe
+
+
+def _why(address: Address, what: str = "") -> ConfigurationError | PortInUseError:
+    """gRPC says only that it failed; the plain socket call says why."""
+    try:
+        with _listening(address):
+            pass
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE:
+            return ConfigurationError(
+                f"cannot listen on {address}{what}: {error.strerror or error}", metadata={"field": "listen"}
+            )
+    return PortInUseError(
+        f"cannot listen on {address}{what}: port {address.port} is in use; stop the process that has it, "
+        "or choose another with --listen",
+        metadata={"port": str(address.port)},
+    )

@@ -1,0 +1,1 @@
+"""Serves topics, cluster status and changes, access, quotas and backups."""

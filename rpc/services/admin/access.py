@@ -1,0 +1,274 @@
+"""The Access service: grants and tokens. Any node takes any call; changes go through the log."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+
+import grpc
+
+from holdfast import tokens
+from holdfast.cluster.state.access_view import Grant, check_level, read_grants, read_token, read_tokens
+from holdfast.cluster.state.names import check_pattern
+from holdfast.errors import NoLeaderError
+from holdfast.identities import check_identity
+from holdfast.rpc.access.audit import AuditEvent, Auditor
+from holdfast.rpc.access.policy import ADMINISTER, CLUSTER, WRITE_TRAIL, Action, Need, Policy, refusal
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.caller import CALLER
+from holdfast.rpc.node.feature_level import FeatureLevel
+from holdfast.rpc.node.handlers import unary
+from holdfast.rpc.node.status import invalid
+from holdfast.storage import journal, topics
+from holdfast.storage.port import Store
+from holdfast.v1 import access_pb2, log_pb2
+
+logger = logging.getLogger("holdfast.rpc.services.access")
+
+SERVICE = access_pb2.DESCRIPTOR.services_by_name["Access"].full_name
+
+_ACTIONS: dict[access_pb2.Action, Action] = {
+    access_pb2.ACTION_PUBLISH: "publish",
+    access_pb2.ACTION_CONSUME: "consume",
+    access_pb2.ACTION_MANAGE: "manage",
+}
+_NUMBERS = {word: number for number, word in _ACTIONS.items()}
+
+
+class AccessService:
+    """All calls of ``holdfast.v1.Access``; ``timeout`` is in seconds everywhere.
+
+    Args:
+        level: of the cluster.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        bridge: EngineBridge,
+        policy: Policy,
+        auditor: Auditor,
+        level: FeatureLevel,
+    ) -> None:
+        self._level = level
+        self._auditor = auditor
+        self._store = store
+        self._bridge = bridge
+        self._policy = policy
+
+    def handlers(self, default_timeout: float) -> grpc.GenericRpcHandler[bytes, bytes]:
+        """What a server registers."""
+        return grpc.method_handlers_generic_handler(
+            SERVICE,
+            {
+                "Allow": unary(access_pb2.AllowRequest, self.allow, default_timeout),
+                "Disallow": unary(access_pb2.DisallowRequest, self.disallow, default_timeout),
+                "ListGrants": unary(access_pb2.ListGrantsRequest, self.list_grants, default_timeout),
+                "CheckAccess": unary(access_pb2.CheckAccessRequest, self.check, default_timeout),
+                "AddToken": unary(access_pb2.AddTokenRequest, self.add_token, default_timeout),
+                "ListTokens": unary(access_pb2.ListTokensRequest, self.list_tokens, default_timeout),
+                "RevokeToken": unary(access_pb2.RevokeTokenRequest, self.revoke_token, default_timeout),
+            },
+        )
+
+    # -- grants -------------------------------------------------------------------
+
+    async def allow(self, request: access_pb2.AllowRequest, timeout: float) -> access_pb2.AllowResponse:
+        """Give grants.
+
+        Raises:
+            InvalidArgumentError: one makes no sense.
+            FailedPreconditionError: the cluster follows the rules of a release without grants.
+            LimitExceededError: as many as there may be.
+        """
+        _check_some(request.grants)
+        event = AuditEvent("allow", _whose(request.grants), _in_words(request.grants), whole=True)
+        await self._submit(event, log_pb2.ChangeAccessOp(allow=request.grants), timeout)
+        return access_pb2.AllowResponse()
+
+    async def disallow(
+        self, request: access_pb2.DisallowRequest, timeout: float
+    ) -> access_pb2.DisallowResponse:
+        """Take grants back.
+
+        Raises:
+            FailedPreconditionError: nobody could manage the cluster any more.
+        """
+        _check_some(request.grants)
+        others = bool(self._policy.administrators)
+        op = log_pb2.ChangeAccessOp(disallow=request.grants, has_other_admins=others)
+        await self._submit(
+            AuditEvent("disallow", _whose(request.grants), _in_words(request.grants), whole=True), op, timeout
+        )
+        return access_pb2.DisallowResponse()
+
+    async def list_grants(
+        self, request: access_pb2.ListGrantsRequest, timeout: float
+    ) -> access_pb2.ListGrantsResponse:
+        """All grants, or those of one identity; everybody may see its own."""
+        await self._demand_own(request.identity)
+        await self._catch_up(timeout)
+        with self._store.read() as reader:
+            found = [each for each in read_grants(reader) if request.identity in ("", each.identity)]
+        return access_pb2.ListGrantsResponse(grants=map(_to_message, found))
+
+    async def check(
+        self, request: access_pb2.CheckAccessRequest, timeout: float
+    ) -> access_pb2.CheckAccessResponse:
+        """Say whether somebody may do something, and why; everybody may ask for itself."""
+        caller = CALLER.get()
+        identity = request.identity or caller.identity
+        check_identity(identity)
+        await self._demand_own(identity)
+        answer = access_pb2.CheckAccessResponse(identity=identity)
+        if not request.resource:
+            how = f"by a {caller.known_by}" if caller.known_by else "without a certificate or a token"
+            answer.allowed = True
+            answer.explanation = f"the caller is {identity}, {how}"
+            if identity != caller.identity:
+                answer.explanation = f"{identity} is an identity"
+            return answer
+        await self._catch_up(timeout)
+        await self._policy.catch_up()
+        need = self._to_need(request)
+        by = None
+        if need != WRITE_TRAIL:
+            by = self._policy.rules.allows(identity, need.action or "manage", need.kind, need.name)
+        answer.allowed = by is not None or not self._policy.required
+        if by is not None:
+            answer.by.CopyFrom(_to_message(by))
+        answer.explanation = self._explain(identity, need, by)
+        return answer
+
+    # -- tokens -------------------------------------------------------------------
+
+    async def add_token(
+        self, request: access_pb2.AddTokenRequest, timeout: float
+    ) -> access_pb2.AddTokenResponse:
+        """Store a token's hash.
+
+        Raises:
+            InvalidArgumentError: a field is malformed.
+            FailedPreconditionError: there is another token of this id, or the cluster takes none yet.
+        """
+        row = log_pb2.TokenRow(
+            id=request.id,
+            secret_hash=request.secret_hash,
+            identity=request.identity,
+            expires_at_us=request.expires_at_us,
+            note=request.note,
+        )
+        event = AuditEvent("add token", f"token:{request.id}", request)
+        await self._submit(event, log_pb2.ChangeAccessOp(add_token=row), timeout)
+        with self._store.read() as reader:
+            stored = read_token(reader, request.id)
+        return access_pb2.AddTokenResponse(token=_to_token(stored or row))
+
+    async def list_tokens(
+        self, request: access_pb2.ListTokensRequest, timeout: float
+    ) -> access_pb2.ListTokensResponse:
+        """All tokens, or those of one identity; everybody may see its own."""
+        await self._demand_own(request.identity)
+        await self._catch_up(timeout)
+        with self._store.read() as reader:
+            rows = read_tokens(reader)
+        found = [_to_token(row) for row in rows if request.identity in ("", row.identity)]
+        return access_pb2.ListTokensResponse(tokens=found)
+
+    async def revoke_token(
+        self, request: access_pb2.RevokeTokenRequest, timeout: float
+    ) -> access_pb2.RevokeTokenResponse:
+        """End a token."""
+        if not tokens.is_id(request.id):
+            raise invalid("id", "a token is named by the 12 characters behind hft_")
+        event = AuditEvent("revoke token", f"token:{request.id}")
+        await self._submit(event, log_pb2.ChangeAccessOp(revoke_token=request.id), timeout)
+        return access_pb2.RevokeTokenResponse()
+
+    # -- parts --------------------------------------------------------------------
+
+    async def _submit(self, event: AuditEvent, op: log_pb2.ChangeAccessOp, timeout: float) -> None:
+        with self._store.read() as reader:
+            # A try that is committed late cannot bring back what was taken away since.
+            op.expected = journal.read_meta(reader).applied_index
+        await self._level.wait()
+        with self._store.read() as reader:
+            check_level(reader)
+        await self._auditor.submit(event, log_pb2.Op(change_access=op), timeout)
+
+    async def _demand_own(self, identity: str) -> None:
+        """Let callers look at themselves, and administrators at everybody."""
+        if identity != CALLER.get().identity:
+            await self._policy.demand((ADMINISTER,))
+
+    async def _catch_up(self, timeout: float) -> None:
+        try:
+            await self._bridge.barrier(timeout)
+        except NoLeaderError:
+            logger.debug("no leader: grants and tokens are read as this node knows them")
+
+    def _to_need(self, request: access_pb2.CheckAccessRequest) -> Need:
+        """
+        Raises:
+            InvalidArgumentError: the action or the resource is none.
+        """
+        action = _ACTIONS.get(request.action)
+        if action is None:
+            raise invalid("action", "publish, consume or manage can be asked for")
+        if request.resource == CLUSTER and action == "manage":
+            return ADMINISTER
+        check_pattern(request.resource, field="resource")
+        kind, colon, name = request.resource.rpartition(":")
+        if kind == "group" or (not colon and action != "publish" and not self._is_topic(name)):
+            return Need(action, "group", name)
+        return Need(action, "topic", name)
+
+    def _is_topic(self, name: str) -> bool:
+        with self._store.read() as reader:
+            return topics.find(reader, name) is not None
+
+    def _explain(self, identity: str, need: Need, by: Grant | None) -> str:
+        if by is None:
+            answer = refusal(identity, need).message
+        elif identity in self._policy.administrators and by == Grant(identity, "manage", CLUSTER):
+            answer = f"{identity} is an administrator by the broker's setting auth.admins"
+        else:
+            answer = f"{identity} may {by.action} {by.pattern}"
+        if self._policy.required:
+            return answer
+        # Whoever prepares the grants of a plain cluster wants to know what they will do.
+        return f"everybody may do everything, as auth.required is not set; once it is: {answer}"
+
+
+def _check_some(grants: Iterable[access_pb2.Grant]) -> None:
+    if not list(grants):
+        raise invalid("grants", "name at least one grant")
+
+
+def _whose(grants: Iterable[access_pb2.Grant]) -> str:
+    """The one identity that the grants are for, as the target of a record."""
+    identities = {grant.identity for grant in grants}
+    return f"identity:{identities.pop()}" if len(identities) == 1 else "identities"
+
+
+def _in_words(grants: Iterable[access_pb2.Grant]) -> dict[str, list[dict[str, str]]]:
+    """Grants as people write them."""
+    found = [
+        {"identity": grant.identity, "action": _ACTIONS.get(grant.action, ""), "pattern": grant.pattern}
+        for grant in grants
+    ]
+    return {"grants": found}
+
+
+def _to_message(grant: Grant) -> access_pb2.Grant:
+    return access_pb2.Grant(identity=grant.identity, action=_NUMBERS[grant.action], pattern=grant.pattern)  # type: ignore[index]
+
+
+def _to_token(row: log_pb2.TokenRow) -> access_pb2.Token:
+    return access_pb2.Token(
+        id=row.id,
+        identity=row.identity,
+        created_at_us=row.created_at_us,
+        expires_at_us=row.expires_at_us,
+        note=row.note,
+    )

@@ -1,0 +1,338 @@
+"""Calls that change the cluster: any broker takes them, the leader carries them out."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
+from functools import partial
+from typing import Any, Protocol, TypeVar
+
+import grpc
+from google.protobuf.message import Message
+
+from holdfast.cluster.configuration import Configuration, Member
+from holdfast.cluster.levels import FIRST
+from holdfast.cluster.raft.changes import Change
+from holdfast.errors import (
+    BrokerExistsError,
+    DeadlineExceededError,
+    FailedPreconditionError,
+    HoldfastError,
+    UnknownBrokerError,
+)
+from holdfast.rpc.access.audit import AuditEvent, Auditor
+from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel, open_channel
+from holdfast.rpc.forwarding.leader_call import LeaderCall
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.status import invalid
+from holdfast.rpc.node.topology import Topology
+from holdfast.rpc.settings import Address, is_node_id
+from holdfast.v1 import cluster_pb2
+
+_SERVICE = cluster_pb2.DESCRIPTOR.services_by_name["Cluster"].full_name
+_STATUS = f"/{_SERVICE}/GetStatus"
+
+#: How long a new broker may take to start and say who it is, and to be linked with, seconds.
+_START_S = 10.0
+_ANSWER_S = 3.0
+_LINK_S = 10.0
+#: Between two looks whether something has come about.
+_LOOK_S = 0.05
+
+#: What the trail calls a call.
+_WORDS = {
+    "AddBrokers": "add brokers",
+    "RemoveBroker": "remove broker",
+    "TransferLeadership": "transfer leadership",
+    "RaiseLevel": "raise feature level",
+}
+
+_Request = TypeVar("_Request", bound=Message)
+Members = Callable[[], cluster_pb2.ClusterStatus]
+
+
+class ChangeableEngine(Protocol):
+    """What the service needs of ``cluster.engine.Engine``."""
+
+    def reconfigure(self, change: Change, token: object, deadline: float) -> None: ...
+
+    def raise_level(self, without: Collection[str], token: object, deadline: float) -> None: ...
+
+    def hand_over(self, node_id: str, timeout: float) -> None: ...
+
+
+class MembershipService:
+    """Adds, removes and replaces brokers, moves leadership, raises the feature level.
+
+    Args:
+        status: what this node knows of the cluster.
+        connect: makes a channel to a client address, to ask a new broker who it is.
+    """
+
+    def __init__(
+        self,
+        engine: ChangeableEngine,
+        bridge: EngineBridge,
+        topology: Topology,
+        leader: LeaderCall,
+        status: Members,
+        connect: ChannelFactory = insecure_channel,
+        auditor: Auditor | None = None,
+    ) -> None:
+        self._auditor = auditor or Auditor(bridge)
+        self._engine = engine
+        self._bridge = bridge
+        self._topology = topology
+        self._leader = leader
+        self._status = status
+        self._connect = connect
+
+    def methods(self, default_timeout: float) -> dict[str, grpc.RpcMethodHandler[bytes, bytes]]:
+        """The calls by name, for the Cluster service."""
+        calls: dict[str, tuple[type[Any], Callable[[Any, float], Awaitable[None]]]] = {
+            "AddBrokers": (cluster_pb2.AddBrokersRequest, self.add),
+            "RemoveBroker": (cluster_pb2.RemoveBrokerRequest, self.remove),
+            "TransferLeadership": (cluster_pb2.TransferLeadershipRequest, self.transfer),
+            "RaiseLevel": (cluster_pb2.RaiseLevelRequest, self.raise_level),
+        }
+        return {name: self._handler(name, *call, default_timeout) for name, call in calls.items()}
+
+    def _handler(
+        self,
+        name: str,
+        kind: type[_Request],
+        behaviour: Callable[[_Request, float], Awaitable[None]],
+        default_timeout: float,
+    ) -> grpc.RpcMethodHandler[bytes, bytes]:
+        async def answer(request: _Request, timeout: float) -> cluster_pb2.ChangeClusterResponse:
+            await behaviour(request, timeout)
+            await self._auditor.note(AuditEvent(_WORDS[name], "cluster", request))
+            return self._answer()
+
+        return self._leader.handler(f"/{_SERVICE}/{name}", kind, answer, default_timeout)
+
+    def _answer(self) -> cluster_pb2.ChangeClusterResponse:
+        status = self._status()
+        return cluster_pb2.ChangeClusterResponse(
+            configuration_index=status.configuration_index,
+            leader_id=status.leader_id,
+            members=status.members,
+        )
+
+    # -- the calls, on the leader ------------------------------------------------------
+
+    async def add(self, request: cluster_pb2.AddBrokersRequest, timeout: float) -> None:
+        """Add brokers that wait for it, as learners; they vote later, see ``cluster/raft/upkeep.py``.
+
+        Raises:
+            BrokerExistsError: one is a member.
+            FailedPreconditionError: one cannot be reached, is another one, or has data.
+        """
+        if not request.brokers:
+            raise invalid("brokers", "name at least one broker")
+        present = self._check_level()
+        newcomers = []
+        for at, broker in enumerate(request.brokers):
+            where = f"brokers[{at}]"
+            if not is_node_id(broker.node_id):
+                raise invalid(f"{where}.node_id", f"{broker.node_id!r} is no valid node id")
+            for what in ("client_address", "peer_address"):
+                if Address.parse(getattr(broker, what), f"{where}.{what}").port == 0:
+                    raise invalid(f"{where}.{what}", "needs a port")
+            if broker.node_id in present:
+                raise BrokerExistsError(
+                    f"{broker.node_id} is a member of this cluster", metadata={"node": broker.node_id}
+                )
+            if broker.replaces and broker.replaces not in present:
+                raise self._unknown(broker.replaces, present)
+            self._check_addresses(broker, present)
+            newcomers.append(await self._greet(broker))
+        for member in newcomers:
+            await self._change(partial(_with, member), timeout)
+            await self._linked(member, min(timeout, _LINK_S))
+
+    async def remove(self, request: cluster_pb2.RemoveBrokerRequest, timeout: float) -> None:
+        """Remove a broker.
+
+        Raises:
+            UnknownBrokerError: it is no member.
+            FailedPreconditionError: it is the last one, or the rest has no majority that is up.
+        """
+        present = self._check_level()
+        node_id = request.node_id
+        member = present.member(node_id)
+        if member is None:
+            raise self._unknown(node_id, present)
+        left = present.voters - {node_id}
+        if not left:
+            raise FailedPreconditionError(f"{node_id} is the only broker that votes; a cluster needs one")
+        up = {m.node_id for m in self._status().members if m.connected} & left
+        if len(up) * 2 <= len(left):
+            away = ", ".join(sorted(left - up))
+            raise FailedPreconditionError(
+                f"without {node_id} the cluster has no majority that is up: {away} cannot be reached"
+            )
+        await self._change(partial(_without, node_id), timeout)
+
+    async def transfer(self, request: cluster_pb2.TransferLeadershipRequest, timeout: float) -> None:
+        """Let another broker lead.
+
+        Raises:
+            UnknownBrokerError: it is no member.
+            FailedPreconditionError: it does not vote.
+            DeadlineExceededError: it has not taken over in time.
+        """
+        own = self._topology.node_id
+        wanted = request.node_id
+        present = self._topology.configuration
+        if wanted and wanted not in present:
+            raise self._unknown(wanted, present)
+        if wanted and wanted not in present.voters:
+            raise FailedPreconditionError(f"{wanted} does not vote yet, so it cannot lead")
+        if wanted == own or present.voters == {own}:
+            return
+        self._engine.hand_over(wanted, timeout)
+
+        def taken() -> bool:
+            leader = self._bridge.progress.leader_id
+            return leader is not None and leader != own
+
+        if not await self._comes_about(taken, timeout):
+            raise DeadlineExceededError(f"{wanted or 'no other broker'} has not taken over in time")
+
+    async def raise_level(self, request: cluster_pb2.RaiseLevelRequest, timeout: float) -> None:
+        """Raise the feature level now.
+
+        Raises:
+            FailedPreconditionError: a member cannot follow.
+        """
+        await self._bridge.ask(partial(self._engine.raise_level, frozenset(request.without)), timeout)
+
+    async def _change(self, change: Change, timeout: float) -> None:
+        await self._bridge.ask(partial(self._engine.reconfigure, change), timeout)
+
+    # -- what they check -----------------------------------------------------------------
+
+    def _check_level(self) -> Configuration:
+        present = self._topology.configuration
+        if present.level == FIRST:
+            status = self._status()
+            why = "; ".join(f"{b.node_id} {b.reason}" for b in status.level_blockers)
+            raise FailedPreconditionError(
+                "members can be changed once all brokers follow the rules of this release; "
+                + (f"held back: {why}" if why else "run `holdfast cluster upgrade` to go on at once")
+            )
+        return present
+
+    def _check_addresses(self, broker: cluster_pb2.NewBroker, present: Configuration) -> None:
+        """A cluster over several machines needs addresses that mean the same on each.
+
+        Raises:
+            FailedPreconditionError: a member is known by an address of its own machine only.
+        """
+        if _is_local(broker.client_address):
+            return
+        for member in present.members:
+            if not member.client or not member.peer or _is_local(member.client) or _is_local(member.peer):
+                raise FailedPreconditionError(
+                    f"{member.node_id} does not say where other machines reach it; start it again with "
+                    "`advertise` and `peer_advertise` set to host:port as they see it"
+                )
+
+    async def _ask(self, address: str, patience: float) -> cluster_pb2.ClusterStatus:
+        """The status of a broker, which may just be starting.
+
+        Raises:
+            FailedPreconditionError: none answers within ``patience`` seconds.
+        """
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + patience
+        channel = await open_channel(self._connect, address)
+        try:
+            method: Any = channel.unary_unary(_STATUS, None, None)
+            while True:
+                try:
+                    raw = await method(cluster_pb2.GetStatusRequest().SerializeToString(), timeout=_ANSWER_S)
+                    return cluster_pb2.ClusterStatus.FromString(raw)
+                except grpc.aio.AioRpcError as error:
+                    if loop.time() >= deadline:
+                        why = error.details() or error.code().name.lower()
+                        raise FailedPreconditionError(f"no broker answers at {address}: {why}") from None
+                await asyncio.sleep(_LOOK_S)
+        finally:
+            await channel.close(None)
+
+    async def _greet(self, broker: cluster_pb2.NewBroker) -> Member:
+        """Ask a new broker who it is.
+
+        Raises:
+            FailedPreconditionError: it does not answer, or is not one that waits to be added here.
+        """
+        address = broker.client_address
+        found = await self._ask(address, _START_S)
+        if found.node_id != broker.node_id:
+            raise FailedPreconditionError(f"the broker at {address} is {found.node_id}, not {broker.node_id}")
+        if found.cluster_id != self._topology.cluster_id:
+            raise FailedPreconditionError(
+                f"{found.node_id} is of cluster {found.cluster_id!r}, this is {self._topology.cluster_id!r}"
+            )
+        if not found.joining or found.configuration_index or found.members:
+            raise FailedPreconditionError(
+                f"{found.node_id} has a cluster of its own; start it on an empty data directory with --join"
+            )
+        return Member(
+            broker.node_id,
+            client=address,
+            peer=broker.peer_address,
+            directory=found.directory,
+            votes=False,
+            replaces=broker.replaces,
+        )
+
+    async def _linked(self, member: Member, timeout: float) -> None:
+        """Wait for the link to a new member; without one it is taken out again.
+
+        Raises:
+            FailedPreconditionError: there is none.
+        """
+
+        def linked() -> bool:
+            return any(m.node_id == member.node_id and m.connected for m in self._status().members)
+
+        if not await self._comes_about(linked, timeout):
+            await self._change(partial(_without, member.node_id), timeout)
+            raise FailedPreconditionError(
+                f"{member.node_id} answers clients, but not brokers at {member.peer}; it was not added"
+            )
+
+    async def _comes_about(self, fact: Callable[[], bool], timeout: float) -> bool:
+        loop = asyncio.get_running_loop()
+        end = loop.time() + timeout
+        while not fact():
+            if loop.time() >= end:
+                return False
+            await asyncio.sleep(_LOOK_S)
+        return True
+
+    def _unknown(self, node_id: str, present: Configuration) -> HoldfastError:
+        members = ", ".join(member.node_id for member in present.members)
+        return UnknownBrokerError(
+            f"{node_id!r} is no member of the cluster; it has {members}", metadata={"members": members}
+        )
+
+
+def _with(member: Member, old: Configuration) -> Configuration:
+    known = old.member(member.node_id)
+    if known is not None and known.directory != member.directory:
+        raise BrokerExistsError(f"{member.node_id} is a member of this cluster")
+    return old if known is not None else old.with_member(member)
+
+
+def _without(node_id: str, old: Configuration) -> Configuration:
+    if old.voters == {node_id}:
+        raise FailedPreconditionError(f"{node_id} is the only broker that votes; a cluster needs one")
+    return old.without(node_id)
+
+
+def _is_local(address: str) -> bool:
+    return Address.parse(address).is_loopback

@@ -1,0 +1,209 @@
+"""The Topics service: definitions and limits.
+
+Writes go through the log; reads first make sure of what was acknowledged, and
+fall back to what this node knows when no leader answers (documented in
+``list_topics`` and ``get_topic``).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+import grpc
+
+from holdfast.cluster.configuration import applied_level
+from holdfast.cluster.levels import check_reached
+from holdfast.cluster.state import backlog_limits
+from holdfast.cluster.state.later_fields import SINCE
+from holdfast.cluster.state.names import check_name
+from holdfast.cluster.state.results import topic_message
+from holdfast.errors import FailedPreconditionError, NoLeaderError, OverloadedError
+from holdfast.rpc.access.audit import AuditEvent, Auditor
+from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.feature_level import FeatureLevel
+from holdfast.rpc.node.handlers import unary
+from holdfast.rpc.node.status import invalid
+from holdfast.rpc.node.topic_cache import TopicCache, unknown_topic
+from holdfast.rpc.overload.backlog_view import describe_backlogs
+from holdfast.storage import partitions, topics
+from holdfast.storage.port import Reader, Store
+from holdfast.storage.topics import TopicRow
+from holdfast.v1 import log_pb2, records_pb2, topics_pb2
+
+logger = logging.getLogger("holdfast.rpc.services.topics")
+
+#: Deletions of topics that this node has under way at a time. Each keeps the engines of all nodes busy for
+#: milliseconds, those of one log entry in a row, and publishes wait meanwhile.
+_DELETIONS = 4
+
+SERVICE = topics_pb2.DESCRIPTOR.services_by_name["Topics"].full_name
+
+
+class TopicsService:
+    """All calls of ``holdfast.v1.Topics``; ``timeout`` is in seconds everywhere."""
+
+    def __init__(
+        self,
+        store: Store,
+        bridge: EngineBridge,
+        cache: TopicCache,
+        permissions: Permissions = EVERYTHING,
+        auditor: Auditor | None = None,
+        level: FeatureLevel | None = None,
+    ) -> None:
+        self._level = level
+        self._auditor = auditor or Auditor(bridge)
+        self._store = store
+        self._permissions = permissions
+        self._bridge = bridge
+        self._cache = cache
+        self._deletions = asyncio.Semaphore(_DELETIONS)
+
+    def handlers(self, default_timeout: float) -> grpc.GenericRpcHandler[bytes, bytes]:
+        """What a server registers."""
+        return grpc.method_handlers_generic_handler(
+            SERVICE,
+            {
+                "CreateTopic": unary(topics_pb2.CreateTopicRequest, self.create_topic, default_timeout),
+                "GetTopic": unary(topics_pb2.GetTopicRequest, self.get_topic, default_timeout),
+                "ListTopics": unary(topics_pb2.ListTopicsRequest, self.list_topics, default_timeout),
+                "UpdateTopic": unary(topics_pb2.UpdateTopicRequest, self.update_topic, default_timeout),
+                "DeleteTopic": unary(topics_pb2.DeleteTopicRequest, self.delete_topic, default_timeout),
+            },
+        )
+
+    async def create_topic(self, request: topics_pb2.CreateTopicRequest, timeout: float) -> topics_pb2.Topic:
+        """
+        Raises:
+            InvalidArgumentError: name, partition count or limits.
+            TopicExistsError: and ``if_not_exists`` does not apply.
+            LimitExceededError: as many topics as there may be.
+        """
+        check_name(request.name, what="topic", field="name")
+        await self._check_limits(request.limits)
+        op = log_pb2.Op()
+        create = op.create_topic
+        create.name = request.name
+        create.partitions = request.partitions
+        create.limits.CopyFrom(request.limits)
+        create.if_not_exists = request.if_not_exists
+        event = AuditEvent("create topic", f"topic:{request.name}", request)
+        result, _ = await self._auditor.submit(event, op, timeout)
+        return result.topic
+
+    async def get_topic(self, request: topics_pb2.GetTopicRequest, timeout: float) -> topics_pb2.Topic:
+        """The topic with its partitions' offsets; linearizable when a leader answers.
+
+        Raises:
+            UnknownTopicError: no such topic.
+        """
+        check_name(request.name, what="topic", field="name")
+        await self._catch_up(timeout)
+        with self._store.read() as reader:
+            row = topics.find(reader, request.name)
+            if row is None:
+                raise unknown_topic(request.name)
+            topic = _describe(reader, row)
+            if row.backlog and not request.to_publish:
+                topic.backlogs.extend(describe_backlogs(reader, row, self._bridge.stamp_us()))
+            return topic
+
+    async def list_topics(
+        self, request: topics_pb2.ListTopicsRequest, timeout: float
+    ) -> topics_pb2.ListTopicsResponse:
+        """The topics that the caller may see; linearizable when a leader answers, else as this node knows."""
+        await self._catch_up(timeout)
+        await self._permissions.catch_up()
+        may = self._permissions.may
+        with self._store.read() as reader:
+            rows = (row for row in topics.scan_by_name(reader) if may(Need(None, "topic", row.name)))
+            found = [_describe(reader, row) for row in rows]
+        return topics_pb2.ListTopicsResponse(topics=found)
+
+    async def update_topic(self, request: topics_pb2.UpdateTopicRequest, timeout: float) -> topics_pb2.Topic:
+        """
+        Raises:
+            UnknownTopicError: no such topic.
+            FailedPreconditionError: another partition count, which would re-route keys.
+        """
+        check_name(request.name, what="topic", field="name")
+        await self._check_limits(request.limits)
+        row = await self._cache.find(request.name, timeout)
+        if request.partitions not in (0, row.partitions):
+            raise FailedPreconditionError(
+                f"topic {request.name!r} has {row.partitions} partitions; another count would re-route "
+                "its keys: create a new topic instead",
+                metadata={"field": "partitions"},
+            )
+        op = log_pb2.Op()
+        op.update_topic.name = request.name
+        op.update_topic.limits.CopyFrom(request.limits)
+        event = AuditEvent("update topic", f"topic:{request.name}", request)
+        result, _ = await self._auditor.submit(event, op, timeout)
+        return result.topic
+
+    async def delete_topic(
+        self, request: topics_pb2.DeleteTopicRequest, timeout: float
+    ) -> topics_pb2.DeleteTopicResponse:
+        """
+        Raises:
+            UnknownTopicError: no such topic.
+            OverloadedError: others are being deleted.
+        """
+        check_name(request.name, what="topic", field="name")
+        op = log_pb2.Op()
+        op.delete_topic.name = request.name
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout
+        try:
+            async with asyncio.timeout_at(deadline):
+                await self._deletions.acquire()
+        except TimeoutError:
+            raise OverloadedError("many topics are being deleted; try again") from None
+        try:
+            event = AuditEvent("delete topic", f"topic:{request.name}")
+            await self._auditor.submit(event, op, max(0.0, deadline - loop.time()))
+        finally:
+            self._deletions.release()
+        return topics_pb2.DeleteTopicResponse()
+
+    async def _catch_up(self, timeout: float) -> None:
+        try:
+            await self._bridge.barrier(timeout)
+        except NoLeaderError:
+            logger.debug("no leader: topics are read as this node knows them")
+
+    async def _check_limits(self, limits: topics_pb2.TopicLimits) -> None:
+        for field in ("retention_ms", "retention_bytes"):
+            if getattr(limits, field) < 0:
+                raise invalid(
+                    f"limits.{field}", f"limits.{field} is {getattr(limits, field)}; 0 means no limit"
+                )
+        ranked = limits.priority not in (records_pb2.PRIORITY_UNSPECIFIED, records_pb2.PRIORITY_NORMAL)
+        if not limits.backlog and not ranked:
+            return
+        # Below their level the state machine drops both fields without a word.
+        if self._level is not None:
+            await self._level.wait()
+        with self._store.read() as reader:
+            if limits.backlog:
+                backlog_limits.check_level(reader)
+            if ranked:
+                needed = SINCE["holdfast.v1.TopicLimits.priority"]
+                check_reached(applied_level(reader), needed, "priorities need", field="limits.priority")
+
+
+def _describe(reader: Reader, row: TopicRow) -> topics_pb2.Topic:
+    topic = topic_message(row)
+    for partition in range(row.partitions):
+        state = partitions.read_state(reader, row.id, partition)
+        if state is not None:
+            topic.partition_info.add(
+                partition=partition,
+                start_offset=state.start_offset,
+                end_offset=state.next_offset,
+                bytes=state.bytes,
+            )
+    return topic

@@ -1,0 +1,1 @@
+"""Serves subscriptions, Receive and replays."""

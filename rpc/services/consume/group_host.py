@@ -1,0 +1,244 @@
+"""Drives a leader's groups with proposals, their answers, timers and changes in the log.
+
+``cluster/delivery`` makes all decisions; this module connects it to the engine and the event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable
+
+from holdfast.alarm import Alarm
+from holdfast.cluster.commands import check_op
+from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
+from holdfast.cluster.delivery.group.claims import Claim
+from holdfast.cluster.delivery.group.context import GroupContext, Kind, Token
+from holdfast.cluster.delivery.group.live_groups import LiveGroups
+from holdfast.cluster.delivery.log.batch_cache import BatchCache
+from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.settings import DeliverySettings
+from holdfast.cluster.levels import LATEST
+from holdfast.cluster.ports import EventSink
+from holdfast.cluster.results import Completed, Progress
+from holdfast.cluster.state.limits import StateLimits
+from holdfast.errors import HoldfastError
+from holdfast.rpc.access.audit import AuditEvent, Auditor
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.caller import Caller
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.port import Store
+from holdfast.v1 import bus_pb2, log_pb2
+
+logger = logging.getLogger("holdfast.rpc.services.group_host")
+
+_AFTER_A_FAULT_S = 0.1
+
+
+class GroupHost:
+    """Runs the groups of one leader in one term, as an ``Audience`` of the bridge.
+
+    Args:
+        level: gives the feature level of the log.
+        auditor: notes who defines groups by joining them.
+    """
+
+    def __init__(
+        self,
+        term: int,
+        store: Store,
+        bridge: EngineBridge,
+        settings: DeliverySettings,
+        limits: StateLimits,
+        emit: EventSink | None,
+        level: Callable[[], int] = lambda: LATEST,
+        auditor: Auditor | None = None,
+    ) -> None:
+        self._auditor = auditor or Auditor(bridge)
+        self.term = term
+        self._bridge = bridge
+        self._settings = settings
+        self._loop = asyncio.get_running_loop()
+        self._alarm = Alarm(self._tick)
+        self._waits: set[asyncio.Task[None]] = set()
+        #: Why it is over; None: it is not.
+        self.ended: HoldfastError | None = None
+        self._topics_index = bridge.progress.topics_index
+        cache = BatchCache(settings.batch_cache_bytes)
+        self.live = LiveGroups(
+            term,
+            GroupContext(
+                settings=settings,
+                limits=limits,
+                read=store.read,
+                propose=self._propose,
+                stamp_us=bridge.stamp_us,
+                cache=cache,
+                letters=DeadLetterMaker(cache),
+                emit=emit,
+                visible=bridge.progress.visible_index,
+                level=level,
+                damaged=self._damaged,
+            ),
+            self._loop.time,
+            self._tick_by,
+        )
+        bridge.inform(self)
+        bridge.follow_groups(self._changed)
+
+    def end(self, error: HoldfastError) -> None:
+        """End every stream and stop proposing, because leadership is lost or the broker stops."""
+        self.ended = error
+        self._bridge.inform(None)
+        self._bridge.follow_groups(None)
+        self.live.end_all(error)
+        self._alarm.cancel()
+        for task in self._waits:
+            task.cancel()
+
+    def look(self) -> None:
+        """Tell the groups up to which log index rows are readable. Call this before using a group."""
+        self.live.visible(self._bridge.progress.visible_index)
+
+    # -- transactions -----------------------------------------------------------
+
+    def claim(self, consumed: bus_pb2.Consumed) -> SessionClaim:
+        """Claim records of a session for a transaction.
+
+        Raises:
+            HoldfastError: see ``LiveGroups.claim``.
+        """
+        self.look()
+        return SessionClaim(self, self.live.claim(consumed))
+
+    def decided(self, claim: Claim, error: HoldfastError | None) -> None:
+        """Report a transaction's outcome to the group of its claim; None means committed."""
+        if self.ended is None:
+            self.look()
+            index = self._bridge.progress.applied_index
+            self.live.decided(claim, error, index)
+            self._show_later(index)
+
+    # -- an audience ------------------------------------------------------------
+
+    def reads(self, keys: Iterable[PartitionKey]) -> bool:
+        """Tell whether a group reads one of these partitions. Safe to call from any thread."""
+        return self.live.reads(keys)
+
+    def touch(self, keys: Iterable[PartitionKey]) -> None:
+        """Tell the groups that these partitions have changed."""
+        self.live.touch(keys)
+
+    # -- what happens in the log ----------------------------------------------------
+
+    def _changed(self, groups: frozenset[str]) -> None:
+        """Have these groups reload their rows, which an operation from elsewhere has changed."""
+        if self.ended is not None:
+            return
+        self.look()
+        self.live.changed(sorted(groups), self._bridge.progress.applied_index)
+
+    def heard(self, progress: Progress) -> None:
+        """Notify the groups if the engine reports that a topic was created, changed or deleted."""
+        if progress.topics_index != self._topics_index and self.ended is None:
+            self._topics_index = progress.topics_index
+            self.look()
+            self.live.topics_changed(progress.topics_index)
+
+    # -- proposals --------------------------------------------------------------
+
+    def _propose(self, framed: bytes, token: Token) -> None:
+        if self.ended is not None:
+            return  # another leader looks after the group
+        if token.kind is Kind.DEFINE and self._auditor.writes:
+            framed = self._noted(framed, token)
+        try:
+            future = self._bridge.propose(framed, self._settings.call_timeout, self.term)
+        except HoldfastError as error:
+            self._loop.call_soon(self._answered, token, Completed(token, None, error, 0))
+            return
+        future.add_done_callback(lambda done: self._answered(token, done.result()))
+
+    def _noted(self, framed: bytes, token: Token) -> bytes:
+        """Add an audit record to an operation, naming the caller who defined the group by joining it."""
+        op = check_op(framed)
+        caller = token.caller if isinstance(token.caller, Caller) else None
+        details = op.put_group.definition
+        event = AuditEvent("define group", f"group:{token.group.name}", details, caller=caller)
+        return self._auditor.encode(event, op)
+
+    def _answered(self, token: Token, done: Completed) -> None:
+        if self.ended is not None:
+            return
+        self.look()
+        self.live.answered(token, done)
+        self._show_later(done.index)
+
+    def _show_later(self, index: int) -> None:
+        if self.live.waits_for_rows:
+            # A result may come a moment before its effects can be read.
+            task = self._loop.create_task(self._show(index))
+            self._waits.add(task)
+            task.add_done_callback(self._waits.discard)
+
+    async def _show(self, index: int) -> None:
+        try:
+            await self._bridge.wait_applied(index, self._settings.call_timeout)
+        except HoldfastError as error:
+            # Answers that follow bring it here again; without any, nothing would be read.
+            logger.warning("the rows of a group cannot be read yet: %s; check the disk if that lasts", error)
+            return
+        if self.ended is None:
+            self.look()
+
+    def _damaged(self, damage: DamagedRowError) -> None:
+        """Request the repair of a group's damaged row; a leader that has peers lets another node lead."""
+        try:
+            self._bridge.check_open().repair(damage, needed=True)
+        except HoldfastError as error:
+            logger.debug("a damaged row of a group: %s", error)  # it is met again
+
+    # -- times --------------------------------------------------------------------
+
+    def _tick_by(self, at: float) -> None:
+        if self.ended is None:
+            self._alarm.ring_by(at)
+
+    def _tick(self) -> None:
+        if self.ended is not None:
+            return
+        try:
+            self.look()
+            at = self.live.tick()
+        except Exception:
+            # A fault of ours in one group: the clock of all the others must not stop with it.
+            logger.exception("what was due in a group failed unexpectedly; please report this traceback")
+            at = self._loop.time() + _AFTER_A_FAULT_S
+        if at is not None:
+            self._tick_by(at)
+
+
+class SessionClaim:
+    """Holds the records of a session that a pending transaction consumes. Made by ``GroupHost.claim``."""
+
+    def __init__(self, host: GroupHost, claim: Claim) -> None:
+        self._host = host
+        self._claim = claim
+
+    @property
+    def term(self) -> int:
+        """Return the term of the leader that leased the records."""
+        return self._host.term
+
+    @property
+    def settle(self) -> log_pb2.SettleOp:
+        """Return the operation that settles the records, with the fences of their deliveries."""
+        return self._claim.settle
+
+    def renounce(self) -> None:
+        """Mark the records as given up by the member: any member may get them unless they are settled."""
+        self._claim.renounced = True
+
+    def ended(self, error: HoldfastError | None) -> None:
+        """Report the transaction's outcome to the group; None means committed."""
+        self._host.decided(self._claim, error)

@@ -1,0 +1,323 @@
+"""Serves one member's stream on the leader: applies its requests and builds its responses."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from typing import Protocol, TypeVar
+
+from holdfast.alarm import Alarm
+from holdfast.cluster.delivery.events import AcksRefused, RecordsDelivered
+from holdfast.cluster.delivery.fetching.fetched import Fetched
+from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.settings import DeliverySettings
+from holdfast.cluster.ports import EventSink
+from holdfast.errors import HoldfastError, InternalError, UnavailableError
+from holdfast.rpc.node.handlers import parse
+from holdfast.rpc.node.status import invalid
+from holdfast.rpc.overload.egress import EgressStream
+from holdfast.rpc.services.consume.delivery_wire import (
+    NO_CREDITS,
+    fetched_response,
+    heartbeat_response,
+    plain_response,
+)
+from holdfast.rpc.services.consume.group_host import GroupHost
+from holdfast.rpc.services.consume.plain_dialect import PlainDialect
+from holdfast.storage.port import Store
+from holdfast.v1 import bus_pb2
+
+_T = TypeVar("_T")
+
+logger = logging.getLogger("holdfast.rpc.services.member_session")
+
+#: What clients of protocol 0 may say.
+_FIRST_KINDS = ("start", "ack", "credit")
+#: How often a member is looked at that is waited for.
+_CLOGGED_S = 0.01
+
+
+class Repaired(Protocol):
+    """Runs a read, and repeats it after repairing damaged rows, as ``EngineBridge.read_repaired`` does."""
+
+    async def __call__(self, read: Callable[[], _T], timeout: float) -> _T: ...
+
+
+class MemberSession:
+    """Carries messages between a stream and its group.
+
+    Args:
+        session: as the group knows it; ``wake`` is set by its ``notify``.
+        records: deliver decoded records instead of batches.
+        repaired: reads, and has damaged rows fetched from another node.
+        egress: bounds what is on its way to the client.
+    """
+
+    def __init__(
+        self,
+        host: GroupHost,
+        session: Session,
+        wake: asyncio.Event,
+        store: Store,
+        settings: DeliverySettings,
+        *,
+        records: bool,
+        repaired: Repaired,
+        emit: EventSink | None,
+        egress: EgressStream,
+    ) -> None:
+        self._live = host.live
+        self._host = host
+        self._session = session
+        #: For a client of protocol 0.
+        self._dialect = None if session.hello.protocol else PlainDialect(host.live, session)
+        self._wake = wake
+        self._store = store
+        self._settings = settings
+        self._records = records
+        self._repaired = repaired
+        self._emit = emit
+        self._egress = egress
+        self._heartbeat_s = settings.first_heartbeat
+        self._loop = asyncio.get_running_loop()
+        self._alarm = Alarm(wake.set)
+        #: Acks that wait until the next delivery has left.
+        self._deferred_settle: bus_pb2.SubscribeRequest | None = None
+        self._notice_due = session.holder.credits == 0
+        #: When what became durable is told by itself.
+        self._news_at: float | None = None
+        #: Its end was the client's wish.
+        self.orderly = False
+        #: Its end was what the client sent.
+        self.garbage = False
+
+    def close(self) -> None:
+        """Apply the deferred acks and cancel the timer. Call this before the session leaves its group."""
+        self._alarm.cancel()
+        try:
+            self._take_deferred()
+        except HoldfastError:
+            self.garbage = True
+
+    # -- from the client ------------------------------------------------------
+
+    async def listen(self, requests: AsyncIterator[bytes]) -> None:
+        """Apply the client's requests until it closes its side of the stream.
+
+        After a Leave, its acks and nacks are still confirmed before the stream ends.
+        """
+        session = self._session
+        try:
+            async for raw in requests:
+                check_size(raw, self._settings)
+                request = parse(bus_pb2.SubscribeRequest, raw)
+                kind = request.WhichOneof("kind")
+                if self._dialect is not None and kind not in _FIRST_KINDS:
+                    raise invalid("kind", "the message is empty, or needs protocol 2")
+                if self._dialect is not None and kind == "ack":
+                    for settle in self._dialect.settles(request.ack):
+                        self._take(bus_pb2.SubscribeRequest(settle=settle))
+                        await asyncio.sleep(0)
+                        await self._until_read()
+                elif kind == "settle" and self._live.sends_first(session, request.settle):
+                    await self._send_then_settle(request)
+                else:
+                    self._take(request)
+                await self._until_read()
+        except HoldfastError as error:
+            self.garbage = True
+            session.end(error)
+        except Exception:
+            logger.exception("a member's stream failed unexpectedly; please report this traceback")
+            session.end(InternalError("internal error; the broker's log says more"))
+        else:
+            if self._dialect is not None and session.ended is None:
+                self._host.look()
+                self._live.say_goodbye(session)
+            elif not session.leaving:
+                # A process that was killed ends its stream like this, too: it may come back.
+                session.end(UnavailableError("the stream ended without a Leave"))
+
+    async def _send_then_settle(self, request: bus_pb2.SubscribeRequest) -> None:
+        """Take a Settle's credits first, and its acks while the member works on the next records."""
+        credits, request.settle.credits = request.settle.credits, 0
+        self._deferred_settle = request
+        self._live.credit(self._session, credits)
+        await asyncio.sleep(0)  # ``messages`` has its turn
+        self._take_deferred()
+
+    def _take_deferred(self) -> None:
+        request, self._deferred_settle = self._deferred_settle, None
+        if request is not None:
+            self._take(request)
+
+    async def _until_read(self) -> None:
+        """Wait until the client has read enough of its queued responses, or the session has ended."""
+        while self._session.clogged and self._session.ended is None:
+            await asyncio.sleep(_CLOGGED_S)
+
+    def _take(self, request: bus_pb2.SubscribeRequest) -> None:
+        live, session = self._live, self._session
+        if session.ended is not None:
+            return
+        self._host.look()
+        kind = request.WhichOneof("kind")
+        if kind == "settle":
+            live.settle(session, request.settle)
+            if request.settle.credits:
+                live.credit(session, request.settle.credits)
+        elif kind == "credit":
+            live.credit(session, request.credit.records, taken=request.credit.taken)
+        elif kind == "heartbeat":
+            live.hear(session)
+        elif kind == "pause":
+            live.pause(session, paused=request.pause.paused)
+        elif kind == "let_go":
+            live.let_go(session, request.let_go.slots)
+        elif kind == "leave":
+            live.say_goodbye(session)
+        elif kind == "start":
+            raise invalid("start", "a subscription starts once; open another one")
+        elif kind == "ack":
+            raise invalid("ack", "a member of protocol 2 settles its records")
+        else:
+            raise invalid("kind", "the message is empty, or of a kind this broker does not know")
+
+    # -- to the client --------------------------------------------------------
+
+    async def messages(self) -> AsyncGenerator[bytes, None]:
+        """Yield serialised SubscribeResponses until the stream ends.
+
+        Raises:
+            HoldfastError: the stream ended for another reason than an orderly leave.
+        """
+        session = self._session
+        said = self._loop.time()
+        while True:
+            self._wake.clear()
+            if session.ended is not None:
+                raise session.ended
+            message = self._next_control(news=self._news_due())
+            if message is None and self._asks:
+                if self._egress.full:
+                    self._live.pass_on(session)
+                    await self._egress.turn()
+                fetched = await self._repaired(self._fetch, self._settings.repair_wait)
+                if fetched is not None and not fetched.records:
+                    await asyncio.sleep(0)  # it looked through much and found nothing: others first
+                    continue
+                message = None if fetched is None else self._serialise(fetched)
+            if message is None and session.leaving and not session.unsettled and session.ended is None:
+                message = self._next_control(news=True)
+                if message is None:
+                    self.orderly = True
+                    return
+            if message is None and self._loop.time() - said >= self._heartbeat_s:
+                said = self._loop.time()
+                message = heartbeat_response() if self._dialect is None else None
+            if message is not None:
+                said = self._loop.time()
+                self._live.pass_on(session)
+                with self._egress.sending(len(message)):
+                    yield message
+            elif session.ended is None:
+                await self._wait(said + self._heartbeat_s)
+
+    @property
+    def _asks(self) -> bool:
+        """Tell whether to fetch: the member may get new records, or is owed ones that are settled."""
+        session = self._session
+        takes = session.willing and session.holder.takes
+        return (takes and self._live.may_have(session)) or self._live.owes(session)
+
+    async def _wait(self, until: float) -> None:
+        linger = self._session.holder.linger_until
+        # Over, and not asked, it would stay over, and nobody would ever wait.
+        if linger is not None and self._asks:
+            until = min(until, linger)
+        if self._news_at is not None:
+            until = min(until, self._news_at)
+        self._alarm.ring_by(until)
+        self._live.wait(self._session)
+        try:
+            await self._wake.wait()
+        finally:
+            self._live.stop_waiting(self._session)
+
+    def _news_due(self) -> bool:
+        """Tell whether to send confirmations now, because no delivery is expected to carry them soon."""
+        session = self._session
+        if not session.news:
+            self._news_at = None
+            return False
+        now = self._loop.time()
+        if self._news_at is None:
+            self._news_at = now + self._settings.news_delay
+        return now >= self._news_at or not session.holder.in_flight or session.clogged
+
+    def _next_control(self, *, news: bool) -> bytes | None:
+        told = self._next_told(news=news)
+        if told is None:
+            if not self._notice_due or not self._session.welcomed:
+                return None
+            self._notice_due = False
+            return NO_CREDITS if self._session.holder.credits == 0 else None
+        if told.WhichOneof("kind") == "welcome":
+            self._heartbeat_s = told.welcome.heartbeat_ms / 1000
+        return told.SerializeToString()
+
+    def _next_told(self, *, news: bool) -> bus_pb2.SubscribeResponse | None:
+        """Return the group's next control message for the member, in the client's protocol."""
+        while (told := self._live.next_message(self._session, news=news)) is not None:
+            self._count_refused(told)
+            if self._dialect is None:
+                return told
+            try:
+                translated = self._dialect.response(told)
+            except HoldfastError as error:
+                self._session.end(error)
+                return None
+            if translated is not None:
+                return translated
+        return None
+
+    def _count_refused(self, told: bus_pb2.SubscribeResponse) -> None:
+        if self._emit is None:
+            return
+        errors = [refusal.error for refusal in told.settled.refusals]
+        if told.HasField("ack_refused"):
+            errors.append(told.ack_refused.error)
+        for error in errors:
+            self._emit(AcksRefused(self._session.hello.group, error.reason))
+
+    def _fetch(self) -> Fetched | None:
+        session, settings = self._session, self._settings
+        if session.ended is not None:
+            return None
+        wanted = settings.decoded_message_bytes if self._records else settings.default_message_bytes
+        room = self._egress.allowance(wanted)
+        with self._store.read() as reader:
+            return self._live.fetch(reader, session, room, settles_next=self._deferred_settle is not None)
+
+    def _serialise(self, fetched: Fetched) -> bytes:
+        if self._emit is not None:
+            flow = fetched.whole[0][0] if fetched.whole else fetched.sparse[0].flow
+            group = self._session.hello.group
+            self._emit(RecordsDelivered(group, flow.topic, fetched.records, fetched.bytes))
+        rest = bus_pb2.Delivery()
+        if self._dialect is None:
+            self._live.carry_news(self._session, rest)
+        if self._records:
+            return plain_response(fetched, rest)
+        return fetched_response(fetched, rest, lambda key: self._live.slot_of(self._session, key))
+
+
+def check_size(raw: bytes, settings: DeliverySettings) -> None:
+    """Check the size of a serialised request.
+
+    Raises:
+        InvalidArgumentError: the request is larger than ``max_request_bytes``.
+    """
+    if len(raw) > settings.max_request_bytes:
+        raise invalid("request", f"a message of {len(raw)} bytes; {settings.max_request_bytes} are allowed")

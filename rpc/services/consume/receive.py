@@ -1,0 +1,207 @@
+"""Serves Receive and Settle, which consume records by unary calls instead of a stream."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+import grpc
+
+from holdfast.cluster.delivery.group.settle_handler import MAX_EXTENSION_MS
+from holdfast.cluster.delivery.settings import DeliverySettings
+from holdfast.cluster.state.names import check_name
+from holdfast.errors import DeadlineExceededError, HoldfastError, OverloadedError
+from holdfast.rpc.access.consuming import to_consume
+from holdfast.rpc.access.policy import EVERYTHING, HELD, Need, Permissions
+from holdfast.rpc.forwarding.leader_call import LeaderCall
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.feature_level import FeatureLevel
+from holdfast.rpc.node.handlers import Req, Unary
+from holdfast.rpc.node.status import invalid, to_wire
+from holdfast.rpc.services.consume.group_host import GroupHost
+from holdfast.rpc.services.consume.receive_tokens import decode
+from holdfast.rpc.services.consume.receiver import Item
+from holdfast.rpc.services.consume.receivers import Receivers
+from holdfast.storage.port import Store
+from holdfast.v1 import bus_pb2
+
+_SERVICE = bus_pb2.DESCRIPTOR.services_by_name["EventBus"].full_name
+MAX_RECORDS = 1_000
+MAX_WAIT_MS = 60_000
+MAX_TOKENS = 10_000
+MAX_REQUEST_ID = 64
+#: What is left of a call's time for the way back, in seconds.
+_WAY_BACK_S = 0.2
+
+
+class ReceiveService:
+    """Serves ``EventBus.Receive`` and ``EventBus.Settle`` on any node; the leader answers.
+
+    Args:
+        host: gives the groups of this node, which leads.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        bridge: EngineBridge,
+        leader: LeaderCall,
+        settings: DeliverySettings,
+        host: Callable[[], GroupHost],
+        permissions: Permissions = EVERYTHING,
+        level: FeatureLevel | None = None,
+    ) -> None:
+        self._level = level
+        self._permissions = permissions
+        self._store = store
+        self._bridge = bridge
+        self._leader = leader
+        self._settings = settings
+        self._coordinate = host
+        self._host: GroupHost | None = None
+        self._groups: dict[str, Receivers] = {}
+        self._calls = Counter[str]()
+
+    def methods(self) -> dict[str, grpc.RpcMethodHandler[bytes, bytes]]:
+        """Return the handlers of both calls by name, for the EventBus service."""
+        return {
+            "Receive": self._handler("Receive", bus_pb2.ReceiveRequest, self.receive),
+            "Settle": self._handler("Settle", bus_pb2.SettleRequest, self.settle),
+        }
+
+    def _handler(
+        self, name: str, kind: type[Req], behaviour: Unary[Req]
+    ) -> grpc.RpcMethodHandler[bytes, bytes]:
+        timeout = MAX_WAIT_MS / 1000 + self._settings.call_timeout
+        return self._leader.handler(
+            f"/{_SERVICE}/{name}", kind, behaviour, timeout, changes=False, admit=lambda: self._counted(name)
+        )
+
+    @contextmanager
+    def _counted(self, method: str) -> Iterator[None]:
+        """Count a call while it runs; each method by itself, so that polls never keep acks out.
+
+        Raises:
+            OverloadedError: ``max_sessions`` calls are running already.
+        """
+        if self._calls[method] >= self._settings.max_sessions:
+            raise OverloadedError(f"{self._calls[method]} calls of {method} on this broker; try again")
+        self._calls[method] += 1
+        try:
+            yield
+        finally:
+            self._calls[method] -= 1
+
+    async def receive(self, request: bus_pb2.ReceiveRequest, timeout: float) -> bus_pb2.ReceiveResponse:
+        """Lease records of a group to the caller, waiting up to ``wait_ms`` for some.
+
+        Raises:
+            HoldfastError: the group cannot be joined, or serves no such calls.
+        """
+        for field, most in (("max_records", MAX_RECORDS), ("wait_ms", MAX_WAIT_MS)):
+            if getattr(request, field) > most:
+                raise invalid(field, f"{field} is {getattr(request, field)}; up to {most} is allowed")
+        if len(request.request_id) > MAX_REQUEST_ID:
+            raise invalid("request_id", f"the request_id has more than {MAX_REQUEST_ID} characters")
+        loop = asyncio.get_running_loop()
+        until = loop.time() + max(0.0, min(request.wait_ms / 1000, timeout - _WAY_BACK_S))
+        if request.definition.fair_by and self._level is not None:
+            await self._level.wait()
+        receivers = await self._receivers(request.group)
+        if self._permissions.required:
+            wanted = request.definition if request.HasField("definition") else None
+
+            def needs() -> list[Need]:
+                with self._store.read() as reader:
+                    return to_consume(reader, request.group, (), wanted)
+
+            await self._permissions.demand(needs())
+            if (held := HELD.get()) is not None:
+                held.again = needs  # the group may be defined anew while the call waits
+        return await receivers.receive(request, until)
+
+    async def settle(self, request: bus_pb2.SettleRequest, timeout: float) -> bus_pb2.SettleResponse:
+        """Apply a caller's acks, nacks and lease extensions, and return the refused tokens.
+
+        Raises:
+            InvalidArgumentError: a token is malformed, or a limit is exceeded; nothing was done.
+            DeadlineExceededError: the outcome was not known in time; repeat the call.
+        """
+        items = _items(request)
+        by_group: dict[str, list[Item]] = {}
+        for item in items:
+            by_group.setdefault(item.token.group, []).append(item)
+        await self._permissions.demand([Need("consume", "group", group) for group in by_group])
+        response = bus_pb2.SettleResponse()
+        try:
+            async with asyncio.timeout(timeout):
+                for group, those in by_group.items():
+                    for token, error in (await self._settle(group, those)).items():
+                        response.refused.add(token=token, error=to_wire(error))
+        except TimeoutError:
+            raise DeadlineExceededError("the records are not known to be settled yet; say it again") from None
+        return response
+
+    async def _settle(self, group: str, items: list[Item]) -> dict[str, HoldfastError]:
+        try:
+            return await (await self._receivers(group)).settle(items)
+        except HoldfastError as error:
+            if error.retriable:
+                raise
+            return {
+                item.text: error for item in items
+            }  # the group is gone, say: others are settled all the same
+
+    async def _receivers(self, group: str) -> Receivers:
+        check_name(group, what="group", field="group")
+        # Everything the leaders before this one committed must be visible.
+        if self._host is None or self._host.term != self._bridge.progress.term:
+            await self._bridge.barrier(self._settings.call_timeout)
+        host = self._coordinate()
+        if host is not self._host:
+            self._host = host
+            self._groups.clear()
+        for name in [name for name, receivers in self._groups.items() if receivers.empty]:
+            del self._groups[name]
+        found = self._groups.get(group)
+        if found is None:
+            repaired = partial(self._bridge.read_repaired, needed=True)
+            found = self._groups[group] = Receivers(group, host, self._store, self._settings, repaired)
+        return found
+
+
+def _items(request: bus_pb2.SettleRequest) -> list[Item]:
+    """Decode the acks, nacks and lease extensions of a request.
+
+    Raises:
+        InvalidArgumentError: a token is malformed, there are too many, or a duration is too long.
+    """
+    count = len(request.acks) + len(request.nacks) + len(request.extensions)
+    if count > MAX_TOKENS:
+        raise invalid("acks", f"{count} tokens in one call; up to {MAX_TOKENS} are allowed")
+    items = [Item(text, decode(text)) for text in request.acks]
+    for failed in request.nacks:
+        token = decode(failed.token)
+        nack = bus_pb2.Nack(
+            slot=token.slot, lease=token.lease, offset=token.offset, kind=failed.kind, error=failed.error
+        )
+        if failed.HasField("delay_ms"):
+            if failed.delay_ms > MAX_EXTENSION_MS:
+                raise invalid(
+                    "nacks.delay_ms",
+                    f"nacks.delay_ms is {failed.delay_ms}; up to {MAX_EXTENSION_MS} is allowed",
+                )
+            nack.delay_ms = failed.delay_ms
+        items.append(Item(failed.token, token, nack))
+    for extended in request.extensions:
+        if extended.by_ms > MAX_EXTENSION_MS:
+            raise invalid(
+                "extensions.by_ms",
+                f"extensions.by_ms is {extended.by_ms}; up to {MAX_EXTENSION_MS} is allowed",
+            )
+        item = Item(extended.token, decode(extended.token))
+        items.append(item._replace(said=bus_pb2.Extension(of=item.offsets, by_ms=extended.by_ms)))
+    return items

@@ -1,0 +1,60 @@
+"""Encodes and decodes the tokens by which programs settle received records."""
+
+from __future__ import annotations
+
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from typing import Annotated
+
+import msgspec
+
+from holdfast.cluster.delivery.group.late_acks import Handled
+from holdfast.rpc.node.status import invalid
+
+_LONGEST = 1_024
+_Small = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
+_Large = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
+
+
+class Token(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Identifies one delivery of a record.
+
+    Attributes:
+        session: of the receiver that had it; known to its leader only.
+        slot: the number of the partition there.
+        lease: of the delivery.
+        fence: of the partition, which any leader knows.
+        created_us: when the group was made.
+    """
+
+    group: str
+    session: str
+    slot: _Small
+    lease: _Large
+    topic_id: _Small
+    partition: _Small
+    offset: _Large
+    fence: _Large
+    created_us: _Large
+
+    @property
+    def handled(self) -> Handled:
+        """Return the record's identity for a late ack, which any leader understands."""
+        return Handled((self.topic_id, self.partition), self.offset, self.fence, self.created_us)
+
+    def encode(self) -> str:
+        """Write the token as text that every language can carry."""
+        return urlsafe_b64encode(msgspec.msgpack.encode(self)).rstrip(b"=").decode()
+
+
+def decode(text: str) -> Token:
+    """Parse the text of a token.
+
+    Raises:
+        InvalidArgumentError: the text is not a token.
+    """
+    try:
+        if len(text) > _LONGEST:
+            raise ValueError
+        return msgspec.msgpack.decode(urlsafe_b64decode(text + "=" * (-len(text) % 4)), type=Token)
+    except (ValueError, msgspec.DecodeError):
+        raise invalid("token", f"{text[:40]!r} is no token of a received record") from None

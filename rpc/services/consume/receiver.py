@@ -1,0 +1,201 @@
+"""Implements a receiver: a member of a group that the leader keeps for calls of ``Receive``."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple, Protocol, TypeVar
+
+import msgspec
+
+from holdfast.cluster.delivery.fetching.fetched import Fetched
+from holdfast.cluster.delivery.group.partitions import GroupPartitions
+from holdfast.cluster.delivery.membership.hello import check_start
+from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.errors import HoldfastError, UnavailableError, from_reason
+from holdfast.rpc.node.caller import CALLER
+from holdfast.rpc.services.consume.group_host import GroupHost
+from holdfast.rpc.services.consume.receive_tokens import Token, decode
+from holdfast.storage.damage import DamagedRowError
+from holdfast.v1 import bus_pb2
+
+_T = TypeVar("_T")
+
+#: Items in one message to the group, half of what it takes: an ack counts as two.
+_ITEMS = 8_000
+#: How long a damaged batch is waited for, in seconds.
+_REPAIR_S = 1.0
+
+
+class Repaired(Protocol):
+    """Runs a read, and repeats it after repairing damaged rows, as ``EngineBridge.read_repaired`` does."""
+
+    async def __call__(self, read: Callable[[], _T], timeout: float) -> _T: ...
+
+
+class Item(NamedTuple):
+    """Holds one ack, nack or lease extension, with the token of its record."""
+
+    text: str
+    token: Token
+    said: bus_pb2.Nack | bus_pb2.Extension | None = None
+
+    @property
+    def offsets(self) -> bus_pb2.OffsetRuns:
+        token = self.token
+        return bus_pb2.OffsetRuns(slot=token.slot, lease=token.lease, base=token.offset, runs=(0, 1))
+
+
+class Receiver:
+    """Acts as a member of a group inside the leader, and holds the records of one call at a time.
+
+    Attributes:
+        request_id: of the call that has its records; empty: the caller gave none.
+        answer: the response to that call.
+    """
+
+    def __init__(
+        self, host: GroupHost, start: bus_pb2.SubscribeStart, seat_ms: int, changed: Callable[[], None]
+    ) -> None:
+        self.request_id = ""
+        self.answer: bus_pb2.ReceiveResponse | None = None
+        self._live = host.live
+        self._changed = changed
+        self._loop = asyncio.get_running_loop()
+        self._listens = False
+        self._taking = False
+        self._number = 0
+        self._settling: dict[int, asyncio.Future[Sequence[bus_pb2.Refusal]]] = {}
+        hello = msgspec.structs.replace(
+            check_start(start, max_credits=0), seat_ms=seat_ms, by_calls=True, caller=CALLER.get()
+        )
+        self.session: Session = host.live.join(hello, self._notify)
+
+    @property
+    def idle(self) -> bool:
+        """Tell whether the receiver is free to take records for another call."""
+        session = self.session
+        busy = self._taking or session.holder.in_flight or self._settling
+        return session.welcomed and session.ended is None and not busy
+
+    def has(self, request_id: str) -> bool:
+        """Tell whether the receiver holds records of the call with this id."""
+        return bool(request_id) and self.request_id == request_id and self.session.holder.in_flight > 0
+
+    def answer_again(self, partitions: GroupPartitions) -> bus_pb2.ReceiveResponse:
+        """Repeat the last response and renew its leases, because the caller never got it.
+
+        Records that were settled meanwhile, by a token of an earlier lease, are left out and their leases
+        end.
+        """
+        again, settle = bus_pb2.ReceiveResponse(), bus_pb2.Settle()
+        if self.answer is not None:
+            again.ack_timeout_ms = self.answer.ack_timeout_ms
+            for received in self.answer.records:
+                token = decode(received.token)
+                partition = partitions.get((token.topic_id, token.partition))
+                held = None if partition is None else partition.flow.leases.at(token.offset)
+                if partition is None or held is None or held.holder is not self.session.holder:
+                    continue
+                if token.offset in partition.flow.window:
+                    settle.acks.append(Item(received.token, token).offsets)
+                else:
+                    again.records.append(received)
+        self._live.settle(self.session, settle)
+        return again
+
+    async def take(
+        self, records: int, read: Callable[[Session], Fetched | None], repaired: Repaired
+    ) -> Fetched | None:
+        """Lease up to ``records`` records, or return None; ``changed`` is called when there may be some."""
+        self._taking = True
+        try:
+            self._live.grant(self.session, records)
+            while (fetched := await repaired(lambda: read(self.session), _REPAIR_S)) is not None:
+                if fetched.records:
+                    self._live.grant(self.session, 0)
+                    return fetched
+                await asyncio.sleep(0)  # it looked through much and found nothing: others first
+            return None
+        finally:
+            self._taking = False
+
+    async def settle(self, items: Sequence[Item]) -> list[tuple[Item, HoldfastError]]:
+        """Apply acks, nacks and extensions; return the refused ones once the others are durable."""
+        found = []
+        for at in range(0, len(items), _ITEMS):
+            part = items[at : at + _ITEMS]
+            refusals = await self._settle(part)
+            found += [(item, error) for item in part if (error := _refusal(item.token, refusals)) is not None]
+        if not self.session.holder.in_flight:
+            self.answer = None
+        return found
+
+    async def _settle(self, items: Iterable[Item]) -> Sequence[bus_pb2.Refusal]:
+        self._number = number = self._number + 1
+        settle = bus_pb2.Settle(number=number)
+        for item in items:
+            if item.said is None:
+                settle.acks.append(item.offsets)
+            elif isinstance(item.said, bus_pb2.Nack):
+                settle.nacks.append(item.said)
+            else:
+                settle.extensions.append(item.said)
+        answer: asyncio.Future[Sequence[bus_pb2.Refusal]] = self._loop.create_future()
+        self._settling[number] = answer
+        try:
+            self._live.settle(self.session, settle)
+            return await answer
+        finally:
+            self._settling.pop(number, None)
+
+    def renew(self) -> None:
+        """Send the group a heartbeat if the receiver is idle."""
+        if self.idle:
+            self._live.hear(self.session)
+
+    def rest(self) -> None:
+        """Withdraw an idle receiver's credits until the next call."""
+        if self.idle:
+            self._live.grant(self.session, 0)
+
+    def why_ended(self) -> HoldfastError:
+        """Return the error for a call whose receiver has ended."""
+        ended = self.session.ended
+        if ended is None or isinstance(ended, DamagedRowError):
+            return UnavailableError("the group begins anew, maybe at another broker; try again")
+        return ended.copy()
+
+    def leave(self) -> None:
+        """Leave the group, which gives the receiver's records and partitions to other members."""
+        self._live.leave(self.session, orderly=True)
+
+    def _notify(self) -> None:
+        """Schedule the reading of the group's messages: the group calls this in the middle of its work."""
+        if not self._listens:
+            self._listens = True
+            self._loop.call_soon(self._listen)
+
+    def _listen(self) -> None:
+        self._listens = False
+        while (told := self._live.next_message(self.session)) is not None:
+            if told.WhichOneof("kind") == "settled":
+                for number in (told.settled.number, *told.settled.also):
+                    answer = self._settling.pop(number, None)
+                    if answer is not None and not answer.done():
+                        answer.set_result(told.settled.refusals)
+        if self.session.ended is not None:
+            for answer in self._settling.values():
+                if not answer.done():
+                    answer.set_exception(self.why_ended())
+            self._settling.clear()
+        self._changed()
+
+
+def _refusal(token: Token, refusals: Iterable[bus_pb2.Refusal]) -> HoldfastError | None:
+    """Return the error of the refusal that covers a token's record, or None."""
+    for refusal in refusals:
+        if refusal.slot == token.slot and refusal.first_offset <= token.offset <= refusal.last_offset:
+            error = refusal.error
+            return from_reason(error.reason, error.message, metadata=dict(error.metadata))
+    return None

@@ -1,0 +1,1 @@
+"""Serves the Groups service: definitions, lag, retries and dead letters."""

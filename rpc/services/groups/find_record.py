@@ -1,0 +1,165 @@
+"""The Groups service's FindRecord: what became of one record in each group that reads its topic."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import grpc
+
+from holdfast.cluster.delivery.dead_letters.whereabouts import (
+    Place,
+    StoredRecord,
+    Whereabouts,
+    find,
+    read_record,
+)
+from holdfast.cluster.ports import Clock
+from holdfast.cluster.state.names import check_name, is_hidden
+from holdfast.errors import HoldfastError, OffsetOutOfRangeError, UnavailableError
+from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
+from holdfast.rpc.forwarding.leader_call import LeaderCall
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.status import invalid
+from holdfast.rpc.node.topic_cache import unknown_topic
+from holdfast.rpc.services.consume.group_host import GroupHost
+from holdfast.rpc.services.groups.record_trail import RecordTrail, fill_place
+from holdfast.rpc.services.groups.retries import fill_retry
+from holdfast.rpc.services.groups.service import SERVICE, check_number
+from holdfast.rpc.services.publish.keyed_publish import digest_of
+from holdfast.storage import groups, marks, partitions, topics
+from holdfast.storage.port import Reader, Store
+from holdfast.storage.retries import State
+from holdfast.storage.topics import TopicRow
+from holdfast.v1 import groups_pb2
+
+#: Groups looked at in one step; then others run.
+_STEP = 100
+_PARKED = (State.PARKED, State.PARKED_FOR_GOOD)
+
+
+class FindRecordService:
+    """``FindRecord`` of ``holdfast.v1.Groups``: the leader answers, for it knows who works on what.
+
+    Args:
+        host: gives the groups of this node, which leads.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        bridge: EngineBridge,
+        clock: Clock,
+        leader: LeaderCall,
+        host: Callable[[], GroupHost],
+        permissions: Permissions = EVERYTHING,
+    ) -> None:
+        self._permissions = permissions
+        self._store = store
+        self._bridge = bridge
+        self._clock = clock
+        self._leader = leader
+        self._host = host
+
+    def handlers(self, default_timeout: float) -> grpc.GenericRpcHandler[bytes, bytes]:
+        """What a server registers."""
+        method = self._leader.handler(
+            f"/{SERVICE}/FindRecord", groups_pb2.FindRecordRequest, self.find, default_timeout, changes=False
+        )
+        return grpc.method_handlers_generic_handler(SERVICE, {"FindRecord": method})
+
+    async def find(
+        self, request: groups_pb2.FindRecordRequest, timeout: float
+    ) -> groups_pb2.FindRecordResponse:
+        """Look for a record in all groups.
+
+        Raises:
+            UnknownTopicError, UnknownPartitionError, OffsetOutOfRangeError: there is no such record.
+            InvalidArgumentError: no record was stored under the idempotency key, or it is forgotten.
+        """
+        check_name(request.topic, what="topic", field="topic")
+        await self._bridge.barrier(timeout)
+        await self._permissions.catch_up()
+        answer = groups_pb2.FindRecordResponse()
+        with self._store.read() as reader:
+            place = self._place(reader, request)
+            may = self._permissions.may
+            names = [
+                name
+                for name in groups.list_groups(reader)
+                if not is_hidden(name) and may(Need(None, "group", name))
+            ]
+        record = await self._bridge.read_repaired(lambda: self._read(place), timeout)
+        fill_place(answer.place, place)
+        answer.append_time_us = 0 if record is None else record.append_time_us
+        trail = RecordTrail(self._store, self._bridge, self._clock, place, record, timeout / 2)
+        maybe_dead: dict[TopicRow, list[tuple[groups_pb2.RecordInGroup, int]]] = {}
+        for at in range(0, len(names), _STEP):
+            with self._store.read() as reader:
+                for name in names[at : at + _STEP]:
+                    found = find(reader, name, place, record)
+                    if found is None:
+                        continue
+                    each = answer.groups.add(group=name)
+                    self._fill(each, place, found)
+                    if found.dead_topic is not None:
+                        maybe_dead.setdefault(found.dead_topic, []).append((each, found.created_us))
+            await asyncio.sleep(0)
+        for dead_topic, those in maybe_dead.items():
+            await trail.follow(dead_topic, those)
+        return answer
+
+    def _place(self, reader: Reader, request: groups_pb2.FindRecordRequest) -> Place:
+        topic = topics.find(reader, request.topic)
+        if topic is None:
+            raise unknown_topic(request.topic)
+        if request.idempotency_key:
+            digest = digest_of(topic.id, request.idempotency_key)
+            mark = marks.read(reader, topic.id, digest, self._clock.wall_us())
+            if mark is None:
+                why = "remembers no record of this key" if topic.idempotency_ttl_ms else "takes no such keys"
+                raise invalid("idempotency_key", f"{request.topic} {why}")
+            return Place(topic, mark.partition, mark.offset)
+        check_number(topic, request.partition)
+        state = partitions.read_state(reader, topic.id, request.partition)
+        end = 0 if state is None else state.next_offset
+        if not 0 <= request.offset < end:
+            known = f"offsets up to {end - 1}" if end else "no records yet"
+            raise OffsetOutOfRangeError(
+                f"partition {request.partition} of {request.topic!r} has {known}",
+                metadata={"topic": request.topic, "end_offset": str(end)},
+            )
+        return Place(topic, request.partition, request.offset)
+
+    def _read(self, place: Place) -> StoredRecord | None:
+        with self._store.read() as reader:
+            return read_record(reader, place)
+
+    def _fill(self, each: groups_pb2.RecordInGroup, place: Place, found: Whereabouts) -> None:
+        if found.settled:
+            each.stage, each.caveat = groups_pb2.RECORD_STAGE_DONE, found.caveat
+            return
+        each.member = self._member(each.group, place)
+        each.stage = groups_pb2.RECORD_STAGE_NOT_DELIVERED
+        if found.retry is not None:
+            fill_retry(each.retry, place.topic.name, (place.topic.id, *place[1:]), found.retry)
+            parked = found.retry.state in _PARKED
+            each.stage = groups_pb2.RECORD_STAGE_PARKED if parked else groups_pb2.RECORD_STAGE_RETRYING
+        if each.member:
+            each.stage = groups_pb2.RECORD_STAGE_DELIVERED
+
+    def _member(self, name: str, place: Place) -> str:
+        """Give the name of the member that works on a record; empty: nobody does."""
+        try:
+            group = self._host().live.groups.get(name)
+        except HoldfastError as error:
+            raise UnavailableError("the leader has changed; ask again") from error
+        partition = None if group is None else group.state.partitions.get((place.topic.id, place.partition))
+        lease = None if partition is None else partition.flow.leases.at(place.offset)
+        if group is None or lease is None:
+            return ""
+        holder = lease.holder.lender or lease.holder
+        for member, session in group.state.members.sessions.items():
+            if session.holder is holder:
+                return session.hello.name or member
+        return holder.id  # away, and expected back

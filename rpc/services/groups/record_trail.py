@@ -1,0 +1,104 @@
+"""Follows a settled record to its dead letters and their redriven copies, for one call of ``FindRecord``."""
+
+from __future__ import annotations
+
+import asyncio
+
+from holdfast.cluster.delivery.dead_letters import letters
+from holdfast.cluster.delivery.dead_letters.redrive import Found, still_listed
+from holdfast.cluster.delivery.dead_letters.search import Search
+from holdfast.cluster.delivery.dead_letters.whereabouts import (
+    Place,
+    StoredRecord,
+    copy_search,
+    letter_searches,
+)
+from holdfast.cluster.ports import Clock
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.storage.port import Store
+from holdfast.storage.topics import TopicRow
+from holdfast.v1 import groups_pb2
+
+
+class RecordTrail:
+    """Searches each dead-letter topic once, however many groups share it.
+
+    Args:
+        record: None: retention has removed it.
+        seconds: for all searches together.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        bridge: EngineBridge,
+        clock: Clock,
+        place: Place,
+        record: StoredRecord | None,
+        seconds: float,
+    ) -> None:
+        self._store = store
+        self._bridge = bridge
+        self._clock = clock
+        self._place = place
+        self._record = record
+        self._until = clock.monotonic() + seconds
+
+    async def follow(self, dead: TopicRow, groups: list[tuple[groups_pb2.RecordInGroup, int]]) -> None:
+        """Mark the record as dead in those of these groups that have a letter of it in this topic.
+
+        Args:
+            groups: each with the time of its creation; older letters are of a deleted group of that name.
+        """
+        searches = letter_searches(dead, self._place, self._record)
+        latest: dict[str, Found] = {}
+        for search in searches:
+            while not search.done and await self._step(search):
+                pass
+            for hit in search.hits:
+                letter = letters.read(hit.record)
+                latest[letter.death.group] = Found(hit.partition, hit.offset, hit.append_time_us, letter)
+        is_whole = all(search.done for search in searches)
+        for each, created_us in groups:
+            if each.group in latest and latest[each.group].dead_us >= created_us:
+                await self._mark_dead(each, dead, latest[each.group])
+            elif not is_whole:
+                each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
+
+    async def _mark_dead(self, each: groups_pb2.RecordInGroup, dead: TopicRow, found: Found) -> None:
+        each.stage = groups_pb2.RECORD_STAGE_DEAD
+        each.ClearField("caveat")
+        fill_place(each.dead_letter, Place(dead, found.partition, found.offset))
+        with self._store.read() as reader:
+            each.taken_off = not still_listed(reader, dead, [found])
+        if not each.taken_off:
+            return
+        search = copy_search(self._place, found)
+        while not (search.done or search.hits) and await self._step(search):
+            pass
+        if search.hits:
+            copy = search.hits[0]
+            fill_place(each.redriven_as, Place(self._place.topic, copy.partition, copy.offset))
+        elif not search.done:
+            each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
+        elif self._record is None:
+            each.caveat = groups_pb2.RECORD_CAVEAT_RECORD_REMOVED  # and so may its copy be
+
+    async def _step(self, search: Search) -> bool:
+        """Make one step of a search, and let others run; False: the time is over."""
+        left = self._until - self._clock.monotonic()
+        if left <= 0:
+            return False
+
+        def step() -> None:
+            with self._store.read() as reader:
+                search.step(reader)
+
+        await self._bridge.read_repaired(step, left)
+        await asyncio.sleep(0)
+        return True
+
+
+def fill_place(message: groups_pb2.RetryPlace, place: Place) -> None:
+    """Write a record's place into a message."""
+    message.topic, message.partition, message.offset = place.topic.name, place.partition, place.offset

@@ -1,0 +1,1 @@
+"""Serves publishes and transactions."""

@@ -1,0 +1,182 @@
+"""What one PublishStream has under way, in order and bounded, and when its next request is read.
+
+gRPC takes in a whole message as soon as it is asked for one, however large that is. So on a node with much
+under way a stream asks only when there is room for a request like its last one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from dataclasses import dataclass
+from typing import Any
+
+import grpc
+
+from holdfast.cluster.results import Completed
+from holdfast.errors import HoldfastError
+from holdfast.rpc.overload.admission import Admission
+from holdfast.rpc.overload.load_shedding import Usage
+from holdfast.rpc.settings import Limits
+from holdfast.v1 import bus_pb2
+
+#: A message of results is sent before it grows past this many of them.
+_RESULTS_PER_MESSAGE = 4096
+#: What ``read`` gives when there are no more; the stubs do not know it.
+_EOF: Any = grpc.aio.EOF  # type: ignore[attr-defined]
+#: How long room is kept for a request that is expected: its client may have no more to send.
+_EXPECTED_S = 0.25
+
+
+@dataclass(eq=False, slots=True)
+class InFlight:
+    """A request of a stream: waiting for ``future``, or failed with ``error``."""
+
+    size: int
+    request_id: int = 0
+    future: asyncio.Future[Completed] | None = None
+    spread: list[int] | None = None
+    error: HoldfastError | None = None
+    topic: str = ""
+    started: float = 0.0  # only when measured
+    traces: Iterable[bus_pb2.RecordTrace] = ()  # likewise
+    pause_ms: int = 0  # what its producer is asked for
+    may_resume: bool = False  # refused early: its stream can be used again
+
+    @property
+    def ready(self) -> bool:
+        return self.future is None or self.future.done()
+
+
+class Incoming:
+    """The requests of a stream, each read when there is room for it.
+
+    Args:
+        requests: as gRPC hands them to a handler.
+        context: of the call. Its ``read`` is preferred: gRPC's iterator keeps a message until the next one.
+        admission: of the node.
+    """
+
+    def __init__(self, requests: AsyncIterator[bytes], context: Any, admission: Admission) -> None:
+        read = getattr(context, "read", None)
+        self._read: Callable[[], Awaitable[Any]] = read or (lambda: anext(requests, _EOF))
+        self._admission = admission
+        #: Its last request was of critical records.
+        self.urgent = False
+        self._expected = 0
+        self._kept = 0
+        self._lapse: asyncio.TimerHandle | None = None
+
+    async def next(self, flow: Flow) -> bytes | None:
+        """Read a request; None: there are no more. It is admitted by ``admit``."""
+        # After a refusal the next request may come late: no room is kept for it.
+        if self._admission.crowded and flow.refusal is None:
+            # Room that is kept for a client that waits for an answer before it sends more would be lost.
+            await flow.room_for(self._expected, self._admission.share)
+            if self._expected:
+                await self._keep_room()
+        else:
+            await flow.room_for(self._expected)
+        raw = await self._read()
+        return None if raw is _EOF else raw
+
+    async def admit(self, size: int) -> None:
+        """Count a request that was read as under way, once there is room for it."""
+        self._expected = size
+        if self._lapse is None:
+            await self._admission.enter_wait(size, urgent=self.urgent)
+            return
+        self._lapse.cancel()
+        self._lapse = None
+        self._admission.resize(self._kept, size)
+
+    def give_back(self) -> None:
+        """Keep no more room for a request that is expected."""
+        if self._lapse is not None:
+            self._lapse.cancel()
+            self._lapse = None
+            self._admission.leave(self._kept)
+
+    async def _keep_room(self) -> None:
+        await self._admission.enter_wait(self._expected, urgent=self.urgent)
+        self._kept = self._expected
+        self._lapse = asyncio.get_running_loop().call_later(_EXPECTED_S, self.give_back)
+
+
+class Flow:
+    """What one PublishStream has in flight, in order and bounded."""
+
+    def __init__(self, limits: Limits) -> None:
+        self._max_requests = limits.stream_inflight_requests
+        self._max_bytes = max(limits.stream_inflight_bytes, limits.max_request_bytes)
+        self._entries: deque[InFlight] = deque()
+        self._bytes = 0
+        self._ended = False
+        self._changed: asyncio.Future[None] | None = None  # the writer waits for an entry
+        self._room: asyncio.Future[None] | None = None  # the reader waits for room
+        self.reader: asyncio.Task[None] | None = None
+        self.closing = False
+        #: What of it is on its way into the log.
+        self.usage = Usage()
+        #: Why a request was refused early: all later ones are as well, until one resumes.
+        self.refusal: HoldfastError | None = None
+
+    def close(self) -> None:
+        """The broker stops: read no more."""
+        self.closing = True
+        if self.reader is not None:
+            self.reader.cancel()
+
+    async def room_for(self, size: int, most: int | None = None) -> None:
+        """Wait until another request of this size may be under way, one at least.
+
+        Args:
+            most: bytes that the stream may have under way now.
+        """
+        most = self._max_bytes if most is None else min(most, self._max_bytes)
+        while self._entries and (len(self._entries) >= self._max_requests or self._bytes + size > most):
+            self._room = asyncio.get_running_loop().create_future()
+            await self._room
+
+    def add(self, entry: InFlight) -> None:
+        self._entries.append(entry)
+        self._bytes += entry.size
+        _resolve(self._changed)
+
+    def end(self) -> None:
+        self._ended = True
+        _resolve(self._changed)
+
+    async def head_ready(self) -> bool:
+        """Wait until the oldest request is answered; False when there will be none."""
+        while not self._entries:
+            if self._ended:
+                return False
+            self._changed = asyncio.get_running_loop().create_future()
+            await self._changed
+        future = self._entries[0].future
+        if future is not None and not future.done():
+            await future
+        return True
+
+    def take_ready(self) -> list[InFlight]:
+        """The answered requests at the head, in order."""
+        entries = self._entries
+        taken: list[InFlight] = []
+        while entries and entries[0].ready and len(taken) < _RESULTS_PER_MESSAGE:
+            entry = entries.popleft()
+            self._bytes -= entry.size
+            taken.append(entry)
+        _resolve(self._room)
+        return taken
+
+    def take_all(self) -> list[InFlight]:
+        taken = list(self._entries)
+        self._entries.clear()
+        return taken
+
+
+def _resolve(future: asyncio.Future[None] | None) -> None:
+    if future is not None and not future.done():
+        future.set_result(None)

@@ -1,0 +1,201 @@
+"""What telemetry reads of a broker at the moment of a scrape."""
+
+from __future__ import annotations
+
+import sys
+import threading
+import time
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import replace
+from itertools import islice
+from pathlib import Path
+
+from holdfast.cluster.results import EngineStatus, Role
+from holdfast.cluster.state import backlog_limits
+from holdfast.errors import HoldfastError
+from holdfast.rpc.node import descriptors
+from holdfast.rpc.overload.admission import Admission
+from holdfast.rpc.overload.backlog_view import describe_backlogs
+from holdfast.rpc.overload.load_shedding import LoadShedder
+from holdfast.rpc.telemetry.gauges import (
+    BacklogUse,
+    BrokerGauges,
+    FollowerLag,
+    GroupsMoment,
+    TopicSize,
+    TopicsMoment,
+)
+from holdfast.storage import groups as group_rows
+from holdfast.storage import marks, partitions, topics
+from holdfast.storage.port import Reader, Store, Table
+from holdfast.v1 import topics_pb2
+
+#: Topics that are shown, and partitions read for them: more would make a scrape long for everybody.
+MAX_TOPICS = 1_000
+MAX_PARTITIONS = 4_000
+#: The sizes of so many partitions are read at each scrape; those of more are kept for so many seconds.
+_FEW = 1_000
+_SIZES_S = 60.0
+
+
+class GaugeSource:
+    """A moment of one broker, read anew when the last one is older than ``max_age_s``.
+
+    Called on the threads of the exporter and of the Prometheus page. All it reads may be
+    read from any thread: immutable snapshots, counters, a read transaction.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        status: Callable[[], EngineStatus],
+        admission: Admission,
+        groups: Callable[[], GroupsMoment],
+        max_age_s: float = 0.5,
+        shedder: LoadShedder | None = None,
+        subscriptions: Callable[[], int] = int,
+        status_waiting: Callable[[], int] = int,
+    ) -> None:
+        self._subscriptions = subscriptions
+        self._status_waiting = status_waiting
+        self._shedder = shedder
+        self._store = store
+        self._status = status
+        self._admission = admission
+        self._groups = groups
+        self._max_age_s = max_age_s
+        self._sizes = _Sizes()
+        self._lock = threading.Lock()
+        self._read_at = float("-inf")
+        self._last: BrokerGauges | None = None
+
+    def __call__(self) -> BrokerGauges:
+        with self._lock:  # a scrape and an export may come together
+            now = time.monotonic()
+            if self._last is None or now - self._read_at > self._max_age_s:
+                gauges = read_gauges(
+                    self._store, self._status, self._admission, self._groups, self._sizes, self._shedder
+                )
+                self._last = replace(
+                    gauges, subscriptions=self._subscriptions(), status_waiting=self._status_waiting()
+                )
+                self._read_at = now
+            return self._last
+
+
+def read_gauges(
+    store: Store,
+    status: Callable[[], EngineStatus],
+    admission: Admission,
+    groups: Callable[[], GroupsMoment],
+    sizes: Callable[[Reader], TopicsMoment] | None = None,
+    shedder: LoadShedder | None = None,
+) -> BrokerGauges:
+    """See ``GaugeSource``."""
+    now = status()
+    usage = store.usage()
+    leading = now.role is Role.LEADER
+    try:
+        moment = groups()
+    except HoldfastError:
+        moment = GroupsMoment()  # the store is closing
+    try:
+        known, of_topics = _of_topics(store, sizes or _read_sizes) if leading else (0, TopicsMoment())
+    except HoldfastError:
+        known, of_topics = 0, TopicsMoment()  # likewise
+    return BrokerGauges(
+        is_leader=leading,
+        term=now.term,
+        commit_index=now.commit_index,
+        applied_index=now.applied_index,
+        log_end_index=now.last_log_index,
+        pending_proposals=now.pending_proposals,
+        inflight_bytes=admission.bytes,
+        data_bytes=usage.used,
+        quota_bytes=usage.quota,
+        disk_free_bytes=usage.disk_free,
+        has_room=now.has_room,
+        has_leader=now.leader_id is not None,
+        followers=tuple(
+            FollowerLag(peer.node_id, max(0, now.last_log_index - peer.confirmed_index))
+            for peer in now.peers
+            if leading and peer.confirmed_index is not None
+        ),
+        groups=moment,
+        topics=of_topics,
+        marks=known,
+        open_files=descriptors.in_use(),
+        max_open_files=descriptors.limit(),
+        memory_bytes=memory_bytes(),
+        cpu_seconds=time.process_time(),
+        level=now.level.level,
+        publish_room=1.0 if shedder is None else shedder.room,
+        publishes_waiting=0 if shedder is None else shedder.waiting,
+        voters=len(now.configuration.voters) if now.configuration else 1,
+    )
+
+
+def missing(store: Store, kind: str, names: Collection[str]) -> Collection[str]:
+    """Return those of some topics or groups that do not exist, as this broker knows it."""
+    try:
+        with store.read() as reader:
+            if kind == "topic":
+                return set(names).difference([topic.name for topic in topics.scan(reader)])
+            return [name for name in names if not group_rows.exists(reader, name)]
+    except HoldfastError:
+        return ()  # the store is closing
+
+
+def memory_bytes() -> int | None:
+    """Return the memory of this process without files that are mapped into it; None: it is not known."""
+    if sys.platform != "linux":
+        return None
+    for line in Path("/proc/self/status").read_text().splitlines():
+        if line.startswith("RssAnon:"):
+            return int(line.split()[1]) * 1024
+    return None
+
+
+def _of_topics(store: Store, sizes: Callable[[Reader], TopicsMoment]) -> tuple[int, TopicsMoment]:
+    with store.read() as reader:
+        return marks.count(reader), sizes(reader)
+
+
+class _Sizes:
+    """The sizes of topics. Those of many are read anew when partitions come or go, or each minute."""
+
+    def __init__(self) -> None:
+        self._last = TopicsMoment()
+        self._count = -1
+        self._read_at = 0.0
+
+    def __call__(self, reader: Reader) -> TopicsMoment:
+        count, now = reader.count(Table.PARTITIONS), time.monotonic()
+        if count != self._count or count <= _FEW or now - self._read_at > _SIZES_S:
+            self._last, self._count, self._read_at = _read_sizes(reader), count, now
+        return self._last
+
+
+def _read_sizes(reader: Reader) -> TopicsMoment:
+    known: dict[int, int] = {}
+    for topic_id, _, state in islice(partitions.scan_states(reader), MAX_PARTITIONS):
+        known[topic_id] = known.get(topic_id, 0) + state.bytes
+    if reader.count(Table.PARTITIONS) > MAX_PARTITIONS:
+        known.popitem()  # not all of its partitions were read
+    names = [(topic.id, topic.name) for topic in topics.scan(reader)]
+    found = tuple(TopicSize(name, known[number]) for number, name in names if number in known)[:MAX_TOPICS]
+    return TopicsMoment(found, len(names) - len(found), tuple(_backlogs(reader)))
+
+
+def _backlogs(reader: Reader) -> Iterator[BacklogUse]:
+    """Yield what is used of the topics' backlog limits, by groups that have members."""
+    left = MAX_PARTITIONS
+    for topic in topics.scan(reader):
+        if not topic.backlog:
+            continue
+        left -= topic.partitions * len(backlog_limits.from_stored(topic.backlog))
+        if left < 0:
+            return
+        for each in describe_backlogs(reader, topic, time.time_ns() // 1_000):
+            if each.state == topics_pb2.BACKLOG_STATE_LIMITS:
+                yield BacklogUse(topic.name, each.group, each.used)

@@ -1,0 +1,294 @@
+"""What the log of a broker says of its state: who leads, whether there is room, and dead letters.
+
+A line comes at the start and at the end of a state, never with a request. A state that comes and goes is
+spoken of a few times a minute at most, and then as it is by that time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+
+from holdfast.cluster.delivery.events import RecordsDied
+from holdfast.cluster.ports import Clock
+from holdfast.cluster.results import EngineStatus, Progress, Role
+from holdfast.pace import Pace
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.events import DeadLettersTaken, PublishShed
+from holdfast.rpc.settings import MIB, Log
+from holdfast.rpc.telemetry.overload_log import OverloadLog
+from holdfast.rpc.telemetry.record_log import RecordLog
+from holdfast.storage.port import Usage
+
+logger = logging.getLogger("holdfast.rpc.state_log")
+
+#: Seconds between looks.
+_LOOK_S = 1.0
+#: An election takes less than a second: without a leader for so many, something is wrong.
+PATIENCE_S = 5.0
+#: Seconds between two lines about dead letters of a group.
+_SILENCE_S = 60.0
+#: Dead letters that one line names.
+_NAMED = 10
+
+
+class StateLog:
+    """Hears of changes from the bridge, and looks each second, from ``start`` on; on the event loop.
+
+    Args:
+        status: a moment of the engine.
+        reserve, largest: see ``RoomLog``.
+        patience: seconds without a leader before that is said.
+        records_per_minute: see ``RecordLog``.
+    """
+
+    def __init__(
+        self,
+        bridge: EngineBridge,
+        status: Callable[[], EngineStatus],
+        clock: Clock,
+        *,
+        reserve: int,
+        largest: int,
+        patience: float = PATIENCE_S,
+        records_per_minute: int = Log().records_per_minute,
+    ) -> None:
+        self._bridge = bridge
+        self._status = status
+        self._clock = clock
+        self._leaders = LeaderLog(patience)
+        self._room = RoomLog(reserve, largest)
+        self._dead_letters = DeadLetterLog()
+        self._records = RecordLog(records_per_minute)
+        self._overload = OverloadLog()
+        self._changed = asyncio.Event()
+        self._unlisten = bridge.listen(lambda _: self._changed.set())
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Begin to look, at the next turn of the event loop."""
+        self._task = asyncio.create_task(self._run(), name="holdfast-state-log")
+
+    def hear(self, event: object) -> None:
+        """Log an event if it is about dead letters or a refused publish."""
+        if isinstance(event, RecordsDied):
+            self._dead_letters.hear(event, self._clock.monotonic())
+            self._records.hear(event, self._clock.monotonic())
+        elif isinstance(event, DeadLettersTaken):
+            self._records.hear(event, self._clock.monotonic())
+        elif isinstance(event, PublishShed):
+            self._overload.hear(event, self._clock.monotonic())
+
+    def look(self) -> None:
+        """Say what has changed."""
+        now = self._clock.monotonic()
+        self._look_at_events(now)
+        if not self._bridge.closed:
+            status = self._status()
+            self._leaders.look(self._bridge.progress, status, now)
+            self._room.look(status, now)
+
+    async def close(self) -> None:
+        """Say what is left to be said."""
+        self._unlisten()
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
+        self._look_at_events(float("inf"))
+
+    def _look_at_events(self, now: float) -> None:
+        self._dead_letters.look(now)
+        self._records.look(now)
+        self._overload.look(now)
+
+    async def _run(self) -> None:
+        try:
+            while True:
+                self._changed.clear()
+                self.look()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(_LOOK_S):
+                        await self._changed.wait()
+        except Exception:
+            # Once is enough: the next look would fail as well.
+            logger.exception("the broker's state is not logged any more; please report this traceback")
+
+
+class LeaderLog:
+    """Who leads, and that nobody does."""
+
+    def __init__(self, patience: float) -> None:
+        self._patience = patience
+        self._pace = Pace()
+        #: The leader and the term that were said last.
+        self._said: tuple[str, int] | None = None
+        #: Since when no leader has been known, in seconds of the clock.
+        self._since: float | None = None
+        #: That was said.
+        self._missed = False
+
+    def look(self, progress: Progress, status: EngineStatus, now: float) -> None:
+        """Say who leads when that has changed, and once that nobody has led for a while."""
+        leader, term = progress.leader_id, progress.term
+        if leader is None:
+            if self._since is None:
+                self._since = now
+            elif not self._missed and now - self._since >= self._patience and self._pace.allows(now):
+                self._missed = True
+                _say_leaderless(status, now - self._since)
+            return
+        if self._missed or (self._said != (leader, term) and self._pace.allows(now)):
+            self._said = leader, term
+            fields: dict[str, object] = {"leader": leader, "term": term}
+            after = ""
+            if self._missed and self._since is not None:
+                fields["seconds"] = seconds = round(now - self._since, 1)
+                after = f", after {seconds:.0f} s without a leader"
+            logger.info("%s leads in term %d%s", leader, term, after, extra=fields)
+        self._missed, self._since = False, None
+
+
+def _say_leaderless(status: EngineStatus, seconds: float) -> None:
+    configuration = status.configuration
+    fields: dict[str, object] = {"term": status.term, "seconds": round(seconds, 1)}
+    if configuration is None or status.node_id not in configuration:
+        text = "this broker is not a member of a cluster yet; add it there with `holdfast cluster add`"
+        logger.info(text, extra=fields)
+        return
+    voters = configuration.voters
+    there = {peer.node_id for peer in status.peers if peer.connected} | {status.node_id}
+    away = sorted(voters - there)
+    fields["unreachable"] = away
+    needed = len(voters) // 2 + 1
+    if len(voters & there) < needed:
+        what = (
+            f"{_names(away)} cannot be reached, and {needed} of {len(voters)} brokers have to be connected. "
+            "Start them, or repair the network between the brokers"
+        )
+    elif status.joining:
+        what = (
+            "this broker has an empty or old data directory, and may not vote before all others have "
+            f"answered. Start {_names(away) if away else 'the others'}"
+        )
+    else:
+        but = f" (not {_names(away)})" if away else ""
+        what = (
+            f"enough brokers are connected{but}, but elect none. Look for errors in the logs of all brokers"
+        )
+    text = "no leader has been known for %.0f s, so publishes and groups wait: %s"
+    logger.warning(text, seconds, what, extra=fields)
+
+
+class RoomLog:
+    """Whether publishes are refused because a disk or a quota is full.
+
+    Args:
+        reserve: bytes that are kept free.
+        largest: with less room than this beside the reserve, a broker may refuse a publish.
+    """
+
+    def __init__(self, reserve: int, largest: int) -> None:
+        self._reserve = reserve
+        self._largest = largest
+        self._pace = Pace()
+        #: What was said last; None: nothing is wrong.
+        self._said: Role | None = None
+
+    def look(self, status: EngineStatus, now: float) -> None:
+        """Say it when room has run out, and when there is room again."""
+        if status.leader_id is None:
+            return  # nobody takes publishes, for another reason
+        role = Role.LEADER if status.role is Role.LEADER else Role.FOLLOWER
+        usage = status.usage or Usage(0, 0, 0)
+        if role is Role.LEADER:
+            has_room = status.has_room
+        else:
+            has_room = status.usage is None or usage.has_room(self._reserve)
+        state = None if has_room else role
+        if state is self._said or not self._pace.allows(now):
+            return
+        self._said = state
+        fields = {"used": usage.used, "quota": usage.quota, "disk_free": usage.disk_free}
+        if state is Role.LEADER:
+            text = "publishes are refused for want of room, large ones first; reads go on: %s"
+            logger.warning(text, self._why(usage), extra=fields)
+        elif state is Role.FOLLOWER:
+            text = "this broker has no room for records; publishes go on while a majority of brokers has: %s"
+            logger.warning(text, self._why(usage), extra=fields)
+        elif role is Role.LEADER:
+            logger.info("there is room again: publishes are taken", extra=fields)
+        else:
+            logger.info("this broker has room for records", extra=fields)
+
+    def _why(self, usage: Usage) -> str:
+        """What is full, and what to do."""
+        less = "shorten a topic's retention, or delete a topic"
+        by_quota = usage.quota - usage.used - self._reserve
+        if usage.room(self._reserve) > self._largest:
+            return (
+                "a majority of the brokers has none. `holdfast cluster status` shows which; make room there"
+            )
+        kept = f"and {_mib(self._reserve)} are kept free"
+        if usage.room(self._reserve) < by_quota:
+            return f"the disk has {_mib(usage.disk_free)} left, {kept}. Free space on it, {less}"
+        used = f"{_mib(usage.used)} of quota_bytes = {_mib(usage.quota)} are used"
+        return f"{used}, {kept}. Raise quota_bytes, {less}"
+
+
+class DeadLetterLog:
+    """Dead letters of each group: the first at once, those of the next minute together."""
+
+    def __init__(self) -> None:
+        #: Of groups spoken of within the last minute: when, and what has come since.
+        self._groups: dict[str, tuple[float, RecordsDied | None]] = {}
+
+    def hear(self, event: RecordsDied, now: float) -> None:
+        """Count dead letters."""
+        if event.group not in self._groups:
+            self._groups[event.group] = now, None
+            _say_dead(event)
+            return
+        since, more = self._groups[event.group]
+        records = event.records + (more.records if more is not None else 0)
+        deaths = (() if more is None else more.deaths) + event.deaths
+        self._groups[event.group] = since, RecordsDied(event.group, records, event.topic, deaths[:_NAMED])
+
+    def look(self, now: float) -> None:
+        """Say what has come meanwhile, of groups whose minute is over."""
+        for group, (since, more) in list(self._groups.items()):
+            if now - since < _SILENCE_S:
+                continue
+            if more is None:
+                del self._groups[group]
+            else:
+                self._groups[group] = now, None
+                _say_dead(more, "more ")
+
+
+def _say_dead(event: RecordsDied, more: str = "") -> None:
+    named = event.deaths[:_NAMED]
+    names = ", ".join([f"{death.topic}[{death.partition}]@{death.offset}" for death in named])
+    traces = [death.context.trace_id for death in named if death.context is not None]
+    logger.warning(
+        "group %s: %d %sdead letter%s%s%s; `holdfast dead-letter list %s` shows the errors",
+        event.group,
+        event.records,
+        more,
+        "" if event.records == 1 else "s",
+        f", {names}" if names else "",
+        ", …" if names and len(named) < event.records else "",
+        event.topic,
+        extra={"group": event.group, "topic": event.topic, "records": event.records, "traces": traces},
+    )
+
+
+def _names(node_ids: list[str]) -> str:
+    """``n1``, ``n1 and n2``, ``n1, n2 and n3``."""
+    *first, last = node_ids
+    return f"{', '.join(first)} and {last}" if first else last
+
+
+def _mib(size: int) -> str:
+    return f"{size / MIB:,.0f} MiB"

@@ -1,0 +1,47 @@
+"""Names that programs written against a release rely on, although the modules behind them have moved."""
+
+import base64
+import importlib
+import logging
+import pickle
+import subprocess
+import sys
+
+import pytest
+
+import holdfast
+from holdfast.chaos import released
+
+LOGGERS = {
+    "holdfast.client.credentials": "holdfast.client.transport.credentials",
+    "holdfast.client.forking": "holdfast.client.process.forking",
+    "holdfast.client.group_stream": "holdfast.client.consuming.group_stream",
+    "holdfast.client.idempotent": "holdfast.client.publishing.idempotent",
+    "holdfast.client.member_stream": "holdfast.client.consuming.member_stream",
+    "holdfast.client.membership": "holdfast.client.consuming.membership",
+    "holdfast.client.producer": "holdfast.client.publishing.producer",
+    "holdfast.rpc.record_log": "holdfast.rpc.telemetry.record_log",
+    "holdfast.rpc.state_log": "holdfast.rpc.telemetry.state_log",
+}
+
+
+@pytest.mark.parametrize("name", LOGGERS)
+def test_a_logger_keeps_its_released_name(name):
+    found = vars(importlib.import_module(LOGGERS[name])).values()
+    assert [each.name for each in found if isinstance(each, logging.Logger)] == [name]
+
+
+def test_a_pickle_of_a_released_client_loads():
+    program = (
+        "import base64, pickle, holdfast;"
+        "print(base64.b64encode(pickle.dumps([holdfast.Record, holdfast.Ack, holdfast.TopicInfo])).decode())"
+    )
+    environment = released.environment(released.source("644e557"))
+    written = subprocess.run(
+        [sys.executable, "-c", program], env=environment, capture_output=True, check=True
+    )
+    assert pickle.loads(base64.b64decode(written.stdout)) == [
+        holdfast.Record,
+        holdfast.Ack,
+        holdfast.TopicInfo,
+    ]

@@ -1,0 +1,20 @@
+"""A throttle delays tasks, and never stops them."""
+
+import asyncio
+
+from holdfast.client.transport.throttle import Throttle
+
+
+async def test_a_task_goes_on_when_its_patience_is_over_and_frees_no_slot():
+    throttle = Throttle(1)
+
+    async def work(patience):
+        async with throttle.slot(patience):
+            pass
+
+    async with throttle.slot(60):
+        patient = asyncio.create_task(work(60))
+        await work(0)
+        await work(0)
+        assert not patient.done()
+    await patient

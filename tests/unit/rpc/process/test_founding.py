@@ -1,0 +1,104 @@
+"""A data directory is started as what it was, or not at all."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from holdfast.cluster.configuration import Configuration, Member
+from holdfast.errors import DataDirectoryError
+from holdfast.rpc.process.founding import check_start
+from holdfast.rpc.settings import Settings, make
+from holdfast.storage import configuration, journal
+from holdfast.storage.configuration import StoredConfiguration
+from holdfast.storage.memory_store import MemoryStore
+
+THREE = "n1=a:1/2,n2=b:1/2,n3=c:1/2"
+
+
+def settings(members: str = "", **more: Any) -> Settings:
+    return make(node_id="n1", members=members, **more)
+
+
+def used(members: str = "", *, term: int = 1, vote: str | None = "n1", **more: Any) -> MemoryStore:
+    """The store of a broker that was started so, and has had a term."""
+    store = MemoryStore()
+    check_start(settings(members, **more), store)
+    journal.set_term_and_vote(store.writer(), term, vote)
+    store.commit()
+    return store
+
+
+def with_members(store: MemoryStore, *node_ids: str) -> MemoryStore:
+    """The log has members by now."""
+    content = Configuration(tuple(Member(node_id) for node_id in node_ids), 2).encode()
+    configuration.write_notes(store.writer(), [StoredConfiguration(5, content)])
+    store.commit()
+    return store
+
+
+def test_the_same_start_is_fine_any_number_of_times() -> None:
+    for store, members in (
+        (used(), ""),
+        (used(THREE), THREE),
+        (with_members(used(THREE), "n1", "n4"), THREE),
+    ):
+        check_start(settings(members), store)
+        check_start(settings(members), store)
+
+
+def test_a_lost_variable_makes_no_second_cluster() -> None:
+    with pytest.raises(DataDirectoryError, match="cluster of n1, n2, n3, and no `members` are set"):
+        check_start(settings(), used(THREE))
+
+
+def test_nor_does_it_with_data_of_the_first_release() -> None:
+    store = MemoryStore()
+    journal.set_term_and_vote(store.writer(), 4, "n2")
+    store.commit()
+    with pytest.raises(DataDirectoryError, match="cluster of n1, n2, and no `members` are set"):
+        check_start(settings(), store)
+    check_start(settings(THREE), store)
+
+
+def test_a_follower_of_the_first_release_that_has_not_voted_does_not_go_on_alone() -> None:
+    store = MemoryStore()
+    journal.set_term_and_vote(store.writer(), 4, None)
+    store.commit()
+    with pytest.raises(DataDirectoryError, match="cluster of n1, others, and no `members` are set"):
+        check_start(settings(), store)
+
+
+def test_a_broker_that_waited_to_be_added_may_be_started_as_a_member_instead() -> None:
+    store = MemoryStore()
+    check_start(settings(join=True), store)
+    check_start(settings(THREE), store)
+    with pytest.raises(DataDirectoryError, match="no `members` are set"):
+        check_start(settings(), store)
+
+
+def test_members_are_not_changed_by_settings() -> None:
+    four = f"{THREE},n4=d:1/2"
+    for store in (used(), used(THREE), with_members(used(THREE), "n1", "n2", "n3")):
+        with pytest.raises(DataDirectoryError, match="`holdfast cluster add`"):
+            check_start(settings(four), store)
+
+
+def test_settings_may_name_those_who_founded_it_or_those_who_are_there() -> None:
+    store = with_members(used(THREE), "n1", "n4", "n5")
+    check_start(settings(THREE), store)
+    check_start(settings("n1=a:1/2,n4=d:1/2,n5=e:1/2"), store)
+
+
+def test_a_single_broker_that_was_joined_by_others_starts_as_before() -> None:
+    check_start(settings(), with_members(used(), "n1", "n2", "n3"))
+
+
+def test_a_broker_that_waits_to_be_added_founds_nothing() -> None:
+    store = MemoryStore()
+    check_start(settings(join=True), store)
+    check_start(settings(join=True), store)
+    with pytest.raises(DataDirectoryError, match="start it with --join"):
+        check_start(settings(), store)
+    check_start(settings(), with_members(store, "n1", "n2"))

@@ -1,0 +1,98 @@
+"""What the gRPC server of a broker takes in first."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+from typing import Any
+
+import grpc
+import pytest
+
+from holdfast.rpc.process import call_intake
+from holdfast.rpc.process import server as grpc_server
+from holdfast.rpc.settings import Address
+
+_OTHERS = 100
+
+
+async def test_an_urgent_call_does_not_wait_behind_others() -> None:
+    served: list[bytes] = []
+
+    async def serve(request: bytes, _: Any) -> bytes:
+        served.append(request)
+        return b""
+
+    method = grpc.unary_unary_rpc_method_handler(serve)
+    handler = grpc.method_handlers_generic_handler("test.Broker", {"Publish": method, "Status": method})
+    server = grpc_server.create()
+    server.add_generic_rpc_handlers((handler,))
+    grpc_server.queue_apart(server, (handler,), ("/test.Broker/Status", "/test.Broker/Unknown"))
+    address = grpc_server.bind(server, Address("127.0.0.1", 0))
+    async with grpc.aio.insecure_channel(str(address)) as channel:
+        publish, status = (channel.unary_unary(f"/test.Broker/{name}") for name in ("Publish", "Status"))
+        # All of them wait for the server, and come to it together.
+        calls = [publish(b"publish", wait_for_ready=True) for _ in range(_OTHERS)]
+        calls.append(status(b"status", wait_for_ready=True))
+        await asyncio.sleep(0)
+        await server.start()
+        await asyncio.gather(*calls)
+    await server.stop(None)
+    assert served.index(b"status") < _OTHERS / 2
+
+
+async def _streaming_server(serve):
+    method = grpc.stream_stream_rpc_method_handler(serve)
+    handler = grpc.method_handlers_generic_handler("test.Broker", {"Join": method})
+    server = grpc_server.create()
+    grpc_server.queue_apart(server, (handler,), ("/test.Broker/Join",))
+    address = grpc_server.bind(server, Address("127.0.0.1", 0))
+    await server.start()
+    return server, str(address)
+
+
+async def test_many_requests_for_calls_stay_open(monkeypatch) -> None:
+    """Fail when grpcio has changed the private methods that ``call_intake`` overrides."""
+    open_requests = 0
+    request = call_intake._Server._request_registered_call
+
+    async def counted(server, method):
+        nonlocal open_requests
+        open_requests += 1
+        try:
+            return await request(server, method)
+        finally:
+            open_requests -= 1
+
+    async def serve(*_):
+        yield b"welcome"
+
+    monkeypatch.setattr(call_intake._Server, "_request_registered_call", counted)
+    server, address = await _streaming_server(serve)
+    async with grpc.aio.insecure_channel(address) as channel:
+        calls = [channel.stream_stream("/test.Broker/Join")() for _ in range(_OTHERS)]
+        assert [await call.read() for call in calls] == [b"welcome"] * _OTHERS
+        assert open_requests == call_intake.AT_ONCE
+    await server.stop(None)
+    assert open_requests == 0
+
+
+@pytest.mark.parametrize("grace", [None, 600])
+async def test_calls_that_were_taken_in_and_not_served_do_not_hold_up_a_stop(grace) -> None:
+    serving = asyncio.Event()
+
+    async def serve(*_):
+        serving.set()
+        yield b""
+
+    server, address = await _streaming_server(serve)
+    gc.disable()  # a broker collects seldom
+    try:
+        async with grpc.aio.insecure_channel(address) as channel, asyncio.timeout(30):
+            calls = [channel.stream_stream("/test.Broker/Join")() for _ in range(_OTHERS)]
+            await serving.wait()
+            reads = asyncio.gather(*[call.read() for call in calls], return_exceptions=True)
+            await server.stop(grace)
+            await reads
+    finally:
+        gc.enable()
