@@ -271,6 +271,7 @@ class Engine:
             level=core.upkeep.status(),
             has_room=not (core.leading and self._requests.refuses),
             directory=core.greeting.own.directory,
+            history=core.journal.history,
             usage=self._usage,
             queue=self._requests.queue_clock.read(),
         )
@@ -480,6 +481,7 @@ class Engine:
             core.topics_index,
             groups,
             core.access_index,
+            core.journal.history,
         )
 
     def _check_room(self, now: float) -> None:

@@ -52,6 +52,7 @@ class Progress:
     last report, ``groups`` those whose definition or positions somebody else than their
     coordinator has changed since; ``topics_index`` is the last applied entry that may have
     changed a topic's definition, and ``access_index`` the last that changed grants or tokens.
+    ``history`` is the id of the log's history. It is empty until this node knows it, and then never changes.
     """
 
     applied_index: int
@@ -64,6 +65,7 @@ class Progress:
     topics_index: int = 0
     groups: frozenset[str] = field(default_factory=frozenset)
     access_index: int = 0
+    history: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,6 +139,8 @@ class EngineStatus:
     has_room: bool = True
     #: Names its data directory.
     directory: bytes = b""
+    #: The id of its log's history; empty until it knows one.
+    history: bytes = b""
     #: Of its store, as it was last measured.
     usage: Usage | None = None
     queue: QueueTimes = QueueTimes()

@@ -88,6 +88,7 @@ class StoreJournal:
                 self._take_terms(reader, runs)
             self._notes = configuration.read_notes(reader)
         self._take_configuration()
+        self._history = b""
         self._current_term = meta.term
         self._voted_for = meta.voted_for
         self.applied_index = meta.applied_index
@@ -125,12 +126,14 @@ class StoreJournal:
 
     @property
     def history(self) -> bytes:
-        """The history that the last committed configuration names; empty without one.
+        """Return the id of this log's history; empty until a configuration is committed.
 
-        Not that of a newer one: two leaders may each have begun a history, and one of them is truncated.
+        An uncommitted configuration does not count: two leaders may each have drawn an id, and the entry of
+        one of them will be truncated. A committed id never changes.
         """
-        committed = [note for note in self._notes if note.index <= self._commit]
-        return Configuration.decode(committed[-1].content).history if committed else b""
+        if not self._history and self._notes and self._notes[0].index <= self._commit:
+            self._history = Configuration.decode(self._notes[0].content).history
+        return self._history
 
     def _note_configurations(self, notes: list[StoredConfiguration]) -> None:
         """Keep the notes beside the log, and the format of the level, in one transaction with the entry."""

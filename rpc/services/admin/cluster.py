@@ -112,7 +112,7 @@ class ClusterService:
             ],
             level_rises_at_us=status.level.rises_at_us,
             configuration_index=status.configuration_index,
-            history=status.configuration.history if status.configuration else b"",
+            history=status.history,
             directory=status.directory,
         )
         peers = {peer.node_id: peer for peer in status.peers}
@@ -169,6 +169,7 @@ def _for_strangers(status: cluster_pb2.ClusterStatus) -> cluster_pb2.ClusterStat
         term=status.term,
         level=status.level,
         highest_level=status.highest_level,
+        history=status.history,
         members=[
             cluster_pb2.Member(node_id=each.node_id, client_address=each.client_address)
             for each in status.members
