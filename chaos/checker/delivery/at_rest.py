@@ -100,9 +100,7 @@ def _unasked(
                 "handed-lost", f"{flow.where}: offset {offset} is settled, and nobody was ever handed it"
             )
             continue
-        # What was handed out later had not been settled by an earlier ack.
-        since = max((h.came for h in story.handed if not flow.group.doubtful(h)), default=-math.inf)
-        if story.dead or any(told.outcome == "ack" and told.at >= since for told in story.told):
+        if story.dead or _acknowledged(flow, story):
             continue
         if any(one.id not in did_nothing for one in story.consumed):
             continue
@@ -118,6 +116,18 @@ def _unasked(
                 f"{flow.where}: offset {offset} failed {failures} times and is settled; nobody has"
                 " acknowledged it, and it is no dead letter",
             )
+
+
+def _acknowledged(flow: Flow, story: Timeline) -> bool:
+    """Tell whether an ack may have settled a record.
+
+    An ack over a stream needs its lease, so it is void once the record has been handed out again. An ack by
+    a call of Settle needs none: it may still be on its way when the record is handed out again, and settles
+    it then. If it was confirmed before that, *handed-after-settled* reports the delivery.
+    """
+    since = max((h.came for h in story.handed if not flow.group.doubtful(h)), default=-math.inf)
+    calls = {handed.session for handed in story.handed if handed.asked is not None}
+    return any(told.outcome == "ack" and (told.at >= since or told.session in calls) for told in story.told)
 
 
 def _top(rest: FlowAtRest) -> int:

@@ -7,7 +7,7 @@ import pytest
 from holdfast.chaos.checker.delivery_events import Received
 from holdfast.chaos.checker.history import Event
 
-from .delivery_kit import Broken, assert_broken, found, group, handed, leader, log, sought, told
+from .delivery_kit import Broken, assert_broken, at_rest, found, group, handed, leader, log, sought, told
 
 #: Its leases last for 30 s.
 G = group("none")
@@ -33,6 +33,19 @@ BROKEN: dict[str, Broken] = {
         "offset 0",
         [G, *log("a"), handed(0, 2), told(0, 3), handed(0, 5, "b1", asked=4)],
     ),
+    "a stream's ack of an earlier lease settles nothing": (
+        "handed-lost",
+        "nobody has acknowledged it",
+        [G, *log("a"), handed(0, 2), told(0, 4, lost=True), handed(0, 5, "b1", asked=3), *at_rest(1)],
+    ),
+    "a late ack that was refused settles nothing": (
+        "handed-lost",
+        "nobody has acknowledged it",
+        [
+            *(G, *log("a"), handed(0, 2, asked=1), told(0, 4, refused="FENCED")),
+            *(handed(0, 5, "b1", asked=3), *at_rest(1)),
+        ],
+    ),
 }
 
 ALLOWED: dict[str, list[Event]] = {
@@ -53,6 +66,14 @@ ALLOWED: dict[str, list[Event]] = {
     "retention removed one": [G, *log("ab", start=1), answer(2, 0, 1), answer(3, 1)],
     "the answer was on its way as it was settled": [
         *(G, *log("a"), handed(0, 2), told(0, 3), handed(0, 5, "b1", asked=2.5)),
+    ],
+    "a late ack crosses the answer to another call": [
+        *(G, *log("a"), handed(0, 2, asked=1), told(0, 4, confirmed=6)),
+        *(handed(0, 5, "b1", asked=3), *at_rest(1)),
+    ],
+    "a late ack whose own answer was lost": [
+        *(G, *log("a"), handed(0, 2, asked=1), told(0, 3, lost=True)),
+        *(handed(0, 5, "b1", asked=4), *at_rest(1)),
     ],
 }
 

@@ -116,6 +116,17 @@ def test_the_caller_of_a_late_ack_may_be_gone_before_it_is_durable(scene: Scene)
     scene.play(work())
 
 
+def test_a_late_ack_settles_a_record_that_another_call_has_by_now(scene: Scene) -> None:
+    async def work() -> None:
+        await scene.publish("a")
+        late = (await scene.receive())[b"a"]
+        assert list(await scene.receive(wait_ms=15_000)) == [b"a"]
+        assert await scene.settle(late) == []
+        assert await scene.receive(wait_ms=15_000) == {}
+
+    scene.play(work())
+
+
 def test_a_call_waits_in_peace_while_another_has_part_of_a_batch(scene: Scene) -> None:
     """A simulated loop that runs in circles is an error."""
 
