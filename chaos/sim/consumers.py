@@ -73,6 +73,8 @@ class Consumer(Actor):
                 give_up_after=None,
             )
             self._subscription = subscription
+            if self.stopping:
+                self.leave()  # It was asked while it connected, and had no subscription to close then.
             diligence = rng.choice([0.5, 0.9, 1.0])
             while taken := await subscription.take(rng.choice([1, 10, 100])):
                 for record in taken:
