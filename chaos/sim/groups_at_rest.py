@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from holdfast.chaos.checker.delivery_events import DeadLetter, FlowAtRest, LagRead, Redriven, RetryAtRest
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.workers import Work
-from holdfast.cluster.delivery.dead_letters import letters as dead_letters
+from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
 from holdfast.cluster.delivery.log.lag import LagReader
 from holdfast.headers import REDRIVE_COUNT, REDRIVE_OFFSET, REDRIVE_PARTITION, REDRIVE_TOPIC
 from holdfast.records import decode_batch

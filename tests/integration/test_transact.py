@@ -11,8 +11,8 @@ import pytest
 
 import holdfast
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.dead_letters import letters as dead_letters
-from holdfast.cluster.delivery.dead_letters.letters import Death, Plain
+from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
+from holdfast.cluster.delivery.dead_letters.record_format import Death, Plain
 from holdfast.errors import AlreadySettledError, TransactionRefusedError
 from holdfast.rpc.broker import Broker
 from holdfast.storage import topics

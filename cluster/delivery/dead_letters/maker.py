@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.delivery.dead_letters import letters as dead_letters
-from holdfast.cluster.delivery.dead_letters.letters import Death
+from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
+from holdfast.cluster.delivery.dead_letters.record_format import Death
 from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.partition.flow import Flow

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field
 import msgspec
 import xxhash
 
-from holdfast.cluster.delivery.dead_letters import letters as dead_letters
-from holdfast.cluster.delivery.dead_letters.letters import Letter
+from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
+from holdfast.cluster.delivery.dead_letters.record_format import Letter
 from holdfast.cluster.delivery.log.reading import PartitionRef, Slice, read_step
 from holdfast.cluster.group_definition import Definition, check
 from holdfast.errors import HoldfastError, RedriveLoopError, UnknownTopicError

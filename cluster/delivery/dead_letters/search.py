@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.dead_letters.letters import Plain, column
+from holdfast.cluster.delivery.dead_letters.record_format import Plain, column
 from holdfast.records import decode_batch
 from holdfast.storage import partitions
 from holdfast.storage.partitions import IndexRow

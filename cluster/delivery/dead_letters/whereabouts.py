@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.dead_letters import letters
-from holdfast.cluster.delivery.dead_letters.letters import Plain
+from holdfast.cluster.delivery.dead_letters import record_format
+from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.dead_letters.redrive import Found
 from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.group_definition import Definition
@@ -66,7 +66,9 @@ def read_record(reader: Reader, place: Place) -> StoredRecord | None:
     if row is None or not row.base_offset <= place.offset < row.next_offset:
         return None
     batch = decode_batch(partitions.read_batch(reader, row))
-    return StoredRecord(place, row.append_time_us, letters.column(batch, place.offset - row.base_offset))
+    return StoredRecord(
+        place, row.append_time_us, record_format.column(batch, place.offset - row.base_offset)
+    )
 
 
 def find(reader: Reader, group: str, place: Place, record: StoredRecord | None) -> Whereabouts | None:
@@ -105,22 +107,22 @@ def letter_searches(dead: TopicRow, place: Place, record: StoredRecord | None) -
     origin = place.topic.name, place.partition, place.offset
 
     def matches(candidate: Plain) -> bool:
-        death = letters.read(candidate).death
+        death = record_format.read(candidate).death
         return (death.topic, death.partition, death.offset) == origin
 
     if record is None:  # its key and its time are not known
         since_us = place.topic.created_at_us
         numbers = range(dead.partitions)
         return [Search(dead.id, number, matches, since_us=since_us, timestamp_us=None) for number in numbers]
-    number = letters.partition_of(record.record, place.partition, dead.partitions)
+    number = record_format.partition_of(record.record, place.partition, dead.partitions)
     timestamp_us = record.record.timestamp_us
     return [Search(dead.id, number, matches, since_us=record.append_time_us, timestamp_us=timestamp_us)]
 
 
 def copy_search(place: Place, dead: Found) -> Search:
     """Make the search for the copy that a redrive of a dead letter appends to the record's own topic."""
-    copy = letters.redriven(dead.letter, for_group=True)
-    number = letters.partition_of(copy, place.partition, place.topic.partitions)
+    copy = record_format.redriven(dead.letter, for_group=True)
+    number = record_format.partition_of(copy, place.partition, place.topic.partitions)
     return Search(place.topic.id, number, copy.__eq__, since_us=dead.dead_us, timestamp_us=copy.timestamp_us)
 
 
@@ -137,7 +139,7 @@ def _lacks_letters(reader: Reader, dead: TopicRow | None, record: StoredRecord, 
     since_us = max(record.append_time_us, created_us)
     if dead is None or dead.created_at_us > since_us:
         return True
-    number = letters.partition_of(record.record, record.place.partition, dead.partitions)
+    number = record_format.partition_of(record.record, record.place.partition, dead.partitions)
     state = partitions.read_state(reader, dead.id, number)
     if state is None or not state.start_offset or state.last_append_us < since_us:
         return False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from holdfast.cluster.delivery.dead_letters import letters
+from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.redrive import Found, still_listed
 from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.delivery.dead_letters.whereabouts import (
@@ -56,7 +56,7 @@ class RecordTrail:
             while not search.done and await self._step(search):
                 pass
             for hit in search.hits:
-                letter = letters.read(hit.record)
+                letter = record_format.read(hit.record)
                 latest[letter.death.group] = Found(hit.partition, hit.offset, hit.append_time_us, letter)
         is_whole = all(search.done for search in searches)
         for each, created_us in groups:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from holdfast.cluster.commands import check_op, encode_entry, encode_op
-from holdfast.cluster.delivery.dead_letters import letters as dead_letters
+from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.context import GroupContext, Token

@@ -11,8 +11,8 @@ import pytest
 import holdfast.inbox
 from holdfast import headers as names
 from holdfast.client.model.types import Record
-from holdfast.cluster.delivery.dead_letters.letters import Death, make, read, redriven
-from holdfast.cluster.delivery.dead_letters.letters import Plain as Stored
+from holdfast.cluster.delivery.dead_letters.record_format import Death, make, read, redriven
+from holdfast.cluster.delivery.dead_letters.record_format import Plain as Stored
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.inbox import DatabaseError, PostgresInbox, SqlAlchemyInbox, SqliteInbox
 

@@ -12,8 +12,8 @@ from rpc_fakes import FakeEngine, make_engine
 
 from holdfast import headers as names
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.dead_letters import letters as dead_letters
-from holdfast.cluster.delivery.dead_letters.letters import Death, Plain
+from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
+from holdfast.cluster.delivery.dead_letters.record_format import Death, Plain
 from holdfast.cluster.delivery.dead_letters.redrive import KEEP_MS, Found, settle_step
 from holdfast.errors import (
     HoldfastError,

@@ -9,8 +9,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from holdfast import headers as names
-from holdfast.cluster.delivery.dead_letters import letters as dead_letters
-from holdfast.cluster.delivery.dead_letters.letters import Death, Plain, make, read, redriven
+from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
+from holdfast.cluster.delivery.dead_letters.record_format import Death, Plain, make, read, redriven
 from holdfast.records import BatchLimits, check_batch, decode_batch, partition_for
 
 T0 = 1_700_000_000_000_000
