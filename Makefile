@@ -10,7 +10,7 @@ PYTEST_ARGS ?=
 SECURE_SAMPLE := $(addprefix tests/integration/test_,broker.py groups.py replay.py sdk.py transact.py)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo sim sim-sabotages drill drills test test-secure check format proto bench bench-check bench-delivery bench-growth bench-idle-groups bench-limits bench-security bench-smoke bench-scrapes bench-telemetry compose-test soak clean
+.PHONY: help demo sim sim-sabotages drill drills test test-secure check format generate proto bench bench-check bench-delivery bench-growth bench-idle-groups bench-limits bench-security bench-smoke bench-scrapes bench-telemetry compose-test soak clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -44,10 +44,14 @@ check: $(READY) ## lint, format, types, import rules, generated code
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python scripts/proto.py --check
+	$(BIN)/python scripts/blocking.py --check
 
 format: $(READY) ## format the sources for `make check`
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
+
+generate: proto ## regenerate all generated code: holdfast/v1 and the calls of the sync client
+	$(BIN)/python scripts/blocking.py
 
 proto: $(READY) ## regenerate holdfast/v1 from proto/
 	$(BIN)/python scripts/proto.py

@@ -4,44 +4,34 @@ from __future__ import annotations
 
 import signal
 import threading
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from datetime import datetime
 from functools import partial
 from types import TracebackType
 from typing import Any, TypeVar
 
 from holdfast.client.blocking.consumer import SyncConsumer
+from holdfast.client.blocking.generated import BlockingCalls
 from holdfast.client.blocking.loop_thread import LoopThread
 from holdfast.client.blocking.membership import SyncMembership
 from holdfast.client.blocking.threaded import ThreadedClient
 from holdfast.client.blocking.transaction import SyncTransaction
-from holdfast.client.calls.access import SyncAccessCalls
-from holdfast.client.calls.backup import SyncBackupCalls
-from holdfast.client.calls.cluster import SyncClusterCalls
-from holdfast.client.calls.dead_letters import SyncDeadLetterCalls
-from holdfast.client.calls.groups import SyncGroupCalls
-from holdfast.client.calls.quotas import SyncQuotaCalls
 from holdfast.client.client import Client, connect
 from holdfast.client.consuming.consumer import NOTHING, Subscription
 from holdfast.client.handlers.host import SIGNALS
 from holdfast.client.handlers.subscriber import Handler, Subscribe
 from holdfast.client.model.encoding import Value, to_value, to_values
 from holdfast.client.model.events import Assigned, Disconnected, SubscriptionEvent
-from holdfast.client.model.groups import FoundRecord, GroupDefinition
+from holdfast.client.model.groups import GroupDefinition
 from holdfast.client.model.health import ClientHealth
 from holdfast.client.model.inputs import HeadersInput
 from holdfast.client.model.parameters import like_function, like_method
 from holdfast.client.model.types import (
     Ack,
-    Batch,
-    ClusterInfo,
-    PartitionDigest,
     PublishSummary,
     Record,
-    TopicInfo,
 )
 from holdfast.client.publishing.transaction import Transaction
-from holdfast.errors import HoldfastError
 
 _T = TypeVar("_T")
 _C = TypeVar("_C", bound=SyncConsumer[Any])
@@ -51,16 +41,13 @@ _Listener = Callable[[SubscriptionEvent], None]
 _FETCH = 1000
 
 
-class SyncClient(
-    SyncClusterCalls, SyncGroupCalls, SyncDeadLetterCalls, SyncBackupCalls, SyncAccessCalls, SyncQuotaCalls
-):
+class SyncClient(BlockingCalls):
     """Offers the calls of ``Client`` as blocking ones. Made by ``connect_sync``; use it with ``with``.
 
     May be used by several threads. Arguments and errors are those of the
-    methods of ``Client`` of the same names.
+    methods of ``Client`` of the same names. This class has the methods that differ between the clients;
+    all others are generated.
     """
-
-    _client: Client
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -169,25 +156,6 @@ class SyncClient(
         for batch in self.replay_batches(topic, **options):
             yield from batch.records()
 
-    @like_method(Client.find_records)
-    def find_records(self, topic: str, **options: Any) -> list[FoundRecord]:
-        """Find the records of a key or of a trace. See ``Client.find_records``."""
-        return self._run(self._client.find_records(topic, **options))
-
-    @like_method(Client.replay_batches)
-    def replay_batches(self, topic: str, **options: Any) -> Iterator[Batch]:
-        """Yield the batches of a topic. See ``Client.replay_batches``."""
-        self._inner.check_open()
-        batches = self._client.replay_batches(topic, **options)
-        try:
-            while True:
-                batch = self._run(_next(batches))
-                if batch is None:
-                    return
-                yield batch
-        finally:
-            self._close(batches)
-
     @like_method(Client.subscribe)
     def subscribe(
         self,
@@ -252,44 +220,6 @@ class SyncClient(
         """Stop the handlers. See ``Client.stop``."""
         self._loop.call(self._client.stop, grace)
 
-    # -- topics and the cluster -------------------------------------------------------
-
-    @like_method(Client.create_topic)
-    def create_topic(self, name: str, **options: Any) -> TopicInfo:
-        """Create a topic. See ``Client.create_topic``."""
-        return self._run(self._client.create_topic(name, **options))
-
-    def topic(self, name: str, *, timeout: float | None = None) -> TopicInfo:
-        """Describe a topic. See ``Client.topic``."""
-        return self._run(self._client.topic(name, timeout=timeout))
-
-    def topics(self, *, timeout: float | None = None) -> list[TopicInfo]:
-        """List the topics. See ``Client.topics``."""
-        return self._run(self._client.topics(timeout=timeout))
-
-    @like_method(Client.update_topic)
-    def update_topic(self, name: str, **options: Any) -> TopicInfo:
-        """Change a topic's settings. See ``Client.update_topic``."""
-        return self._run(self._client.update_topic(name, **options))
-
-    def delete_topic(self, name: str, *, timeout: float | None = None) -> None:
-        """Delete a topic. See ``Client.delete_topic``."""
-        self._run(self._client.delete_topic(name, timeout=timeout))
-
-    def status(self, *, timeout: float | None = None) -> ClusterInfo:
-        """Return the cluster's status. See ``Client.status``."""
-        return self._run(self._client.status(timeout=timeout))
-
-    def statuses(self, *, timeout: float = 2.0) -> dict[str, ClusterInfo | HoldfastError]:
-        """Return the status as each broker sees it. See ``Client.statuses``."""
-        return self._run(self._client.statuses(timeout=timeout))
-
-    def digest(
-        self, topic: str = "", *, min_applied_index: int = 0, timeout: float | None = None
-    ) -> list[PartitionDigest]:
-        """Return the checksums of partitions. See ``Client.digest``."""
-        return self._run(self._client.digest(topic, min_applied_index=min_applied_index, timeout=timeout))
-
     # -- the thread ----------------------------------------------------------------------
 
     def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
@@ -298,10 +228,6 @@ class SyncClient(
     @property
     def _loop(self) -> LoopThread:
         return self._inner.thread
-
-    def _close(self, found: AsyncGenerator[Any, None]) -> None:
-        if self._loop.running:
-            self._loop.run(found.aclose())
 
 
 class SyncSubscription(SyncConsumer[Subscription]):
@@ -346,10 +272,6 @@ async def _open(make: Callable[[_Listener], _C], on_event: _Listener | None) -> 
 
     consumer = make(hear)
     return consumer
-
-
-async def _next(batches: AsyncGenerator[Batch, None]) -> Batch | None:
-    return await anext(batches, None)
 
 
 @like_function(connect)

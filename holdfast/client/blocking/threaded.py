@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import deque
-from collections.abc import Coroutine
+from collections.abc import AsyncGenerator, Coroutine, Iterator
 from typing import Any, TypeVar
 
 from holdfast.client.blocking.loop_thread import LoopThread
@@ -38,7 +38,7 @@ class ThreadedClient:
 
     def _reset(self) -> None:
         self.closed = False
-        #: None: it is closed, or this process is a fork, in which the first call opens it.
+        #: The thread is None in a forked process until the first call opens the client there.
         self._thread: LoopThread | None = None
         self._opening = threading.RLock()
         self._handed: deque[tuple[tuple[Any, ...], dict[str, Any]]] = deque()
@@ -100,6 +100,20 @@ class ThreadedClient:
             work.close()
             self.check_open()
         return self.thread.run(work)
+
+    def iterate(self, items: AsyncGenerator[_T, None]) -> Iterator[_T]:
+        """Yield the items of a generator that runs on the client's thread, and close the generator."""
+
+        async def take() -> _T | None:
+            return await anext(items, None)
+
+        self.check_open()
+        try:
+            while (item := self.run(take())) is not None:
+                yield item
+        finally:
+            if self.thread.running:
+                self.thread.run(items.aclose())
 
     def close(self, *, failed: bool) -> None:
         """See ``Session.close``."""

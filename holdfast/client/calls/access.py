@@ -1,12 +1,12 @@
-"""Grants and tokens: what both clients offer, and the calls behind it."""
+"""Manages grants and tokens."""
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
 from datetime import UTC, datetime, timedelta
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from holdfast import tokens
+from holdfast.client.calls.base import Calls
 from holdfast.client.model.access import (
     AccessCheck,
     Action,
@@ -16,9 +16,7 @@ from holdfast.client.model.access import (
     to_grant,
     to_token_info,
 )
-from holdfast.client.model.parameters import like_method
 from holdfast.client.model.times import to_us
-from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Method
 from holdfast.errors import InvalidArgumentError
 from holdfast.identities import ANONYMOUS, check_identity
@@ -49,12 +47,8 @@ _REVOKE: Method[access_pb2.RevokeTokenRequest, access_pb2.RevokeTokenResponse] =
 )
 
 
-class AccessCalls:
+class AccessCalls(Calls):
     """The part of ``Client`` that says who may do what. An administrator may call it."""
-
-    @property
-    def _connected(self) -> Connection:
-        raise NotImplementedError
 
     async def allow(
         self, identity: str, action: Action, pattern: str, *, timeout: float | None = None
@@ -177,50 +171,6 @@ class AccessCalls:
             InvalidArgumentError: there is no such token.
         """
         await self._connected.call(_REVOKE, access_pb2.RevokeTokenRequest(id=token_id), timeout)
-
-
-class SyncAccessCalls:
-    """The part of ``SyncClient`` that says who may do what."""
-
-    _client: AccessCalls
-
-    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        raise NotImplementedError
-
-    @like_method(AccessCalls.allow)
-    def allow(self, *args: Any, **options: Any) -> None:
-        """See ``Client.allow``."""
-        self._run(self._client.allow(*args, **options))
-
-    @like_method(AccessCalls.disallow)
-    def disallow(self, *args: Any, **options: Any) -> None:
-        """See ``Client.disallow``."""
-        self._run(self._client.disallow(*args, **options))
-
-    @like_method(AccessCalls.grants)
-    def grants(self, *args: Any, **options: Any) -> list[Grant]:
-        """See ``Client.grants``."""
-        return self._run(self._client.grants(*args, **options))
-
-    @like_method(AccessCalls.check_access)
-    def check_access(self, *args: Any, **options: Any) -> AccessCheck:
-        """See ``Client.check_access``."""
-        return self._run(self._client.check_access(*args, **options))
-
-    @like_method(AccessCalls.create_token)
-    def create_token(self, identity: str, **options: Any) -> str:
-        """See ``Client.create_token``."""
-        return self._run(self._client.create_token(identity, **options))
-
-    @like_method(AccessCalls.tokens)
-    def tokens(self, *args: Any, **options: Any) -> list[TokenInfo]:
-        """See ``Client.tokens``."""
-        return self._run(self._client.tokens(*args, **options))
-
-    @like_method(AccessCalls.revoke_token)
-    def revoke_token(self, token_id: str, **options: Any) -> None:
-        """See ``Client.revoke_token``."""
-        self._run(self._client.revoke_token(token_id, **options))
 
 
 def _make_grant(identity: str, action: str, pattern: str) -> access_pb2.Grant:

@@ -1,27 +1,19 @@
-"""Backups: that part of ``Client``."""
+"""Takes backups."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING
 
-from holdfast.client.model.parameters import like_method
-from holdfast.client.transport.connection import Connection
+from holdfast.client.calls.base import Calls
 
 if TYPE_CHECKING:
     from holdfast.backup.catalog import Point
     from holdfast.backup.taking import Report
 
-_T = TypeVar("_T")
 
-
-class BackupCalls:
+class BackupCalls(Calls):
     """The part of ``Client`` that takes backups; ``holdfast.backup`` does the rest, without a cluster."""
-
-    @property
-    def _connected(self) -> Connection:
-        raise NotImplementedError
 
     async def backup(
         self, place: str | os.PathLike[str], *, full: bool = False, report: Report | None = None
@@ -48,17 +40,3 @@ class BackupCalls:
         from holdfast.backup.targets import open_target  # noqa: PLC0415
 
         return await Taking(self._connected, open_target(place), full=full, report=report).run()
-
-
-class SyncBackupCalls:
-    """The part of ``SyncClient`` that takes backups."""
-
-    _client: BackupCalls
-
-    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        raise NotImplementedError
-
-    @like_method(BackupCalls.backup)
-    def backup(self, place: str | os.PathLike[str], **options: Any) -> Point:
-        """See ``Client.backup``."""
-        return self._run(self._client.backup(place, **options))

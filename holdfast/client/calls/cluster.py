@@ -1,12 +1,12 @@
-"""Changes of the cluster: what both clients offer, and the calls behind it."""
+"""Changes the cluster's brokers, leader and feature level."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Coroutine
+from collections.abc import Collection
 from typing import Any, TypeVar
 
-from holdfast.client.model.parameters import like_method
-from holdfast.client.transport.connection import Connection, Tries
+from holdfast.client.calls.base import Calls
+from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
 from holdfast.errors import BrokerExistsError, UnknownBrokerError
 from holdfast.v1 import cluster_pb2
@@ -30,12 +30,8 @@ _RAISE: Method[cluster_pb2.RaiseLevelRequest, cluster_pb2.ChangeClusterResponse]
 _TRY_SECONDS = 30.0
 
 
-class ClusterCalls:
+class ClusterCalls(Calls):
     """The part of ``Client`` that changes the cluster."""
-
-    @property
-    def _connected(self) -> Connection:
-        raise NotImplementedError
 
     async def add_broker(
         self, node_id: str, *, client: str, peer: str, replaces: str = "", timeout: float | None = None
@@ -115,37 +111,3 @@ class ClusterCalls:
         self, method: Method[Any, Any], request: Any, timeout: float | None, tries: Tries | None = None
     ) -> None:
         await self._connected.call(method, request, timeout, tries, try_seconds=_TRY_SECONDS)
-
-
-class SyncClusterCalls:
-    """The part of ``SyncClient`` that changes the cluster; arguments are those of ``Client``'s."""
-
-    _client: ClusterCalls
-
-    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        raise NotImplementedError
-
-    @like_method(ClusterCalls.add_broker)
-    def add_broker(self, node_id: str, **options: Any) -> None:
-        """See ``Client.add_broker``."""
-        self._run(self._client.add_broker(node_id, **options))
-
-    @like_method(ClusterCalls.replace_broker)
-    def replace_broker(self, old: str, node_id: str, **options: Any) -> None:
-        """See ``Client.replace_broker``."""
-        self._run(self._client.replace_broker(old, node_id, **options))
-
-    @like_method(ClusterCalls.remove_broker)
-    def remove_broker(self, node_id: str, **options: Any) -> None:
-        """See ``Client.remove_broker``."""
-        self._run(self._client.remove_broker(node_id, **options))
-
-    @like_method(ClusterCalls.transfer_leadership)
-    def transfer_leadership(self, node_id: str = "", **options: Any) -> None:
-        """See ``Client.transfer_leadership``."""
-        self._run(self._client.transfer_leadership(node_id, **options))
-
-    @like_method(ClusterCalls.upgrade_cluster)
-    def upgrade_cluster(self, **options: Any) -> None:
-        """See ``Client.upgrade_cluster``."""
-        self._run(self._client.upgrade_cluster(**options))

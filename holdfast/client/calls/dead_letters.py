@@ -1,11 +1,11 @@
-"""Dead letters: what both clients offer."""
+"""Lists, redrives and discards dead letters."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
-from typing import Any, TypeVar
 
+from holdfast.client.calls.base import Calls
 from holdfast.client.calls.dead_letter_requests import (
     EVERY,
     DeadLetter,
@@ -16,21 +16,10 @@ from holdfast.client.calls.dead_letter_requests import (
     letters,
     redrive,
 )
-from holdfast.client.model.options import ClientOptions
-from holdfast.client.model.parameters import like_method
-from holdfast.client.transport.connection import Connection
-
-_T = TypeVar("_T")
 
 
-class DeadLetterCalls:
+class DeadLetterCalls(Calls):
     """The part of ``Client`` that is about dead letters."""
-
-    options: ClientOptions
-
-    @property
-    def _connected(self) -> Connection:
-        raise NotImplementedError
 
     async def dead_letters(
         self,
@@ -126,39 +115,3 @@ class DeadLetterCalls:
             dry_run=dry_run,
             on_progress=on_progress,
         )
-
-
-class SyncDeadLetterCalls:
-    """The part of ``SyncClient`` that is about dead letters; arguments are those of ``Client``'s."""
-
-    _client: DeadLetterCalls
-
-    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        raise NotImplementedError
-
-    @like_method(DeadLetterCalls.dead_letters)
-    def dead_letters(self, topic: str, *arguments: Any, **options: Any) -> Iterator[DeadLetter]:
-        """See ``Client.dead_letters``."""
-        found = self._client.dead_letters(topic, *arguments, **options)
-        try:
-            while (letter := self._run(_next(found))) is not None:
-                yield letter
-        finally:
-            self._close(found)
-
-    @like_method(DeadLetterCalls.redrive_dead_letters)
-    def redrive_dead_letters(self, topic: str, *arguments: Any, **options: Any) -> RedriveResult:
-        """See ``Client.redrive_dead_letters``."""
-        return self._run(self._client.redrive_dead_letters(topic, *arguments, **options))
-
-    @like_method(DeadLetterCalls.discard_dead_letters)
-    def discard_dead_letters(self, topic: str, *arguments: Any, **options: Any) -> DiscardResult:
-        """See ``Client.discard_dead_letters``."""
-        return self._run(self._client.discard_dead_letters(topic, *arguments, **options))
-
-    def _close(self, found: AsyncGenerator[Any, None]) -> None:
-        raise NotImplementedError
-
-
-async def _next(found: AsyncGenerator[_T, None]) -> _T | None:
-    return await anext(found, None)

@@ -1,10 +1,10 @@
-"""Groups and the records they put off: what both clients offer, and the calls behind it."""
+"""Manages groups and the records that wait for a retry."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Coroutine, Iterable
-from typing import Any, TypeVar
+from collections.abc import Collection, Iterable
 
+from holdfast.client.calls.base import Calls
 from holdfast.client.calls.lag import PartitionLag, read_lags
 from holdfast.client.model.group_diagnosis import GroupDiagnosis, from_diagnosis
 from holdfast.client.model.groups import (
@@ -20,14 +20,11 @@ from holdfast.client.model.groups import (
     to_place,
 )
 from holdfast.client.model.inputs import to_idempotency_key, to_whole
-from holdfast.client.model.parameters import like_method
 from holdfast.client.model.positions import Place, to_partitions, to_position
-from holdfast.client.transport.connection import Connection, Tries
+from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
 from holdfast.errors import UnknownGroupError
 from holdfast.v1 import groups_pb2
-
-_T = TypeVar("_T")
 
 _PUT_GROUP: Method[groups_pb2.PutGroupRequest, groups_pb2.Group] = Method(
     "Groups", "PutGroup", groups_pb2.Group
@@ -61,12 +58,8 @@ _RESTORE: Method[groups_pb2.RestoreRequest, groups_pb2.RestoreResponse] = Method
 _PAGE = 1_000
 
 
-class GroupCalls:
+class GroupCalls(Calls):
     """The part of ``Client`` that is about groups."""
-
-    @property
-    def _connected(self) -> Connection:
-        raise NotImplementedError
 
     async def create_group(
         self, name: str, definition: GroupDefinition, *, timeout: float | None = None
@@ -296,63 +289,3 @@ class GroupCalls:
     ) -> int:
         request = groups_pb2.RestoreRequest(group=group, places=places, discard=discard)
         return (await self._connected.call(_RESTORE, request, timeout)).records
-
-
-class SyncGroupCalls:
-    """The part of ``SyncClient`` that is about groups; arguments and errors are those of ``Client``'s."""
-
-    _client: GroupCalls
-
-    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        raise NotImplementedError
-
-    def create_group(
-        self, name: str, definition: GroupDefinition, *, timeout: float | None = None
-    ) -> GroupInfo:
-        """See ``Client.create_group``."""
-        return self._run(self._client.create_group(name, definition, timeout=timeout))
-
-    def put_group(self, name: str, definition: GroupDefinition, *, timeout: float | None = None) -> GroupInfo:
-        """See ``Client.put_group``."""
-        return self._run(self._client.put_group(name, definition, timeout=timeout))
-
-    def group(self, name: str, *, timeout: float | None = None) -> GroupInfo:
-        """See ``Client.group``."""
-        return self._run(self._client.group(name, timeout=timeout))
-
-    def groups(self, *, timeout: float | None = None) -> list[GroupInfo]:
-        """See ``Client.groups``."""
-        return self._run(self._client.groups(timeout=timeout))
-
-    @like_method(GroupCalls.seek_group)
-    def seek_group(self, name: str, topic: str, to: Place, **options: Any) -> GroupInfo:
-        """See ``Client.seek_group``."""
-        return self._run(self._client.seek_group(name, topic, to, **options))
-
-    def delete_group(self, name: str, *, timeout: float | None = None) -> None:
-        """See ``Client.delete_group``."""
-        self._run(self._client.delete_group(name, timeout=timeout))
-
-    @like_method(GroupCalls.lag)
-    def lag(self, group: str | None = None, **options: Any) -> list[PartitionLag]:
-        """See ``Client.lag``."""
-        return self._run(self._client.lag(group, **options))
-
-    @like_method(GroupCalls.retries)
-    def retries(self, group: str, **options: Any) -> list[RetryingRecord]:
-        """See ``Client.retries``."""
-        return self._run(self._client.retries(group, **options))
-
-    def diagnose_group(self, name: str, *, timeout: float | None = None) -> GroupDiagnosis:
-        """See ``Client.diagnose_group``."""
-        return self._run(self._client.diagnose_group(name, timeout=timeout))
-
-    @like_method(GroupCalls.find_record)
-    def find_record(self, topic: str, *place: int, **options: Any) -> FoundRecord:
-        """See ``Client.find_record``."""
-        return self._run(self._client.find_record(topic, *place, **options))
-
-    @like_method(GroupCalls.restore)
-    def restore(self, group: str, places: Iterable[RecordPlace] | None = None, **options: Any) -> int:
-        """See ``Client.restore``."""
-        return self._run(self._client.restore(group, places, **options))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from holdfast.client.calls.base import Calls
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
 from holdfast.client.consuming.membership import Membership
@@ -13,10 +14,7 @@ from holdfast.client.handlers.subscriber import Handler, Subscribe, subscriber
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.groups import GroupDefinition, to_definition
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.parameters import method_like_function
-from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.effects import Effects
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
 
@@ -25,17 +23,11 @@ _MAX_CONCURRENCY = 10_000
 _MAX_GRACE = 86_400.0
 
 
-class MemberCalls:
+class MemberCalls(Calls):
     """Adds to ``Client`` the methods that join defined groups and run handlers."""
 
-    options: ClientOptions
-    _effects: Effects
     _subscriptions: set[Subscription | Membership]
     _host: HandlerHost
-
-    @property
-    def _connected(self) -> Connection:
-        raise NotImplementedError
 
     def join(
         self,

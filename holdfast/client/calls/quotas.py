@@ -1,18 +1,13 @@
-"""Quotas: what both clients offer, and the calls behind it."""
+"""Manages quotas."""
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
 from dataclasses import dataclass
-from typing import Any, TypeVar
 
+from holdfast.client.calls.base import Calls
 from holdfast.client.model.inputs import I64, to_whole
-from holdfast.client.model.parameters import like_method
-from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Method
 from holdfast.v1 import quotas_pb2
-
-_T = TypeVar("_T")
 
 _SET: Method[quotas_pb2.SetQuotaRequest, quotas_pb2.SetQuotaResponse] = Method(
     "Quotas", "SetQuota", quotas_pb2.SetQuotaResponse
@@ -43,12 +38,8 @@ class Quota:
     streams: int = 0
 
 
-class QuotaCalls:
+class QuotaCalls(Calls):
     """The part of ``Client`` that says how much each identity may publish. An administrator may call it."""
-
-    @property
-    def _connected(self) -> Connection:
-        raise NotImplementedError
 
     async def set_quota(
         self,
@@ -95,27 +86,3 @@ class QuotaCalls:
             Quota(each.identity, each.topic, each.bytes_per_second, each.requests_per_second, each.streams)
             for each in answer.quotas
         ]
-
-
-class SyncQuotaCalls:
-    """The part of ``SyncClient`` that says how much each identity may publish."""
-
-    _client: QuotaCalls
-
-    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        raise NotImplementedError
-
-    @like_method(QuotaCalls.set_quota)
-    def set_quota(self, *args: Any, **options: Any) -> None:
-        """See ``Client.set_quota``."""
-        self._run(self._client.set_quota(*args, **options))
-
-    @like_method(QuotaCalls.remove_quota)
-    def remove_quota(self, *args: Any, **options: Any) -> None:
-        """See ``Client.remove_quota``."""
-        self._run(self._client.remove_quota(*args, **options))
-
-    @like_method(QuotaCalls.quotas)
-    def quotas(self, *args: Any, **options: Any) -> list[Quota]:
-        """See ``Client.quotas``."""
-        return self._run(self._client.quotas(*args, **options))

@@ -1,4 +1,4 @@
-"""Replays and plain subscriptions: that part of ``Client``."""
+"""Starts replays and plain subscriptions."""
 
 from __future__ import annotations
 
@@ -7,28 +7,20 @@ from contextlib import aclosing
 from datetime import datetime
 from typing import Literal
 
+from holdfast.client.calls.base import Calls
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.consuming.replay import CaughtUp, Replay
 from holdfast.client.model.events import SubscriptionEvent
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.positions import Place, TimeBasis
 from holdfast.client.model.types import Batch, Record
-from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.effects import Effects
 
 
-class ReadingCalls:
+class ReadingCalls(Calls):
     """The part of ``Client`` that reads."""
 
-    options: ClientOptions
-    _effects: Effects
     _subscriptions: set[Subscription | Membership]
-
-    @property
-    def _connected(self) -> Connection:
-        raise NotImplementedError
 
     async def replay(
         self,

@@ -1,4 +1,4 @@
-"""Topics and the cluster's state: that part of ``Client``."""
+"""Manages topics, and reports the cluster's state."""
 
 from __future__ import annotations
 

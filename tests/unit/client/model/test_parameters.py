@@ -97,6 +97,11 @@ def test_both_clients_take_the_same(name: str) -> None:
     assert _parameters(getattr(holdfast.SyncClient, name)) == _parameters(getattr(holdfast.Client, name))
 
 
+def test_the_sync_client_lacks_no_call() -> None:
+    public = {name for name in dir(holdfast.Client) if not name.startswith("_")}
+    assert public - set(dir(holdfast.SyncClient)) == {"drain", "start"}
+
+
 def test_there_is_one_list_of_parameters() -> None:
     assert _parameters(holdfast.connect_sync) == _parameters(holdfast.connect)
     own = _parameters(holdfast.subscriber)
