@@ -16,7 +16,6 @@ import msgspec
 import xxhash
 from msgspec.structs import replace
 
-from holdfast.cluster.levels import check_reached
 from holdfast.cluster.state.names import MAX_NAME, check_name
 from holdfast.errors import GroupConflictError, InvalidArgumentError
 from holdfast.v1 import bus_pb2
@@ -30,8 +29,6 @@ MAX_PATTERNS = 8
 BY_KEY = "key"
 #: How far a group with tenants may read ahead of the first unsettled record of a partition, in records.
 MAX_UNACKED_FAIR = 1_000_000
-#: The feature level that knows tenants.
-TENANTS_SINCE = 3
 _MAX_HEADER_NAME = 256
 _PATTERN = re.compile(rf"[A-Za-z0-9._*?-]{{1,{MAX_NAME}}}")
 
@@ -131,16 +128,6 @@ def check(message: bus_pb2.GroupDefinition) -> Definition:
     definition = _parse(message)
     _check_together(definition)
     return definition
-
-
-def check_level(definition: Definition, level: int) -> None:
-    """Check that a cluster at a feature level can keep a definition.
-
-    Raises:
-        FailedPreconditionError: an older release takes part, or did until a short while ago.
-    """
-    if definition.fair_by:
-        check_reached(level, TENANTS_SINCE, "fair_by needs", field="fair_by")
 
 
 def to_message(definition: Definition) -> bus_pb2.GroupDefinition:

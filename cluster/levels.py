@@ -63,21 +63,26 @@ def mark_store(w: Writer, number: int) -> None:
     identity.set_format(w, found.format_version, found.release)
 
 
-def check_reached(present: int, needed: int, what: str, **metadata: str) -> None:
-    """Check that a cluster is at the feature level that something needs.
+class Feature(NamedTuple):
+    """Describes an operation or a field that a later level has brought.
 
-    Args:
-        present: the level of the cluster.
-        what: the subject and verb of the message, such as "quotas need".
-        metadata: of the error, besides the levels.
-
-    Raises:
-        FailedPreconditionError: an older release takes part, or did until a short while ago.
+    Attributes:
+        needs: the subject and verb of the refusal below the level, such as "quotas need".
+        field: the field of the request that the refusal names.
+        harmless: values that mean the same as an absent field, so that they are dropped and not refused.
     """
-    if present < needed:
-        release = level(needed).release.removesuffix(".0")
-        raise FailedPreconditionError(
-            f"{what} feature level {needed}, and the cluster is at level {present}; "
+
+    level: int
+    needs: str
+    field: str = ""
+    harmless: tuple[object, ...] = ()
+
+    def refusal(self, present: int) -> FailedPreconditionError:
+        """Return the error for a cluster at level ``present``, in which an older release may take part."""
+        release = level(self.level).release.removesuffix(".0")
+        facts = {"field": self.field} if self.field else {}
+        return FailedPreconditionError(
+            f"{self.needs} feature level {self.level}, and the cluster is at level {present}; "
             f"once every broker runs release {release} or later: holdfast cluster upgrade",
-            metadata=metadata | {"level": str(present), "needed": str(needed)},
+            metadata=facts | {"level": str(present), "needed": str(self.level)},
         )

@@ -12,9 +12,9 @@ from dataclasses import dataclass, replace
 
 from holdfast.chaos.sim.changes import with_changes
 from holdfast.chaos.sim.fault import Fault
-from holdfast.cluster.group_definition import TENANTS_SINCE
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.cluster.state.later_fields import TENANTS
 
 #: Kinds of faults, and how often each is drawn.
 KINDS: dict[str, float] = {
@@ -278,6 +278,6 @@ def make_plan(
     choice = choice if settings < 0 else settings
     plan = Plan(seed, count, choice, storm, tuple(faults), order, tuple(guests), level)
     plan = with_changes(plan) if changes and not kinds and not nodes else plan
-    if plan.level < TENANTS_SINCE:
+    if plan.level < TENANTS.level:
         return replace(plan, guests=tuple(name for name in plan.guests if name != "tenants"))
     return plan

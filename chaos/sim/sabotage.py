@@ -32,7 +32,7 @@ from holdfast.cluster.delivery.settling.settling import Settlement, Settling
 from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.cures import ALL, Cures
 from holdfast.cluster.state import append as state_append
-from holdfast.cluster.state import machine as state_machine
+from holdfast.cluster.state import operations
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.machine import Applied, StateMachine
 from holdfast.rpc.node.bridge import EngineBridge
@@ -92,10 +92,10 @@ def _commit_before_delivery() -> AbstractContextManager[None]:
 
 
 def _offsets_go_back() -> AbstractContextManager[None]:
-    stock = state_machine.BLOB_HANDLERS["settle"]
+    stock = operations.OPERATIONS["settle"]
 
     def settle(context: EntryContext, op: log_pb2.SettleOp, *blob: int) -> log_pb2.OpResult:
-        result = stock(context, op, *blob)
+        result = stock.apply(context, op, *blob)
         for flow in op.flows:
             if flow.HasField("floor"):
                 # Whoever comes last is right, though commits pass each other on the way.
@@ -103,7 +103,9 @@ def _offsets_go_back() -> AbstractContextManager[None]:
                 groups.commit_offset(context.w, op.group, flow.topic_id, flow.partition, low)
         return result
 
-    return replaced(state_machine, "BLOB_HANDLERS", {**state_machine.BLOB_HANDLERS, "settle": settle})
+    return replaced(
+        operations, "OPERATIONS", {**operations.OPERATIONS, "settle": stock._replace(apply=settle)}
+    )
 
 
 def _start_beyond() -> AbstractContextManager[None]:

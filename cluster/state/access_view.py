@@ -6,15 +6,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Literal
 
-from holdfast.cluster.configuration import applied_level
-from holdfast.cluster.levels import check_reached
 from holdfast.cluster.state.access import EVERYTHING
 from holdfast.storage import access
 from holdfast.storage.port import Reader
 from holdfast.v1 import access_pb2, log_pb2
-
-#: From this feature level on there are grants, tokens and audited operations.
-SINCE_LEVEL = 3
 
 Kind = Literal["topic", "group", "cluster"]
 
@@ -40,15 +35,6 @@ class Grant:
     identity: str
     action: str
     pattern: str
-
-
-def check_level(r: Reader) -> None:
-    """Check that the cluster can keep grants and tokens.
-
-    Raises:
-        FailedPreconditionError: an older release takes part, or did until a short while ago.
-    """
-    check_reached(applied_level(r), SINCE_LEVEL, "grants and tokens need")
 
 
 def read_grants(r: Reader) -> list[Grant]:

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator
 
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.context import EntryContext
-from holdfast.cluster.state.later_fields import forget_later
 from holdfast.cluster.state.topic_ops import define_topic
 from holdfast.errors import InvalidArgumentError, MalformedBatchError
 from holdfast.storage import topics
@@ -21,7 +20,7 @@ CarryOut = Callable[[EntryContext, log_pb2.Op, int, int], log_pb2.OpResult]
 
 
 def audited(
-    context: EntryContext, op: log_pb2.AuditedOp, blob_start: int, blob_length: int, carry_out: CarryOut
+    carry_out: CarryOut, context: EntryContext, op: log_pb2.AuditedOp, blob_start: int, blob_length: int
 ) -> log_pb2.OpResult:
     """Carry out an operation, if there is one, and append its record unless every row stayed as it was.
 
@@ -44,7 +43,6 @@ def audited(
         return log_pb2.OpResult()
     if inner.WhichOneof("op") == "audited":
         raise InvalidArgumentError("an audited operation within another one")
-    forget_later(inner, context.level)
     context.count_references()  # of others: they are no change of this one
     noting = _NotingWriter(context.w)
     context.w = noting

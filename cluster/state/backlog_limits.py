@@ -7,15 +7,10 @@ from functools import lru_cache
 
 import msgspec
 
-from holdfast.cluster.configuration import applied_level
-from holdfast.cluster.levels import check_reached
 from holdfast.cluster.state.names import check_name
 from holdfast.errors import InvalidArgumentError
-from holdfast.storage.port import Reader
 from holdfast.v1 import topics_pb2
 
-#: From this feature level on topics have such limits.
-SINCE_LEVEL = 3
 _LONGEST_LAG_MS = 31 * 86_400_000
 #: More than all brokers together can hold, and exact as a float.
 _MOST_RECORDS = 1 << 53
@@ -58,15 +53,6 @@ def check(wanted: Sequence[topics_pb2.BacklogLimit], most: int) -> None:
             raise _invalid(f"a backlog of {each.max_records} records; at most {_MOST_RECORDS} are allowed")
         if not 0 <= each.max_lag_ms <= _LONGEST_LAG_MS:
             raise _invalid(f"max_lag_ms {each.max_lag_ms}: 0 to {_LONGEST_LAG_MS}, which is 31 days")
-
-
-def check_level(reader: Reader) -> None:
-    """Check that the cluster can keep such limits.
-
-    Raises:
-        FailedPreconditionError: an older release takes part, or did until a short while ago.
-    """
-    check_reached(applied_level(reader), SINCE_LEVEL, "backlog limits need", field=_FIELD)
 
 
 def to_stored(wanted: Iterable[topics_pb2.BacklogLimit]) -> bytes:

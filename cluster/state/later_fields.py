@@ -10,24 +10,27 @@ from collections.abc import Container, Iterator, Mapping
 from functools import lru_cache
 from typing import NamedTuple
 
-from google.protobuf.descriptor import Descriptor
+from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from holdfast.cluster.levels import LATEST
+from holdfast.cluster.levels import LATEST, Feature
+from holdfast.cluster.state.operations import OPERATIONS
 from holdfast.v1 import log_pb2
+from holdfast.v1.records_pb2 import PRIORITY_NORMAL
 
-#: The level of each, by the full name of the field; an operation is a field of ``Op``.
-SINCE: Mapping[str, int] = {
-    "holdfast.v1.Op.principal": 2,
-    "holdfast.v1.Op.change_access": 3,
-    "holdfast.v1.Op.audited": 3,
-    "holdfast.v1.Op.change_quota": 3,
-    "holdfast.v1.TopicLimits.priority": 3,
-    "holdfast.v1.TopicLimits.backlog": 3,
-    "holdfast.v1.GroupDefinition.fair_by": 3,
-    "holdfast.v1.GroupDefinition.tenant_rate": 3,
-    "holdfast.v1.GroupDefinition.tenant_rate_seconds": 3,
-    "holdfast.v1.GroupDefinition.tenant_concurrency": 3,
+#: Groups that share their records fairly between tenants.
+TENANTS = Feature(3, "fair_by needs", "fair_by")
+
+#: The feature of each, by the full name of the field. Operations declare theirs in ``operations.py``.
+SINCE: Mapping[str, Feature] = {
+    **{f"holdfast.v1.Op.{name}": each.since for name, each in OPERATIONS.items() if each.since},
+    "holdfast.v1.Op.principal": Feature(2, "principals need"),
+    "holdfast.v1.TopicLimits.priority": Feature(3, "priorities need", "limits.priority", (PRIORITY_NORMAL,)),
+    "holdfast.v1.TopicLimits.backlog": Feature(3, "backlog limits need", "limits.backlog"),
+    "holdfast.v1.GroupDefinition.fair_by": TENANTS,
+    "holdfast.v1.GroupDefinition.tenant_rate": TENANTS,
+    "holdfast.v1.GroupDefinition.tenant_rate_seconds": TENANTS,
+    "holdfast.v1.GroupDefinition.tenant_concurrency": TENANTS,
 }
 
 
@@ -52,8 +55,31 @@ def forget_later(op: log_pb2.Op, level: int) -> None:
     later = _later(level)
     for name in later.of_op:
         op.ClearField(name)
-    if later.holders:  # most often there are none: this is on the way of every append
-        _clear(op, later)
+    if later.holders:
+        for holder, field, _ in list(_find(op, later)):
+            holder.ClearField(field.name)
+    if op.audited.HasField("op"):
+        forget_later(op.audited.op, level)
+
+
+def missing_feature(message: Message, level: int) -> Feature | None:
+    """Return a feature that a level lacks and that an operation, or a part of one, uses."""
+    for _, field, value in _find(message, _later(level)):
+        feature = SINCE[field.full_name]
+        if value not in feature.harmless:
+            return feature
+    return None
+
+
+def check_level(message: Message, level: int) -> None:
+    """Check that a level knows all of an operation or of a part of one, so that nothing is dropped silently.
+
+    Raises:
+        FailedPreconditionError: an older release takes part, or did until a short while ago.
+    """
+    feature = missing_feature(message, level)
+    if feature is not None:
+        raise feature.refusal(level)
 
 
 def messages_below(root: Descriptor, without: Container[str] = ()) -> Iterator[Descriptor]:
@@ -70,19 +96,20 @@ def messages_below(root: Descriptor, without: Container[str] = ()) -> Iterator[D
                 waiting.append(inner)
 
 
-def _clear(message: Message, later: _Later) -> None:
+def _find(message: Message, later: _Later) -> Iterator[tuple[Message, FieldDescriptor, object]]:
+    """Yield each later field that is set in a message or below it, with its holder and its value."""
     for field, value in message.ListFields():
         if field.full_name in later.fields:
-            message.ClearField(field.name)
+            yield message, field, value
         elif field.message_type is not None and field.message_type.full_name in later.holders:
             for inner in value if field.is_repeated else (value,):
-                _clear(inner, later)
+                yield from _find(inner, later)
 
 
 @lru_cache
 def _later(level: int) -> _Later:
     root = log_pb2.DESCRIPTOR.message_types_by_name["Op"]
-    fields = frozenset(name for name, since in SINCE.items() if since > level)
+    fields = frozenset(name for name, since in SINCE.items() if since.level > level)
     of_op = tuple(field.name for field in root.fields if field.full_name in fields)
     holders = frozenset(
         message.full_name

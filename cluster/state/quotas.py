@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.configuration import applied_level
-from holdfast.cluster.levels import check_reached
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.names import check_name
 from holdfast.errors import InvalidArgumentError, LimitExceededError
@@ -12,8 +10,6 @@ from holdfast.storage import quotas
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2, quotas_pb2
 
-#: From this feature level on there are quotas.
-SINCE_LEVEL = 3
 #: Stands for each identity that has no quota of its own.
 EACH = "*"
 
@@ -56,15 +52,6 @@ def read_quotas(r: Reader) -> list[quotas_pb2.Quota]:
     """All quotas, by identity and topic."""
     found = map(quotas_pb2.Quota.FromString, quotas.scan(r))
     return sorted(found, key=lambda each: (each.identity, each.topic))
-
-
-def check_level(r: Reader) -> None:
-    """Check that the cluster can keep quotas.
-
-    Raises:
-        FailedPreconditionError: an older release takes part, or did until a short while ago.
-    """
-    check_reached(applied_level(r), SINCE_LEVEL, "quotas need")
 
 
 def _check_names(quota: quotas_pb2.Quota) -> None:

@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 from holdfast.cluster.commands import encode_audited, encode_op
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.audited import AUDIT_TOPIC
+from holdfast.cluster.state.operations import AUDIT
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.records import encode_batch
 from holdfast.rpc.node.bridge import EngineBridge, Outcome
@@ -97,7 +98,7 @@ class Auditor:
     async def submit(self, event: AuditEvent, op: log_pb2.Op, timeout: float) -> Outcome:
         """Propose a change, and wait until it can be read here: see ``EngineBridge.submit``."""
         if self._trail is not None:
-            await self._trail.level.wait()
+            await self._trail.level.wait(AUDIT.level)
         return await self._bridge.submit(self.encode(event, op), timeout)
 
     async def note(self, event: AuditEvent) -> None:
@@ -120,7 +121,7 @@ class Auditor:
     def _writable(self) -> Trail | None:
         """The trail, unless the feature level knows none."""
         trail = self._trail
-        return trail if trail is not None and trail.level.reached else None
+        return trail if trail is not None and trail.level.present >= AUDIT.level else None
 
 
 def _record(event: AuditEvent, trail: Trail, now_us: int) -> bytes:

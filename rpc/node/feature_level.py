@@ -1,13 +1,16 @@
-"""Waits for feature level 3, which a new cluster reaches a moment after its start."""
+"""Waits for the feature level that an operation needs, and refuses the operation below that level."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from google.protobuf.message import Message
+
 from holdfast.cluster.configuration import applied_level
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import LevelStatus
-from holdfast.cluster.state.access_view import SINCE_LEVEL
+from holdfast.cluster.state.later_fields import missing_feature
 from holdfast.storage.port import Store
 
 #: How long a new cluster may take to reach its feature level, and between two looks, seconds. No upgrade is
@@ -17,7 +20,7 @@ _LOOK_S = 0.05
 
 
 class FeatureLevel:
-    """Tells whether the cluster keeps grants, quotas, priorities and the other rows of level 3.
+    """Tracks the feature level of the cluster.
 
     Args:
         status: how the level stands, as this node sees it.
@@ -37,24 +40,39 @@ class FeatureLevel:
         self._upgrades = False
 
     @property
-    def reached(self) -> bool:
+    def present(self) -> int:
+        """Return the level that this node has applied."""
         with self._store.read() as reader:
-            return applied_level(reader) >= SINCE_LEVEL
+            return applied_level(reader)
 
-    async def wait(self) -> None:
-        """Return when it is reached, or will not be soon: a new cluster does once all have started.
+    async def require(self, message: Message) -> None:
+        """Return when the cluster knows all of an operation, or of a part of one such as a group definition.
+
+        Raises:
+            FailedPreconditionError: the cluster follows the rules of an older release.
+            HoldfastError: no leader has confirmed that the level is too low.
+        """
+        feature = missing_feature(message, self.present)
+        while feature is not None:
+            await self.wait(feature.level)
+            before, feature = feature, missing_feature(message, present := self.present)
+            if feature is before:
+                raise before.refusal(present)
+
+    async def wait(self, level: int = LATEST) -> None:
+        """Return when a level is reached, or will not be soon: a new cluster rises once all have started.
 
         Raises:
             HoldfastError: no leader has confirmed that it is not reached.
         """
         loop = asyncio.get_running_loop()
-        while not self.reached and not self._upgrades:
+        while self.present < level and not self._upgrades:
             if self._end is None:
                 self._end = loop.time() + _RISES_S
             # Who blocks the level may just be starting.
             self._upgrades = self._status().rises_at_us > 0 or loop.time() >= self._end
             if not self._upgrades:
                 await asyncio.sleep(_LOOK_S)
-        if not self.reached:
+        if self.present < level:
             # A broker that has just started may be behind the others.
             await self._confirm()

@@ -16,7 +16,6 @@ from holdfast.cluster.commands import encode_entry, encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST, LATEST, mark_store
 from holdfast.cluster.state import backlog_limits
-from holdfast.cluster.state.access_view import SINCE_LEVEL
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.records import encode_batch
 from holdfast.rpc.peer.framing import encode_frame
@@ -44,10 +43,10 @@ from holdfast.v1 import bus_pb2, log_pb2, peer_pb2, quotas_pb2, topics_pb2
 #: The feature level of tables that came later.
 SINCE = {
     Table.CLUSTER: 2,
-    Table.GRANTS: SINCE_LEVEL,
-    Table.TOKENS: SINCE_LEVEL,
-    Table.TOKEN_AGES: SINCE_LEVEL,
-    Table.QUOTAS: SINCE_LEVEL,
+    Table.GRANTS: 3,
+    Table.TOKENS: 3,
+    Table.TOKEN_AGES: 3,
+    Table.QUOTAS: 3,
     Table.DEFINITIONS: 4,
 }
 
@@ -98,7 +97,7 @@ def history(level: int) -> MemoryStore:
         journal.set_commit(writer, index)
         journal.set_applied(writer, index)
     _groups(writer)
-    if level >= SINCE_LEVEL:
+    if level >= 3:
         _access(writer)
         _backlog(writer)
     if level >= SINCE[Table.DEFINITIONS]:

@@ -15,8 +15,9 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.unstored_rows import UnstoredRows
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter, Settling
-from holdfast.cluster.group_definition import check, check_level, starting_at
+from holdfast.cluster.group_definition import check, starting_at, to_message
 from holdfast.cluster.levels import FIRST
+from holdfast.cluster.state.later_fields import check_level
 from holdfast.errors import (
     FailedPreconditionError,
     HoldfastError,
@@ -158,7 +159,7 @@ class Proposing:
         """Return the error that makes a definition unusable, if any, so that a typo creates no group."""
         definition = check(wanted.definition)
         try:
-            check_level(definition, self._state.context.level())
+            check_level(to_message(definition), self._state.context.level())
             with self._state.context.read() as reader:
                 known = self._state.missing
                 missing = [name for name in missing_topics(reader, definition) if name not in known]

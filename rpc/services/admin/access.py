@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import grpc
 
 from holdfast import tokens
-from holdfast.cluster.state.access_view import Grant, check_level, read_grants, read_token, read_tokens
+from holdfast.cluster.state.access_view import Grant, read_grants, read_token, read_tokens
 from holdfast.cluster.state.names import check_pattern
 from holdfast.errors import NoLeaderError
 from holdfast.identities import check_identity
@@ -191,10 +191,9 @@ class AccessService:
         with self._store.read() as reader:
             # A try that is committed late cannot bring back what was taken away since.
             op.expected = journal.read_meta(reader).applied_index
-        await self._level.wait()
-        with self._store.read() as reader:
-            check_level(reader)
-        await self._auditor.submit(event, log_pb2.Op(change_access=op), timeout)
+        change = log_pb2.Op(change_access=op)
+        await self._level.require(change)
+        await self._auditor.submit(event, change, timeout)
 
     async def _demand_own(self, identity: str) -> None:
         """Let callers look at themselves, and administrators at everybody."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import grpc
 
-from holdfast.cluster.state.quotas import check_level, read_quotas
+from holdfast.cluster.state.quotas import read_quotas
 from holdfast.rpc.access.audit import AuditEvent, Auditor
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.feature_level import FeatureLevel
@@ -76,9 +76,7 @@ class QuotaService:
             return quotas_pb2.ListQuotasResponse(quotas=read_quotas(reader))
 
     async def _change(self, action: str, op: log_pb2.ChangeQuotaOp, timeout: float) -> None:
-        await self._level.wait()
-        with self._store.read() as reader:
-            check_level(reader)
+        await self._level.require(log_pb2.Op(change_quota=op))
         target = f"identity:{op.quota.identity}"
         event = AuditEvent(action, target, op.quota)
         await self._auditor.submit(event, log_pb2.Op(change_quota=op), timeout)

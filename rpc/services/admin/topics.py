@@ -12,10 +12,6 @@ import logging
 
 import grpc
 
-from holdfast.cluster.configuration import applied_level
-from holdfast.cluster.levels import check_reached
-from holdfast.cluster.state import backlog_limits
-from holdfast.cluster.state.later_fields import SINCE
 from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.results import topic_message
 from holdfast.errors import FailedPreconditionError, NoLeaderError, OverloadedError
@@ -30,7 +26,7 @@ from holdfast.rpc.overload.backlog_view import describe_backlogs
 from holdfast.storage import partitions, topics
 from holdfast.storage.port import Reader, Store
 from holdfast.storage.topics import TopicRow
-from holdfast.v1 import log_pb2, records_pb2, topics_pb2
+from holdfast.v1 import log_pb2, topics_pb2
 
 logger = logging.getLogger("holdfast.rpc.services.topics")
 
@@ -181,18 +177,8 @@ class TopicsService:
                 raise invalid(
                     f"limits.{field}", f"limits.{field} is {getattr(limits, field)}; 0 means no limit"
                 )
-        ranked = limits.priority not in (records_pb2.PRIORITY_UNSPECIFIED, records_pb2.PRIORITY_NORMAL)
-        if not limits.backlog and not ranked:
-            return
-        # Below their level the state machine drops both fields without a word.
         if self._level is not None:
-            await self._level.wait()
-        with self._store.read() as reader:
-            if limits.backlog:
-                backlog_limits.check_level(reader)
-            if ranked:
-                needed = SINCE["holdfast.v1.TopicLimits.priority"]
-                check_reached(applied_level(reader), needed, "priorities need", field="limits.priority")
+            await self._level.require(limits)
 
 
 def _describe(reader: Reader, row: TopicRow) -> topics_pb2.Topic:

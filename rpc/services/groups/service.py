@@ -15,7 +15,6 @@ import grpc
 
 from holdfast.cluster import group_definition
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.delivery.log.positions import first_record_at, resolve
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.ports import Clock
@@ -102,11 +101,10 @@ class GroupsService:
             raise invalid("definition", "a group needs a definition: at least its topics or patterns")
         definition = group_definition.check(request.definition)
         await self._permissions.demand(to_define(self._permissions, request.name, definition))
-        if definition.fair_by and self._level is not None:
-            await self._level.wait()
+        if self._level is not None:
+            await self._level.require(group_definition.to_message(definition))
         await self._bridge.barrier(timeout)
         with self._store.read() as reader:
-            group_definition.check_level(definition, applied_level(reader))
             row = groups.read(reader, request.name)
             has = None if row is None else definition_of(row)
             known = () if has is None else has.topics

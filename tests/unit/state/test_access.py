@@ -7,11 +7,11 @@ import pytest
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.access_view import (
     Grant,
-    check_level,
     read_grants,
     read_token,
     read_tokens,
 )
+from holdfast.cluster.state.later_fields import check_level
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.names import check_pattern
 from holdfast.errors import FailedPreconditionError
@@ -210,9 +210,9 @@ def test_below_its_level_the_operation_is_unknown() -> None:
     with pytest.raises(
         FailedPreconditionError, match=r"level 3, and the cluster is at level 2.*cluster upgrade"
     ):
-        check_level(replica.w)
+        check_level(log_pb2.Op(change_access={}), 2)
     replica.follow(3)
-    check_level(replica.w)
+    check_level(log_pb2.Op(change_access={}), 3)
     replica.do(allow("a publish b"))
 
 

@@ -8,9 +8,10 @@ from random import Random
 import pytest
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.cluster.levels import FIRST, LATEST, Feature
 from holdfast.cluster.state import later_fields, limits
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.cluster.state.operations import OPERATIONS
 from holdfast.errors import StorageError
 from holdfast.storage import partitions
 from holdfast.storage.digests import recompute_digest
@@ -22,7 +23,7 @@ from .settle_kit import sweep
 
 
 @pytest.fixture
-def since(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, int]]:
+def since(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, Feature]]:
     """The levels of fields, to be added to."""
     table = dict(later_fields.SINCE)
     monkeypatch.setattr(later_fields, "SINCE", table)
@@ -31,8 +32,8 @@ def since(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, int]]:
     later_fields._later.cache_clear()
 
 
-def test_an_operation_is_unknown_below_its_level(since: dict[str, int]) -> None:
-    since["holdfast.v1.Op.sweep"] = 2
+def test_an_operation_is_unknown_below_its_level(since: dict[str, Feature]) -> None:
+    since["holdfast.v1.Op.sweep"] = Feature(2, "it needs")
     replica = Replica(level=1)
     (unknown,) = replica.run(encode_op(log_pb2.Op())).results
     assert unknown.error.reason == "INVALID_ARGUMENT"
@@ -41,14 +42,18 @@ def test_an_operation_is_unknown_below_its_level(since: dict[str, int]) -> None:
     replica.do(sweep())
 
 
-def test_a_field_is_nothing_below_its_level(since: dict[str, int]) -> None:
-    since["holdfast.v1.AppendBatch.marks"] = 2
+def test_a_field_is_nothing_below_its_level(since: dict[str, Feature]) -> None:
+    since["holdfast.v1.AppendBatch.marks"] = Feature(2, "it needs")
     replica = Replica(level=1)
     replica.topic("t")
     batch = keyed(1, (0, "a"))
     assert acks(replica.do(batch)) == [(0, 0, 1, False)]  # though the topic takes no keys
     replica.follow(2)
     assert replica.refused(batch)[0] == "FAILED_PRECONDITION"
+
+
+def test_every_operation_of_the_log_is_declared() -> None:
+    assert set(OPERATIONS) == {field.name for field in log_pb2.Op.DESCRIPTOR.oneofs_by_name["op"].fields}
 
 
 def test_limits_are_those_of_the_level(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,6 +9,7 @@ import pytest
 from rpc_fakes import Served, error_of, make_engine
 
 from holdfast.errors import FailedPreconditionError, NoLeaderError, OverloadedError
+from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.node.topic_cache import TopicCache
 from holdfast.rpc.services.admin.topics import TopicsService
 from holdfast.v1 import bus_pb2, cluster_pb2, records_pb2, topics_pb2
@@ -135,12 +136,12 @@ async def test_limits_of_a_later_level_wait_for_a_cluster_that_has_just_begun(li
     engine = make_engine()
     waited = []
 
-    class Level:
-        async def wait(self) -> None:
-            waited.append(True)
+    class Level(FeatureLevel):
+        async def wait(self, level) -> None:
+            waited.append(level)
 
     cache = TopicCache(engine.store, engine.bridge)
-    service = TopicsService(engine.store, engine.bridge, cache, level=Level())
+    service = TopicsService(engine.store, engine.bridge, cache, level=Level(engine.store, None, None))
     await service.create_topic(create("plain"), 5)
     assert not waited
     request = create("limited")

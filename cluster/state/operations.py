@@ -1,0 +1,105 @@
+"""Declares every replicated operation: how it is applied, what it touches, and its feature level."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from enum import Flag, auto
+from typing import NamedTuple
+
+from holdfast.cluster.levels import Feature
+from holdfast.cluster.state.access import change_access
+from holdfast.cluster.state.append import apply_append
+from holdfast.cluster.state.audited import audited
+from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.group_ops import delete_group, put_group
+from holdfast.cluster.state.maintenance import expire_producers, trim
+from holdfast.cluster.state.marks import expire_marks
+from holdfast.cluster.state.offsets import commit_offsets
+from holdfast.cluster.state.quotas import change_quota
+from holdfast.cluster.state.reshape import reshape
+from holdfast.cluster.state.restore import restore
+from holdfast.cluster.state.seek import seek_group
+from holdfast.cluster.state.settle import settle
+from holdfast.cluster.state.sweep import sweep
+from holdfast.cluster.state.topic_ops import create_topic, delete_topic, update_topic
+from holdfast.cluster.state.transact import transact
+from holdfast.errors import InvalidArgumentError
+from holdfast.v1 import log_pb2
+
+
+class Touches(Flag):
+    """Names the rows that the ``Catalog`` caches. An operation that writes them directly clears the cache."""
+
+    NOTHING = 0
+    TOPICS = auto()
+    PARTITIONS = auto()
+    PRODUCERS = auto()
+
+
+class Operation(NamedTuple):
+    """Describes one field of ``Op``.
+
+    Attributes:
+        apply: takes the ``EntryContext`` and the field's message, and returns the result. It checks first,
+            and writes only when nothing can be refused any more.
+        since: the feature that brought the operation; None: the first level knows it.
+        touches: the cached rows that ``apply`` writes directly.
+        has_blob: the operation carries batches, so ``apply`` also takes the start and the length of its
+            blob. Such an operation keeps the cache up to date itself, as ``append.store_append`` does.
+    """
+
+    apply: Callable[..., log_pb2.OpResult]
+    since: Feature | None = None
+    touches: Touches = Touches.NOTHING
+    has_blob: bool = False
+
+
+def apply_op(context: EntryContext, op: log_pb2.Op, blob_start: int, blob_length: int) -> log_pb2.OpResult:
+    """Apply an operation by its declaration.
+
+    Raises:
+        HoldfastError: refused, nothing was written.
+        StorageError, StorageFullError: the store failed.
+    """
+    kind = op.WhichOneof("op") or ""
+    declared = OPERATIONS.get(kind)
+    if declared is None:
+        raise InvalidArgumentError("an operation that this version does not know")
+    if declared.has_blob:
+        return declared.apply(context, getattr(op, kind), blob_start, blob_length)
+    context.count_references()
+    if Touches.PARTITIONS in declared.touches:
+        context.catalog.states.clear()
+    if Touches.PRODUCERS in declared.touches:
+        context.catalog.producers.clear()
+    if Touches.TOPICS in declared.touches:
+        context.topics_changed = True
+    return declared.apply(context, getattr(op, kind))
+
+
+#: Audited operations: secure brokers write no audit records below this level.
+AUDIT = Feature(3, "the audit topic needs")
+
+#: Every operation, by its name in log.proto.
+OPERATIONS: Mapping[str, Operation] = {
+    "append": Operation(apply_append, has_blob=True),
+    "settle": Operation(settle, has_blob=True),
+    "transact": Operation(transact, has_blob=True),
+    "audited": Operation(lambda *args: audited(apply_op, *args), AUDIT, has_blob=True),
+    "create_topic": Operation(create_topic, touches=Touches.TOPICS | Touches.PARTITIONS),
+    "update_topic": Operation(update_topic, touches=Touches.TOPICS | Touches.PARTITIONS),
+    "delete_topic": Operation(delete_topic, touches=Touches.TOPICS | Touches.PARTITIONS | Touches.PRODUCERS),
+    # A trim may be a step of a topic's deletion, which removes its producers.
+    "trim": Operation(trim, touches=Touches.PARTITIONS | Touches.PRODUCERS),
+    "expire_producers": Operation(expire_producers, touches=Touches.PRODUCERS),
+    "expire_marks": Operation(expire_marks),
+    "commit_offsets": Operation(commit_offsets),
+    "put_group": Operation(put_group),
+    "reshape": Operation(reshape),
+    "seek_group": Operation(seek_group),
+    "delete_group": Operation(delete_group),
+    "restore": Operation(restore),
+    "sweep": Operation(sweep),
+    "change_access": Operation(change_access, Feature(3, "grants and tokens need")),
+    "change_quota": Operation(change_quota, Feature(3, "quotas need")),
+}
