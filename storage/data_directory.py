@@ -16,16 +16,20 @@ from __future__ import annotations
 import errno
 import os
 import re
-import shutil
+from contextlib import suppress
 from pathlib import Path
 
 from holdfast.errors import DataDirectoryError, StorageError
+from holdfast.flushing import flush_directory, flush_file, make_directory
 from holdfast.storage.directory_lock import DirectoryLock
 from holdfast.storage.lmdb_store import Housing
+from holdfast.storage.write_ahead import AHEAD_NAME
 
 _CURRENT = "CURRENT"
 _CURRENT_NEW = "CURRENT.new"
 _ENVIRONMENT = re.compile(r"env-(\d{6,})")
+#: The files that a broker writes into an environment.
+_ENVIRONMENT_FILES = ("data.mdb", "lock.mdb", AHEAD_NAME)
 
 
 class DataDirectory(Housing):
@@ -44,7 +48,7 @@ class DataDirectory(Housing):
         self.path = path
         self._restoring = restoring
         try:
-            _make(path)
+            make_directory(path)
         except OSError as error:
             full = error.errno in (errno.ENOSPC, errno.EDQUOT)
             cure = "make room there" if full else "check that it is a directory this user may write"
@@ -85,7 +89,7 @@ class DataDirectory(Housing):
     def _clear(self) -> None:
         (self.path / _CURRENT).unlink(missing_ok=True)
         for path in self.environments():
-            shutil.rmtree(path)
+            _remove_environment(path)
 
     def _named(self) -> Path | None:
         """The environment that CURRENT names, whatever is there."""
@@ -129,21 +133,22 @@ class DataDirectory(Housing):
             StorageError: it could not be done; CURRENT may name either.
         """
         try:
-            _sync_directory(path)
-            _sync_directory(self.path)
+            flush_directory(path)
+            flush_directory(self.path)
             staged = self.path / _CURRENT_NEW
             with staged.open("w") as file:
                 file.write(path.name + "\n")
                 file.flush()
-                os.fsync(file.fileno())
+                flush_file(file.fileno())
             os.replace(staged, self.path / _CURRENT)
-            _sync_directory(self.path)
+            flush_directory(self.path)
         except OSError as error:
             raise StorageError(f"cannot switch to the environment {path}: {error}") from error
 
     def remove(self, path: Path) -> None:
         # What resists is removed at the next start.
-        shutil.rmtree(path, ignore_errors=True)
+        with suppress(OSError):
+            _remove_environment(path)
 
     def closed(self) -> None:
         """Give the directory back."""
@@ -165,18 +170,9 @@ def finish_restore(path: Path) -> None:
     lock.release()
 
 
-def _make(path: Path) -> None:
-    """Make a directory and what is missing above it, each entry durable: what is in it is no better kept."""
-    if path.is_dir():
-        return
-    _make(path.parent)
-    path.mkdir(exist_ok=True)
-    _sync_directory(path.parent)
-
-
-def _sync_directory(path: Path) -> None:
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
+def _remove_environment(path: Path) -> None:
+    """Remove the files of an environment, and its folder unless somebody else's files are in it."""
+    for name in _ENVIRONMENT_FILES:
+        (path / name).unlink(missing_ok=True)
+    if not any(path.iterdir()):
+        path.rmdir()

@@ -18,12 +18,14 @@ from __future__ import annotations
 import fcntl
 import os
 import struct
+import sys
 from contextlib import suppress
 from pathlib import Path
 
 import lmdb
 
 from holdfast.errors import DataDirectoryError
+from holdfast.flushing import flush_file
 
 _NAME = "LOCK"
 _HOLDER_BYTES = 32
@@ -95,7 +97,7 @@ class DirectoryLock:
         """
         try:
             self._write(" ".join(["running", *self._inode()]))
-            os.fsync(self._file)
+            flush_file(self._file)
         except OSError as error:
             raise DataDirectoryError(f"cannot write {self._path}: {error.strerror}") from error
 
@@ -107,7 +109,7 @@ class DirectoryLock:
         """
         try:
             self._write("restoring")
-            os.fsync(self._file)
+            flush_file(self._file)
         except OSError as error:
             raise DataDirectoryError(f"cannot write {self._path}: {error.strerror}") from error
 
@@ -116,7 +118,7 @@ class DirectoryLock:
         last = None if environment is None else _last_transaction(environment)
         with suppress(OSError):  # it goes on saying "running" then, which is as good here
             self._write("" if last is None else f"stopped {last}")
-            os.fsync(self._file)
+            flush_file(self._file)
 
     def release(self) -> None:
         """Give the directory back."""
@@ -132,8 +134,9 @@ class DirectoryLock:
 
     def _inode(self) -> list[str]:
         generation = bytearray(8)
-        with suppress(OSError):  # the file system has none
-            fcntl.ioctl(self._file, _GET_GENERATION, generation)
+        if sys.platform == "linux":
+            with suppress(OSError):  # the file system has none
+                fcntl.ioctl(self._file, _GET_GENERATION, generation)
         return [str(os.fstat(self._file).st_ino), str(struct.unpack("=Q", generation)[0])]
 
 

@@ -11,8 +11,10 @@ join, one CRC, one copy into the page), ``partitions.append_batch`` 2.1 us, ``in
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
+import sys
 import threading
 from pathlib import Path
 from types import TracebackType
@@ -256,11 +258,7 @@ class LmdbStore:
         if extent + self._ahead // 2 <= self._reserved_to:
             return
         try:
-            file = os.open(environment.path / "data.mdb", os.O_RDWR | os.O_CLOEXEC)
-            try:
-                os.posix_fallocate(file, extent, self._ahead)
-            finally:
-                os.close(file)
+            _allocate(environment.path / "data.mdb", extent, self._ahead)
         except OSError as error:
             # Without it the store works as well, until the disk is full.
             logger.debug("no room reserved beyond the data: %s", error)
@@ -342,3 +340,19 @@ class _StagedLmdb:
         if self._side is None:
             raise ClosedError("the snapshot has been installed or discarded")
         return self._side
+
+
+def _allocate(path: Path, offset: int, length: int) -> None:
+    """Reserve disk blocks for a range of a file.
+
+    Raises:
+        OSError: the disk is full, or the system cannot reserve blocks, as macOS cannot.
+    """
+    if sys.platform != "darwin" and hasattr(os, "posix_fallocate"):
+        file = os.open(path, os.O_RDWR | os.O_CLOEXEC)
+        try:
+            os.posix_fallocate(file, offset, length)
+        finally:
+            os.close(file)
+    else:
+        raise OSError(errno.ENOSYS, "this system has no posix_fallocate")

@@ -28,6 +28,7 @@ from __future__ import annotations
 import errno
 import os
 import struct
+import sys
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from pathlib import Path
@@ -36,6 +37,7 @@ from typing import NamedTuple
 import google_crc32c
 
 from holdfast.errors import StorageError, StorageFullError
+from holdfast.flushing import flush_data, flush_directory, flush_file
 from holdfast.storage.damage import START_OVER
 from holdfast.storage.port import Table
 from holdfast.storage.seal import SEAL_BYTES
@@ -52,7 +54,7 @@ RELEASE = b"release"
 #: Key of the row that counts commits; its value is made by ``pack_epoch``.
 EPOCH = b"epoch"
 
-_NAME = "ahead.wal"
+AHEAD_NAME = "ahead.wal"
 _CRC = struct.Struct(">I")
 _MAGIC = b"HFWA"
 _HEAD = struct.Struct(">4sIQI")
@@ -137,7 +139,7 @@ class WriteAhead:
         self._epoch = 0
         self._number = 0
         self._end = 0
-        self._path = folder / _NAME
+        self._path = folder / AHEAD_NAME
         try:
             self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
         except OSError as error:
@@ -171,14 +173,11 @@ class WriteAhead:
                 os.pwrite(self._fd, bytes(AHEAD_FILE), 0)
                 os.ftruncate(self._fd, AHEAD_FILE)
             # Also when it was there: whoever made it may have ended before this.
-            os.fsync(self._fd)
-            # Else the cache keeps the file as one piece, and counts all of it as written with each record.
-            os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
-            folder = os.open(self._path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:
-                os.fsync(folder)
-            finally:
-                os.close(folder)
+            flush_file(self._fd)
+            if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
+                # Otherwise the cache keeps the file as one piece, and counts all of it as written each time.
+                os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
+            flush_directory(self._path.parent)
         except OSError as error:
             full = error.errno in (errno.ENOSPC, errno.EDQUOT)
             raise (StorageFullError if full else StorageError)(
@@ -207,7 +206,7 @@ class WriteAhead:
         record = _CRC.pack(google_crc32c.value(sealed)) + sealed
         if os.pwrite(self._fd, record, self._end) != len(record):
             raise OSError(f"a record of {len(record)} bytes was cut short")
-        os.fdatasync(self._fd)
+        flush_data(self._fd)
         self._end += len(record)
         self._number += 1
         return True

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import resource
 import shutil
+import sys
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -21,20 +22,20 @@ def apart(target: Target) -> Iterator[None]:
     Clients that take the brokers' time would make every broker look overloaded. With a single processor, or
     without ``taskset``, nothing changes.
     """
-    mine = os.sched_getaffinity(0)
     tool = shutil.which("taskset")
-    if not isinstance(target, LocalTarget) or tool is None or len(mine) < 2:
+    if sys.platform == "linux" and isinstance(target, LocalTarget) and tool is not None:
+        mine = sorted(os.sched_getaffinity(0))
+        middle = len(mine) // 2
+        if middle:
+            for node in target.nodes:
+                target.broker(node).prefix = [tool, "-c", ",".join(map(str, mine[:middle]))]
+        os.sched_setaffinity(0, mine[middle:])
+        try:
+            yield
+        finally:
+            os.sched_setaffinity(0, mine)
+    else:
         yield
-        return
-    numbers = sorted(mine)
-    middle = len(numbers) // 2
-    for node in target.nodes:
-        target.broker(node).prefix = [tool, "-c", ",".join(map(str, numbers[:middle]))]
-    os.sched_setaffinity(0, numbers[middle:])
-    try:
-        yield
-    finally:
-        os.sched_setaffinity(0, mine)
 
 
 class ProcessorClock:

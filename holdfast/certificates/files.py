@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from holdfast.errors import FailedPreconditionError
+from holdfast.flushing import flush_file
 
 #: As in the secrets of cert-manager and Kubernetes.
 CA, CERT, KEY = "ca.crt", "tls.crt", "tls.key"
@@ -68,4 +69,4 @@ def _write(file: Path, content: bytes) -> None:
     with open(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as out:
         out.write(content)
         out.flush()
-        os.fsync(out.fileno())
+        flush_file(out.fileno())

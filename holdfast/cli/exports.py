@@ -18,6 +18,7 @@ from holdfast.cli.output import to_json
 from holdfast.cli.reading import ReplayRequest, as_row, replay
 from holdfast.cli.text_input import utf8_lines
 from holdfast.errors import InvalidArgumentError
+from holdfast.flushing import flush_file
 
 
 def from_export(
@@ -82,18 +83,25 @@ def whole_file(path: Path) -> Iterator[BinaryIO]:
     Raises:
         FileExistsError: it is there already.
     """
-    if path.exists():
-        raise FileExistsError(errno.EEXIST, "it is there already; name another, or delete it", str(path))
+    _check_absent(path)
     unfinished = path.with_name(f".{path.name}.{os.getpid()}")
+    file = unfinished.open("xb")
     try:
-        with unfinished.open("xb") as file:
+        with file:
             if path.suffix == ".gz":
                 with gzip.GzipFile(filename="", fileobj=file, mode="wb", compresslevel=6) as packed:
                     yield cast("BinaryIO", packed)
             else:
                 yield file
             file.flush()
-            os.fsync(file.fileno())
+            flush_file(file.fileno())
+        # An export can take hours, and a rename would replace a file that has appeared since.
+        _check_absent(path)
         unfinished.rename(path)
     finally:
         unfinished.unlink(missing_ok=True)
+
+
+def _check_absent(path: Path) -> None:
+    if os.path.lexists(path):
+        raise FileExistsError(errno.EEXIST, "it is there already; name another, or delete it", str(path))

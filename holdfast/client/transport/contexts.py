@@ -14,6 +14,7 @@ from typing import Any, Self
 
 from holdfast.client.transport.target import Target
 from holdfast.errors import ConfigurationError, InvalidArgumentError
+from holdfast.flushing import flush_file
 
 MAX_CONTEXTS = 1_000
 _MAX_BYTES = 4 << 20
@@ -150,7 +151,7 @@ class ContextFile:
             with open(number, "w", encoding="utf-8") as file:
                 file.write(text + "\n")
                 file.flush()
-                os.fsync(file.fileno())
+                flush_file(file.fileno())
             Path(staged).replace(place)
         finally:
             with suppress(FileNotFoundError):
@@ -162,7 +163,7 @@ def _locked(path: Path) -> Iterator[None]:
     """Let one process at a time change the file."""
     import fcntl  # noqa: PLC0415  (not there on Windows, where contexts can be read)
 
-    with path.open("w") as file:
+    with path.open("a") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
 

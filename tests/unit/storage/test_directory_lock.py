@@ -115,3 +115,15 @@ def test_a_restore_that_did_not_end_is_refused(tmp_path: Path) -> None:
     store.close()
     finish_restore(tmp_path)
     assert value(tmp_path) == b"restored"
+
+
+@pytest.mark.parametrize("starts", [0, 1])
+def test_a_folder_of_somebody_else_survives_whatever_its_name(tmp_path: Path, starts: int) -> None:
+    for _ in range(starts):
+        start(tmp_path).close()
+    theirs = tmp_path / "env-202401" / "pyvenv.cfg"
+    theirs.parent.mkdir()
+    theirs.write_text("mine")
+    start(tmp_path).close()
+    start(tmp_path).close()
+    assert theirs.read_text() == "mine"

@@ -469,7 +469,7 @@ def mortal(owner, name):
 store = open_store(directory, "c", "n2", 1 << 26, map_size=1 << 26)
 for owner, name in (
     (lmdb_store.WriteSide, "commit"),
-    (data_directory, "_sync_directory"),
+    (data_directory, "flush_directory"),
     (data_directory.os, "fsync"),
     (data_directory.os, "replace"),
     (data_directory.DataDirectory, "switch"),
