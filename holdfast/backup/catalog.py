@@ -1,31 +1,25 @@
 """What a target holds: backup points, the files of each, and the log indexes that can be restored.
 
-::
-
-    holdfast-backup.json        whose backup it is
-    log/FIRST-LAST-HASH.zst     log entries, each copied once (``segments.py``)
-    tables/INDEX-HASH.zst       pieces of the tables at one log index
-    points/INDEX.json           a backup point: written last, so that what it names is there
-
-Files are named by their content and never changed. A point names the files that it added: the log of a point
-is that of all points up to it.
+Files are named by their content (``layout.py``). A point names the files that it added: the log of a point is
+that of all points up to it.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
 import msgspec
 
+from holdfast.backup.layout import MARKER, holds_other_files, is_backup_file
 from holdfast.backup.targets import Target
 from holdfast.errors import FailedPreconditionError, StorageError
 
 #: Of the files. A program reads those up to its own.
 FORMAT = 1
 
-_MARKER = "holdfast-backup.json"
 _POINTS = "points/"
 
 #: With more points the next backup reads only those since the last tables.
@@ -141,6 +135,7 @@ class Catalog:
 
     Attributes:
         marker: whose backup it is; None: the target is empty.
+        marker_lost: the marker's file is damaged or missing, and ``marker`` is taken from the last point.
         points: those that can be read.
         damaged: names of those that cannot.
         whole: all have been read.
@@ -155,14 +150,12 @@ class Catalog:
         self.marker: Marker | None = None
         self.points: list[Point] = []
         self.damaged: list[str] = []
-        #: Of all files.
-        self.names = set(target.names())
-        if _MARKER in self.names:
-            self.marker = _read(target, _MARKER, Marker)
-        elif self.names:
-            raise FailedPreconditionError(
-                f"{target} holds no backup but other files ({min(self.names)}); name a directory of its own"
-            )
+        present = target.names()
+        #: The names of the backup's files. Files that others have put beside them are ignored.
+        self.names = set(filter(is_backup_file, present))
+        if MARKER in self.names:
+            with suppress(DamagedFileError):
+                self.marker = _read(target, MARKER, Marker)
         if self.marker is not None and self.marker.format > FORMAT:
             raise StorageError(
                 f"{target} was written by a newer version of Holdfast; use that one, or a newer"
@@ -177,6 +170,13 @@ class Catalog:
             else:
                 if not self.whole and self.has_tables(self.points[0]):
                     break
+        self.marker_lost = self.marker is None and bool(present)
+        if self.marker_lost:
+            if self.points:
+                last = self.points[-1]
+                self.marker = Marker(format=FORMAT, cluster=last.cluster, history=last.history)
+            elif MARKER not in self.names:
+                raise holds_other_files(target, present[0])
 
     @classmethod
     def existing(cls, target: Target) -> Catalog:
@@ -205,7 +205,8 @@ class Catalog:
         """
         if self.marker is None:
             self.marker = Marker(format=FORMAT, cluster=cluster, history=history)
-            _write(self.target, _MARKER, self.marker)
+            _write(self.target, MARKER, self.marker)
+            self.marker_lost = False
             return
         known = self.points[-1].history if self.points else self.marker.history
         if self.marker.cluster != cluster:
@@ -218,6 +219,9 @@ class Catalog:
                 f"{self.target} holds a backup of cluster {cluster!r} from before it was restored or "
                 "recovered, and its log has another history since; name another place"
             )
+        if self.marker_lost:
+            _write(self.target, MARKER, self.marker)
+            self.marker_lost = False
 
     def add(self, point: Point) -> Point:
         """Keep a point, whose files are there already.

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from holdfast.backup.catalog import Catalog, File, Point, Segment
+from holdfast.backup.layout import MARKER
 from holdfast.backup.segments import check_entry, read_file, read_log, read_tables
 from holdfast.backup.targets import Target
 from holdfast.errors import CorruptBatchError, StorageError
@@ -39,6 +40,8 @@ def verify(target: Target, report: Report | None = None) -> Checked:
     """
     catalog = Catalog.existing(target)
     problems = [f"{name} is damaged" for name in catalog.damaged]
+    if catalog.marker_lost:
+        problems.append(f"{MARKER} is {'damaged' if MARKER in catalog.names else 'missing'}")
     problems += [f"{file.name} is missing" for file in catalog.missing()]
     size = files = 0
     present = _Runs()

@@ -6,12 +6,23 @@ Credentials, region and endpoint come from the environment, under the names that
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 from holdfast.backup.targets import Target
 from holdfast.errors import ConfigurationError, StorageError
+
+#: The library retries after 5xx answers, timeouts and broken connections. Only its message says that it did.
+_RETRIED = re.compile(r"after \d+ retries")
+_ERROR_CODE = re.compile(r"<Code>(\w+)</Code>")
+
+
+class StoreUnavailableError(StorageError):
+    """Says that an object store is down or overloaded; a later backup may succeed."""
+
+    retriable = True
 
 
 class ObjectStore(Target):
@@ -57,7 +68,8 @@ class ObjectStore(Target):
     def names(self, folder: str = "") -> list[str]:
         try:
             pages = self._obstore.list(self._store, folder or None)
-            return sorted(item["path"] for page in pages for item in page)
+            # A folder that somebody created in a web console is an object without a name.
+            return sorted(item["path"] for page in pages for item in page if item["path"])
         except self._errors as error:
             raise self._failure("list", folder, error) from error
 
@@ -67,14 +79,23 @@ class ObjectStore(Target):
         except self._errors as error:
             raise self._failure("delete", name, error) from error
 
+    def remove_unfinished(self) -> None:
+        """Do nothing: an object appears only when it is complete."""
+
     @contextmanager
     def writing(self) -> Iterator[bool]:
         yield False
 
     def _failure(self, what: str, name: str, error: BaseException) -> StorageError:
-        return StorageError(f"cannot {what} {self._url.rstrip('/')}/{name}: {_brief(error)}")
+        cause = _brief(error)
+        if cause.endswith("builder error"):
+            cause += "; an endpoint that begins with http:// needs AWS_ALLOW_HTTP=true"
+        kind = StoreUnavailableError if _RETRIED.search(str(error)) else StorageError
+        return kind(f"cannot {what} {self._url.rstrip('/')}/{name}: {cause}")
 
 
 def _brief(error: BaseException) -> str:
-    """The first line of an error; the others may hold a whole answer of the server."""
-    return str(error).strip().partition("\n")[0][:300]
+    """Return the first line of an error, and the code from the server's answer, which may follow it."""
+    line = str(error).strip().partition("\n")[0].partition("<?xml")[0].rstrip(": ")[:400]
+    code = _ERROR_CODE.search(str(error))
+    return line if code is None else f"{line} ({code[1]})"

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import hashlib
 import io
-import re
 import struct
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -23,6 +22,7 @@ import google_crc32c
 import zstandard
 
 from holdfast.backup.catalog import DamagedFileError, File, Segment
+from holdfast.backup.layout import LOG_NAME
 from holdfast.backup.targets import Target
 from holdfast.errors import CorruptBatchError, StorageError
 
@@ -35,7 +35,6 @@ _ENTRY = struct.Struct(">QqI")
 #: As in ``storage/journal.py``: CRC-32C, term, kind. The CRC covers the command, then index, term and kind.
 _HEADER = struct.Struct(">IQB")
 _SEAL = struct.Struct(">QQB")
-_LOG_NAME = re.compile(r"log/(\d{20})-(\d{20})-([0-9a-f]{16})\.zst")
 
 
 class Entry(NamedTuple):
@@ -192,7 +191,7 @@ def find_segment(target: Target, name: str) -> Segment | None:
     Raises:
         StorageError: the target cannot be read.
     """
-    match = _LOG_NAME.fullmatch(name)
+    match = LOG_NAME.fullmatch(name)
     if match is None:
         return None
     data = target.read(name)
@@ -206,7 +205,7 @@ def find_segment(target: Target, name: str) -> Segment | None:
 
 def first_of(name: str) -> int:
     """The first log index of a file of log entries, by its name."""
-    match = _LOG_NAME.fullmatch(name)
+    match = LOG_NAME.fullmatch(name)
     return 0 if match is None else int(match[1])
 
 

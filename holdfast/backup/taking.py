@@ -61,6 +61,10 @@ class Taking:
         self._received = 0
         #: Files that no point names yet, in order.
         self._added: list[Segment] = []
+        #: Files that no point names and that are damaged.
+        self._damaged: list[str] = []
+        #: No other backup can run at the same time.
+        self._alone = False
         self._entry_time_us = 0
 
     async def run(self) -> Point:
@@ -73,11 +77,11 @@ class Taking:
             HoldfastError: no broker could serve the copy.
         """
         with ExitStack() as stack:
-            alone = await asyncio.to_thread(stack.enter_context, self._target.writing())
+            self._alone = await asyncio.to_thread(stack.enter_context, self._target.writing())
             catalog = await asyncio.to_thread(Catalog, self._target, recent=not self._full)
             await asyncio.to_thread(self._adopt, catalog)
             point = await self._copy(catalog)
-            return await asyncio.to_thread(self._finish, catalog, point, alone)
+            return await asyncio.to_thread(self._finish, catalog, point)
 
     # -- what is there ---------------------------------------------------------
 
@@ -90,7 +94,7 @@ class Taking:
             if name.startswith("log/") and name not in named and first_of(name) > known:
                 segment = find_segment(self._target, name)
                 if segment is None:
-                    self._target.delete(name)
+                    self._damaged.append(name)
                 else:
                     self._added.append(segment)
         self._entry_time_us = max(
@@ -189,7 +193,7 @@ class Taking:
                 kind = part.WhichOneof("part")
                 if kind == "begin":
                     begin = part.begin
-                    await asyncio.to_thread(catalog.begin, begin.cluster_id, begin.history.hex())
+                    await asyncio.to_thread(self._begin, catalog, begin)
                 elif kind == "log":
                     entries = [Entry(row.index, row.time_us, row.row) for row in part.log.rows]
                     for entry in entries:
@@ -211,6 +215,14 @@ class Taking:
             raise
         finally:
             call.cancel()
+
+    def _begin(self, catalog: Catalog, begin: cluster_pb2.BackupBegin) -> None:
+        """Check that the target is this cluster's, and only then remove what interrupted runs have left."""
+        catalog.begin(begin.cluster_id, begin.history.hex())
+        while self._damaged:
+            self._target.delete(self._damaged.pop())
+        if self._alone:
+            self._target.remove_unfinished()
 
     async def _next(
         self,
@@ -259,11 +271,11 @@ class Taking:
             ),
         )
 
-    def _finish(self, catalog: Catalog, point: Point, alone: bool) -> Point:
+    def _finish(self, catalog: Catalog, point: Point) -> Point:
         """Add the point, and remove what runs have left that nothing needs."""
         point = catalog.add(point)
         catalog.mend()
-        if alone and catalog.whole:
+        if self._alone and catalog.whole:
             wanted = {file.name for each in catalog.points for file in each.tables}
             for name in catalog.names - wanted:
                 if name.startswith("tables/"):

@@ -15,6 +15,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Protocol
 
+from holdfast.backup.layout import MARKER, holds_other_files, is_backup_file
 from holdfast.errors import (
     ConfigurationError,
     FailedPreconditionError,
@@ -22,10 +23,13 @@ from holdfast.errors import (
     StorageError,
     StorageFullError,
 )
+from holdfast.flushing import flush_directory, flush_file, make_directory
 
 _URL = re.compile(r"([a-z][a-z0-9+.-]+)://", re.IGNORECASE)
 _LOCK = ".lock"
 _UNFINISHED = ".part"
+#: File systems create this folder in their root, and only root may read it.
+_LOST_AND_FOUND = "lost+found"
 
 
 class Target(Protocol):
@@ -54,11 +58,15 @@ class Target(Protocol):
 
     def delete(self, name: str) -> None: ...
 
+    def remove_unfinished(self) -> None:
+        """Remove the files that interrupted backups left half-written. No other backup may be running."""
+        ...
+
     def writing(self) -> AbstractContextManager[bool]:
         """Around a backup; true where no other one can run at the same time.
 
         Raises:
-            FailedPreconditionError: another one is running.
+            FailedPreconditionError: another one is running, or the target is known to hold other files.
         """
         ...
 
@@ -101,30 +109,26 @@ class Directory(Target):
         path = self._path / name
         unfinished = path.with_name(path.name + _UNFINISHED)
         try:
-            _make(path.parent)
+            make_directory(path.parent)
             try:
                 with open(unfinished, "wb", opener=_private) as file:
                     file.write(data)
                     file.flush()
-                    os.fsync(file.fileno())
+                    flush_file(file.fileno())
                 os.replace(unfinished, path)
             except OSError:
                 unfinished.unlink(missing_ok=True)
                 raise
-            _sync(path.parent)
+            flush_directory(path.parent)
         except OSError as error:
             raise self._failure("write", name, error) from error
 
     def names(self, folder: str = "") -> list[str]:
-        found = []
-        try:
-            for parent, _, files in os.walk(self._path / folder, onerror=_raise):
-                found += [Path(parent, file).relative_to(self._path).as_posix() for file in files]
-        except FileNotFoundError:
-            return []
-        except OSError as error:
-            raise self._failure("list", folder, error) from error
-        return sorted(name for name in found if name != _LOCK and not name.endswith(_UNFINISHED))
+        return sorted(name for name in self._walk(folder) if name != _LOCK and not _is_unfinished(name))
+
+    def remove_unfinished(self) -> None:
+        for name in filter(_is_unfinished, self._walk("")):
+            self.delete(name)
 
     def delete(self, name: str) -> None:
         try:
@@ -134,8 +138,9 @@ class Directory(Target):
 
     @contextmanager
     def writing(self) -> Iterator[bool]:
+        self._refuse_other_files()
         try:
-            _make(self._path)
+            make_directory(self._path)
             lock = os.open(self._path / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
         except OSError as error:
             raise self._failure("write to", "", error) from error
@@ -152,11 +157,29 @@ class Directory(Target):
                 # Without locks two backups at once keep some files twice, and harm nothing.
                 yield False
                 return
-            for unfinished in self._path.rglob("*" + _UNFINISHED):
-                unfinished.unlink(missing_ok=True)
             yield True
         finally:
             os.close(lock)
+
+    def _refuse_other_files(self) -> None:
+        """Refuse a directory that holds files but no backup, before even the lock file is created in it."""
+        if os.path.exists(self._path / MARKER):
+            return
+        for name in self._walk(""):
+            if name != _LOCK and not is_backup_file(name.removesuffix(_UNFINISHED)):
+                raise holds_other_files(self, name)
+
+    def _walk(self, folder: str) -> Iterator[str]:
+        """Yield the names of all files below a folder; none if the folder does not exist."""
+        try:
+            for parent, folders, files in os.walk(self._path / folder, onerror=_raise):
+                folders[:] = [name for name in folders if name != _LOST_AND_FOUND]
+                for file in sorted(files):
+                    yield Path(parent, file).relative_to(self._path).as_posix()
+        except FileNotFoundError:
+            return
+        except OSError as error:
+            raise self._failure("list", folder, error) from error
 
     def _failure(self, what: str, name: str, error: OSError) -> HoldfastError:
         where = self._path / name
@@ -168,6 +191,11 @@ class Directory(Target):
         return StorageError(f"cannot {what} {where}: {error.strerror or error}")
 
 
+def _is_unfinished(name: str) -> bool:
+    """Tell whether a file is one that a backup began to write. Other programs use the suffix, too."""
+    return name.endswith(_UNFINISHED) and is_backup_file(name.removesuffix(_UNFINISHED))
+
+
 def _private(path: str, flags: int) -> int:
     """Open a file that others may not read, as those of a data directory."""
     return os.open(path, flags, 0o640)
@@ -175,20 +203,3 @@ def _private(path: str, flags: int) -> int:
 
 def _raise(error: OSError) -> None:
     raise error
-
-
-def _make(path: Path) -> None:
-    """Make a directory and what is missing above it, each entry durable."""
-    if path.is_dir():
-        return
-    _make(path.parent)
-    path.mkdir(exist_ok=True)
-    _sync(path.parent)
-
-
-def _sync(path: Path) -> None:
-    folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(folder)
-    finally:
-        os.close(folder)

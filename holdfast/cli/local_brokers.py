@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import select
 import signal
 import subprocess
@@ -29,6 +30,8 @@ _PORT_STEP = 10
 #: The port for callers with a certificate is so far above that for plain text.
 _CERTIFICATE_PORT = 3
 _STOP_SECONDS = 15.0
+#: The content of the file `members`; a crash can leave it empty.
+_MEMBERS = r"(n1=\S+)?"
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,12 +145,14 @@ class LocalBrokers:
     def _lock(self) -> Iterator[None]:
         # Two `up` at once would start six brokers, three of which find their ports taken.
         self.directory.mkdir(parents=True, exist_ok=True)
-        with (self.directory / "lock").open("w") as file:
+        with (self.directory / "lock").open("a") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
             yield
 
     def _check_running(self) -> None:
         used = self.directory / "members"
+        _check_own(used, _MEMBERS)
+        _check_own(self._secured, "")
         running = ", ".join(broker.node_id for broker in self.brokers if broker.pid() is not None)
         if running and used.exists() and used.read_text() != self._members:
             raise FailedPreconditionError(
@@ -200,6 +205,18 @@ class LocalBrokers:
             time.sleep(0.05)
         raise DeadlineExceededError(
             f"no leader within {timeout:.0f} s; the logs are {self.directory}/n*/broker.log"
+        )
+
+
+def _check_own(file: Path, content: str) -> None:
+    """Refuse to replace a file whose content is not what `holdfast up` writes there.
+
+    Args:
+        content: a regular expression.
+    """
+    if file.exists() and not re.fullmatch(content, file.read_text(errors="replace")):
+        raise FailedPreconditionError(
+            f"{file} was not written by `holdfast up`, and is left as it is; name another directory"
         )
 
 

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import logging
+import os
+import socket
 import urllib.request
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
+import obstore.store
 import pytest
 
 import holdfast
 from holdfast.backup import restore, verify
-from holdfast.errors import ConfigurationError, StorageError
+from holdfast.backup.targets import open_target
+from holdfast.errors import ConfigurationError, FailedPreconditionError, StorageError
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.settings import make
+from tests.integration.test_backup import running
 
 
 @pytest.fixture
@@ -28,6 +34,7 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         host, port = server.get_host_and_port()
         endpoint = f"http://{host}:{port}"
         monkeypatch.setenv("AWS_ENDPOINT", endpoint)
+        monkeypatch.setenv("AWS_REGION", "us-east-1")
         monkeypatch.setenv("AWS_ALLOW_HTTP", "true")
         monkeypatch.setenv("AWS_ACCESS_KEY_ID", "test")
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test")
@@ -63,3 +70,39 @@ async def test_a_backup_in_an_object_store_comes_back(tmp_path: Path, bucket: st
 def test_a_url_that_names_no_store_is_refused() -> None:
     with pytest.raises(ConfigurationError, match="sftp://host/x names no object store"):
         verify("sftp://host/x")
+
+
+async def test_a_folder_of_a_web_console_is_empty_and_other_objects_are_refused(
+    tmp_path: Path, bucket: str
+) -> None:
+    for name in ("console/", "photos/cat.jpg"):
+        url = f"{os.environ['AWS_ENDPOINT']}/backups/{name}"
+        urllib.request.urlopen(urllib.request.Request(url, b"", method="PUT")).close()
+    async with running(tmp_path / "live") as (_, bus):
+        await bus.backup(f"{bucket}/console")
+        with pytest.raises(FailedPreconditionError, match=r"other files \(cat.jpg\)"):
+            await bus.backup(f"{bucket}/photos")
+    assert verify(f"{bucket}/console").problems == ()
+    assert open_target(f"{bucket}/photos").names() == ["cat.jpg"]
+
+
+def test_an_endpoint_without_tls_names_its_variable(bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("AWS_ALLOW_HTTP")
+    with pytest.raises(StorageError, match="needs AWS_ALLOW_HTTP=true"):
+        verify(f"{bucket}/bus")
+
+
+def test_an_outage_is_retriable_and_a_refusal_is_not(bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(StorageError, match=r"\(NoSuchBucket\)") as refused:
+        verify("s3://elsewhere/x")
+    assert not refused.value.retriable
+
+    monkeypatch.setattr(
+        obstore.store, "from_url", partial(obstore.store.from_url, retry_config={"max_retries": 1})
+    )
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("AWS_ENDPOINT", f"http://127.0.0.1:{closed.getsockname()[1]}")
+        with pytest.raises(StorageError) as down:
+            verify(f"{bucket}/bus")
+    assert down.value.retriable

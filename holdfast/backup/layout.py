@@ -1,0 +1,31 @@
+"""Defines the names of a backup's files. Holdfast reads and removes only files with these names.
+
+::
+
+    holdfast-backup.json        whose backup it is
+    log/FIRST-LAST-HASH.zst     log entries, each copied once (``segments.py``)
+    tables/HASH.zst             pieces of the tables at one log index
+    points/INDEX.json           a backup point: written last, so that what it names is there
+"""
+
+from __future__ import annotations
+
+import re
+
+from holdfast.errors import FailedPreconditionError
+
+MARKER = "holdfast-backup.json"
+LOG_NAME = re.compile(r"log/(\d{20})-(\d{20})-([0-9a-f]{16})\.zst")
+_OTHER_NAMES = re.compile(r"tables/[0-9a-f]{32}\.zst|points/\d{20}\.json")
+
+
+def is_backup_file(name: str) -> bool:
+    """Tell whether a name is one that Holdfast gives to a file of a backup."""
+    return name == MARKER or bool(LOG_NAME.fullmatch(name) or _OTHER_NAMES.fullmatch(name))
+
+
+def holds_other_files(place: object, example: str) -> FailedPreconditionError:
+    """Return the error that refuses a place with files but without a backup."""
+    return FailedPreconditionError(
+        f"{place} holds no backup but other files ({example}); name a directory of its own"
+    )
