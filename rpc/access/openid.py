@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import time
 from collections.abc import Callable
+from importlib.metadata import version
 from typing import TYPE_CHECKING, Any
-from urllib.error import URLError
+from urllib.error import HTTPError, URLError
 from urllib.parse import urlsplit
-from urllib.request import HTTPRedirectHandler, build_opener
+from urllib.request import HTTPRedirectHandler, Request, build_opener
 
 from holdfast.cluster.ports import Clock
 from holdfast.errors import ConfigurationError, UnauthenticatedError, UnavailableError
 from holdfast.identities import ANONYMOUS, fault_of
+from holdfast.plain_text import plain
 from holdfast.rpc.node.caller import Caller, Port
 from holdfast.rpc.settings import Auth
 
@@ -24,11 +27,17 @@ logger = logging.getLogger(__name__)
 
 #: Of keys in pairs alone: whoever reads the issuer's public keys could sign with any other.
 _ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
-#: Issuers change their keys now and then. Seconds for which they are kept, and between two looks for one that
-#: is missing.
+#: Issuers change their keys now and then. After this many seconds the cached keys are fetched again.
 _KEEP_S = 3600.0
-_AGAIN_S = 10.0
+#: The minimum pause before the next fetch, after a successful one and after a failed one.
+_PAUSE_S = 10.0
+_PAUSE_AFTER_FAILURE_S = 2.0
+#: The time limit of one request, and of a caller's wait for a fetch.
 _FETCH_S = 5.0
+#: The maximum number of cached ids of keys that the issuer does not publish.
+_MAX_ABSENT = 1_000
+#: Users may enter any value for these claims. The issuer says in `<claim>_verified` whether it checked it.
+_VERIFIABLE = ("email", "phone_number")
 _MAX_BYTES = 1 << 20
 #: How far the issuer's clock may be ahead or behind, in seconds.
 _LEEWAY_S = 30
@@ -51,15 +60,20 @@ class Issuer:
             import jwt  # noqa: PLC0415  (an extra)
         except ImportError:
             raise ConfigurationError(
-                "auth.issuer needs PyJWT: pip install 'holdfast[openid]'", metadata={"field": "auth.issuer"}
+                "auth.issuer needs PyJWT: pip install PyJWT", metadata={"field": "auth.issuer"}
             ) from None
         self._jwt = jwt
         self._auth = auth
         self._clock = clock
         self._fetch = fetch or _get
         self._keys: PyJWKSet | None = None
-        self._fetched_at = 0.0
-        self._fetching = asyncio.Lock()
+        self._stale_at = self._next_fetch_at = float("-inf")
+        self._fetching: asyncio.Task[None] | None = None
+        #: Why the last fetch failed; empty if it succeeded.
+        self._failure = ""
+        #: The ids of keys that were still missing after a fetch that was made for them.
+        self._absent: set[str] = set()
+        self._warned_unverified = False
 
     async def identify(self, text: str) -> Caller:
         """Give the caller who shows a token of the issuer.
@@ -89,48 +103,106 @@ class Issuer:
         )
         if not isinstance(identity, str) or fault:
             raise UnauthenticatedError(f"the token's claim {self._auth.claim!r} is no identity: it {fault}")
-        return Caller(identity, "token", Port.TLS, "", int((claims["exp"] + _LEEWAY_S) * 1_000_000))
+        self._check_verified(claims)
+        return Caller(identity, "token", Port.TLS, "", int((float(claims["exp"]) + _LEEWAY_S) * 1_000_000))
+
+    def _check_verified(self, claims: dict[str, Any]) -> None:
+        """Refuse an identity that the issuer calls unverified, and warn once if the issuer does not say."""
+        claim = self._auth.claim
+        if claim not in _VERIFIABLE:
+            return
+        verified = claims.get(f"{claim}_verified")
+        if verified is None:
+            if not self._warned_unverified:
+                self._warned_unverified = True
+                logger.warning(
+                    "tokens of %s have no claim %s_verified: if users can change their own %s there, they "
+                    'can choose their identity here; set auth.claim = "sub"',
+                    self._auth.issuer,
+                    claim,
+                    claim,
+                )
+        # Some issuers send the boolean as text.
+        elif str(verified).lower() != "true":
+            raise UnauthenticatedError(
+                f"the token's {claim} is not verified ({claim}_verified): verify it at {self._auth.issuer}"
+            )
 
     async def _key(self, kid: str) -> Any:
-        """The issuer's public key of this id.
+        """Return the issuer's public key with this id. A cached key never waits for a fetch.
 
         Raises:
-            UnauthenticatedError: it has none.
-            UnavailableError: it does not answer, and no keys of it are known.
+            UnauthenticatedError: the issuer was asked for the key, and does not publish it.
+            UnavailableError: the issuer cannot be asked now.
         """
-        async with self._fetching:
-            found = self._find(kid)
-            age = self._clock.monotonic() - self._fetched_at
-            if self._keys is None or age >= (_AGAIN_S if found is None else _KEEP_S):
-                await self._fetch_keys()
-                found = self._find(kid)
-        if found is None:
-            raise UnauthenticatedError(
-                f"the token is signed with a key that {self._auth.issuer} does not publish"
+        issuer = self._auth.issuer
+        found = self._find(kid)
+        if found is not None:
+            if self._clock.monotonic() >= self._stale_at:
+                self._start_fetch()
+            return found
+        is_own_fetch = self._start_fetch()
+        if self._fetching is not None:
+            await asyncio.wait((self._fetching,), timeout=_FETCH_S)
+        found = self._find(kid)
+        if found is not None:
+            return found
+        if self._fetching is not None or self._failure:
+            raise UnavailableError(
+                f"the keys of {issuer} cannot be fetched: {self._failure or 'it answers slowly'}"
             )
-        return found
+        if is_own_fetch:
+            if len(self._absent) >= _MAX_ABSENT:
+                self._absent.clear()
+            self._absent.add(kid)
+        if kid in self._absent:
+            raise UnauthenticatedError(f"the token is signed with a key that {issuer} does not publish")
+        # An issuer may sign with a new key at once, so the last fetch proves nothing about this key.
+        raise UnavailableError(
+            f"the token is signed with a key that {issuer} did not publish a moment ago; this broker asks "
+            f"it again within {_PAUSE_S:g} s"
+        )
 
     def _find(self, kid: str) -> Any:
         keys = [] if self._keys is None else self._keys.keys
         # An issuer with one key may leave out its id.
         return next((each.key for each in keys if each.key_id == kid or (not kid and len(keys) == 1)), None)
 
-    async def _fetch_keys(self) -> None:
+    def _start_fetch(self) -> bool:
+        """Start to fetch the keys unless a fetch is in flight or has just ended; tell whether one started."""
+        if self._fetching is not None or self._clock.monotonic() < self._next_fetch_at:
+            return False
+        # A task of its own, so that no caller's deadline cancels the fetch.
+        self._fetching = asyncio.create_task(self._refresh(), name="holdfast-issuer-keys")
+        return True
+
+    async def _refresh(self) -> None:
         issuer = self._auth.issuer
-        self._fetched_at = self._clock.monotonic()
         try:
-            about = json.loads(await asyncio.to_thread(self._fetch, issuer.rstrip("/") + _DISCOVERY))
-            if about.get("issuer") != issuer:
-                raise ValueError(f"it calls itself {str(about.get('issuer'))[:200]!r}")
-            _check_address(str(about.get("jwks_uri")))
-            found = json.loads(await asyncio.to_thread(self._fetch, about["jwks_uri"]))
-            self._keys = self._jwt.PyJWKSet.from_dict(found)
-        except (OSError, ValueError, AttributeError, self._jwt.PyJWTError) as error:
-            logger.warning(
-                "the keys of %s cannot be fetched: %s; check auth.issuer and the network", issuer, error
-            )
-            if self._keys is None:
-                raise UnavailableError(f"the keys of {issuer} cannot be fetched: {error}") from None
+            self._keys = await asyncio.to_thread(self._download)
+        except Exception as error:  # noqa: BLE001  (whatever the issuer sent; logged, and told to callers)
+            failure = plain(str(error) or repr(error))
+            if failure != self._failure:
+                logger.warning(
+                    "the keys of %s cannot be fetched: %s; check auth.issuer and the network", issuer, failure
+                )
+            self._failure = failure
+        else:
+            if self._failure:
+                logger.info("the keys of %s can be fetched again", issuer)
+            self._failure, self._stale_at = "", self._clock.monotonic() + _KEEP_S
+        finally:
+            self._fetching = None
+        pause = _PAUSE_AFTER_FAILURE_S if self._failure else _PAUSE_S
+        self._next_fetch_at = self._clock.monotonic() + pause
+
+    def _download(self) -> PyJWKSet:
+        issuer = self._auth.issuer
+        about = json.loads(self._fetch(issuer.rstrip("/") + _DISCOVERY))
+        if about.get("issuer") != issuer:
+            raise ValueError(f"it calls itself {str(about.get('issuer'))[:200]!r}")
+        _check_address(str(about.get("jwks_uri")))
+        return self._jwt.PyJWKSet.from_dict(json.loads(self._fetch(about["jwks_uri"])))
 
 
 class _Stay(HTTPRedirectHandler):
@@ -165,9 +237,19 @@ def _check_address(url: str) -> None:
 
 
 def _get(url: str) -> bytes:
+    # Firewalls in front of issuers refuse urllib's own User-Agent.
+    request = Request(url, headers={"User-Agent": f"holdfast/{version('holdfast')}"})
+    # urllib's timeout is for each read, and does not end an answer that trickles in.
+    deadline = time.monotonic() + _FETCH_S
+    content = b""
     try:
-        with build_opener(_Stay).open(url, timeout=_FETCH_S) as answer:
-            content: bytes = answer.read(_MAX_BYTES)
-            return content
+        with build_opener(_Stay).open(request, timeout=_FETCH_S) as answer:
+            while part := answer.read1(_MAX_BYTES):
+                content += part
+                if len(content) > _MAX_BYTES or time.monotonic() > deadline:
+                    raise OSError(f"{url}: the answer exceeds {_MAX_BYTES >> 20} MiB or {_FETCH_S:g} s")
     except URLError as error:
+        if isinstance(error, HTTPError):
+            error.close()
         raise OSError(f"{url}: {error}") from None
+    return content

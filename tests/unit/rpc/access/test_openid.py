@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
+import threading
 import time
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 
 import jwt
@@ -86,6 +89,8 @@ async def test_a_token_names_its_caller(accounts: Accounts) -> None:
         ({"email": "a,b"}, "has a comma"),
         ({"email": "anonymous"}, "stands for callers without a token"),
         ({"email": ["ada"]}, "is no identity"),
+        ({"email_verified": False}, "email is not verified"),
+        ({"email_verified": "false"}, "email is not verified"),
     ],
 )
 async def test_claims_that_do_not_count(accounts: Accounts, claims: dict[str, Any], said: str) -> None:
@@ -116,7 +121,7 @@ async def test_new_keys_are_looked_for_now_and_then(accounts: Accounts) -> None:
     await issuer.identify(accounts.sign())
     accounts.secrets["b"] = rsa.generate_private_key(65537, 2048)
     for _ in range(50):
-        with pytest.raises(UnauthenticatedError, match="does not publish"):
+        with pytest.raises(UnavailableError, match="did not publish a moment ago"):
             await issuer.identify(accounts.sign("b", "RS256"))
     assert accounts.asked == 1
     clock.now += 10
@@ -124,25 +129,95 @@ async def test_new_keys_are_looked_for_now_and_then(accounts: Accounts) -> None:
     assert accounts.asked == 2
 
 
+async def test_a_key_that_the_issuer_was_asked_for_in_vain_is_refused(accounts):
+    issuer, stranger = Issuer(AUTH, Clock(), accounts.fetch), Accounts()
+    stranger.secrets["x"] = stranger.secrets["a"]
+    for _ in range(3):
+        with pytest.raises(UnauthenticatedError, match="does not publish"):
+            await issuer.identify(stranger.sign("x"))
+    assert accounts.asked == 1
+
+
+async def test_an_issuer_that_does_not_say_what_is_verified_is_named_once(accounts, caplog):
+    issuer = Issuer(AUTH, Clock(), accounts.fetch)
+    for verified in (True, "true"):
+        await issuer.identify(accounts.sign(email_verified=verified))
+    assert not caplog.records
+    for _ in range(2):
+        await issuer.identify(accounts.sign())
+    assert ["no claim email_verified" in line for line in caplog.messages] == [True]
+
+
 async def test_an_issuer_that_does_not_answer(accounts: Accounts, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.WARNING)
-    clock = Clock()
-    issuer = Issuer(AUTH, clock, accounts.fetch)
+    clock, asked = Clock(), []
+    issuer = Issuer(AUTH, clock, lambda url: asked.append(url) or accounts.fetch(url))
     accounts.up = False
-    with pytest.raises(UnavailableError, match="no route to host"):
-        await issuer.identify(accounts.sign())
+    for _ in range(40):
+        with pytest.raises(UnavailableError, match="no route to host"):
+            await issuer.identify(accounts.sign())
+        clock.now += 0.25
+    assert (len(asked), len(caplog.records)) == (5, 1)
     accounts.up = True
     accounts.names_itself = "https://elsewhere.example"
     with pytest.raises(UnavailableError, match="it calls itself"):
         await issuer.identify(accounts.sign())
-    accounts.names_itself, accounts.keys_at = URL, "file:///etc/passwd"
+    clock.now += 2
+    accounts.names_itself, accounts.keys_at = URL, "http://accounts.example/keys"
     with pytest.raises(UnavailableError, match="is not https"):
         await issuer.identify(accounts.sign())
+    clock.now += 2
     accounts.keys_at = KEYS
     await issuer.identify(accounts.sign())
-    accounts.up = False
+
+
+async def test_a_new_key_during_an_outage_can_be_retried(accounts):
+    clock = Clock()
+    issuer = Issuer(AUTH, clock, accounts.fetch)
+    await issuer.identify(accounts.sign())
+    accounts.secrets["b"], accounts.up = ec.generate_private_key(ec.SECP256R1()), False
+    clock.now += 60
+    with pytest.raises(UnavailableError, match="no route to host"):
+        await issuer.identify(accounts.sign("b"))
+    assert await issuer.identify(accounts.sign("a"))
+    accounts.up = True
+    clock.now += 2
+    assert await issuer.identify(accounts.sign("b"))
+
+
+async def test_a_slow_issuer_holds_up_no_known_key_and_no_caller_cancels_the_fetch(accounts):
+    clock, answers = Clock(), threading.Event()
+    issuer = Issuer(AUTH, clock, lambda url: answers.wait(30) and accounts.fetch(url))
+    answers.set()
+    await issuer.identify(accounts.sign())
+    answers.clear()
     clock.now += 4_000
-    await issuer.identify(accounts.sign())  # by the keys it had
+    accounts.secrets["b"] = ec.generate_private_key(ec.SECP256R1())
+    impatient = asyncio.create_task(issuer.identify(accounts.sign("b")))
+    await asyncio.sleep(0)
+    assert await issuer.identify(accounts.sign("a"))
+    assert accounts.asked == 1
+    impatient.cancel()
+    answers.set()
+    assert await issuer.identify(accounts.sign("b"))
+    assert accounts.asked == 2
+
+
+async def test_the_issuer_is_told_who_asks(accounts):
+    agents = []
+
+    class Refusing(BaseHTTPRequestHandler):
+        def do_GET(self):
+            agents.append(self.headers["User-Agent"])
+            self.send_error(503)
+
+    with HTTPServer(("127.0.0.1", 0), Refusing) as server:
+        serving = asyncio.create_task(asyncio.to_thread(server.handle_request))
+        issuer = Issuer(Auth(issuer=f"http://127.0.0.1:{server.server_port}", audience="x"), Clock())
+        with pytest.raises(UnavailableError, match="503"):
+            await issuer.identify(accounts.sign())
+        await serving
+    assert [agent.partition("/")[0] for agent in agents] == ["holdfast"]
 
 
 def test_settings_of_an_issuer() -> None:
