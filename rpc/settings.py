@@ -215,7 +215,7 @@ class Auth(Section, frozen=True):
     admins: str = ""
     #: Time without a word of the leader after which tokens are refused, in milliseconds.
     offline_ms: int = 30_000
-    #: Address of an OpenID Connect issuer, https://…, whose tokens count as well; needs `holdfast[openid]`.
+    #: Address of an OpenID Connect issuer, https://…, whose tokens count as well; needs the package PyJWT.
     issuer: str = ""
     #: Whom these tokens must be made for: this cluster's name at the issuer.
     audience: str = ""

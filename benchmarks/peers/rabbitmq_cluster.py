@@ -67,7 +67,7 @@ class RabbitCluster(Cluster):
         try:
             importlib.metadata.version(cls.library)
         except importlib.metadata.PackageNotFoundError:
-            return f"{cls.library} is not installed: pip install 'holdfast[bench]'"
+            return f"{cls.library} is not installed: pip install -e '.[bench]'"
         return None
 
     @classmethod

@@ -38,9 +38,7 @@ class ObjectStore(Target):
             from obstore.exceptions import BaseError  # noqa: PLC0415
             from obstore.store import from_url  # noqa: PLC0415
         except ImportError:
-            raise ConfigurationError(
-                f"{url} needs another package: pip install 'holdfast[object-store]'"
-            ) from None
+            raise ConfigurationError(f"{url} needs another package: pip install obstore") from None
         self._url = url
         self._obstore = obstore
         # Some of its errors are Python's own.

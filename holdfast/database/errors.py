@@ -16,9 +16,9 @@ def no_transaction(hint: str) -> DatabaseError:
     )
 
 
-def no_driver(name: str, extra: str) -> DatabaseError:
-    """The driver is not installed."""
-    return DatabaseError(f"{name} is not installed: pip install 'holdfast[{extra}]'")
+def no_driver(name: str, requirement: str) -> DatabaseError:
+    """Return the error for a missing driver, with the requirement that installs it."""
+    return DatabaseError(f"{name} is not installed: pip install '{requirement}'")
 
 
 def no_connection(given: object, wanted: str) -> DatabaseError:

@@ -22,7 +22,7 @@ def is_async(connection: Any) -> TypeGuard[Async]:
     try:
         import psycopg  # noqa: PLC0415
     except ImportError as error:
-        raise no_driver("psycopg", "postgres") from error
+        raise no_driver("psycopg", "psycopg[binary]") from error
     if isinstance(connection, psycopg.AsyncConnection):
         return True
     if isinstance(connection, psycopg.Connection):

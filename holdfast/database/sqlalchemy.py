@@ -43,7 +43,7 @@ def through(session: object, work: Callable[[Connection], _T]) -> _T | Awaitable
         from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession  # noqa: PLC0415
         from sqlalchemy.orm import Session  # noqa: PLC0415
     except ImportError as error:
-        raise no_driver("SQLAlchemy 2", "sqlalchemy") from error
+        raise no_driver("SQLAlchemy 2", "sqlalchemy[asyncio]") from error
     if isinstance(session, AsyncSession):
         return session.run_sync(lambda plain: work(plain.connection()))
     if isinstance(session, AsyncConnection):

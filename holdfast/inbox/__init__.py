@@ -18,7 +18,7 @@ later one waits for the transaction of the earlier one.
 ``prune`` to delete the marks below them.
 
 The inbox never begins, commits or rolls back. Its drivers are not dependencies
-of the package: ``pip install 'holdfast[postgres]'`` or ``'holdfast[sqlalchemy]'``.
+of the package: ``pip install 'psycopg[binary]'`` or ``'sqlalchemy[asyncio]'``.
 """
 
 from __future__ import annotations

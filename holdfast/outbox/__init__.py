@@ -16,8 +16,8 @@ rows under idempotency keys and deletes them once they are acknowledged. A relay
 that is killed in between publishes them again, and the brokers know them.
 
 Neither begins, commits or rolls back the user's transactions. Drivers are not
-dependencies of the package: ``pip install 'holdfast[postgres]'`` or
-``'holdfast[sqlalchemy]'``.
+dependencies of the package: ``pip install 'psycopg[binary]'`` or
+``'sqlalchemy[asyncio]'``.
 """
 
 from __future__ import annotations

@@ -75,6 +75,16 @@ def test_make_help_lists_every_target() -> None:
     assert documented == set(phony[1].split())
 
 
+def test_nothing_advises_to_install_the_name_holdfast_from_pypi() -> None:
+    """On PyPI that name belongs to an unrelated package."""
+    advice = re.compile(r"holdfast\[[a-z{]|(pipx? install|uv add)( -\S+)* ['\"]?holdfast\b")
+    folders = ("docs", "examples", "benchmarks", "scripts", "holdfast", "rpc", "cluster", "storage", "chaos")
+    texts = [*ROOT.glob("*.md"), ROOT / "Dockerfile", ROOT / "Makefile"]
+    for folder in folders:
+        texts += [path for path in (ROOT / folder).rglob("*") if path.suffix in (".md", ".py", ".sh")]
+    assert [str(path) for path in texts if advice.search(path.read_text())] == []
+
+
 def _canonical(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 

@@ -108,11 +108,11 @@ def test_the_drivers_are_only_imported_on_use() -> None:
         "inboxes = PostgresInbox('a'), SqlAlchemyInbox('a')\n"
         "assert 'psycopg' not in sys.modules and 'sqlalchemy' not in sys.modules\n"
         "sys.modules['psycopg'] = sys.modules['sqlalchemy'] = None\n"  # imports of them fail
-        "for inbox, extra in zip(inboxes, ('postgres', 'sqlalchemy')):\n"
+        "for inbox, driver in zip(inboxes, ('psycopg[binary]', 'sqlalchemy[asyncio]')):\n"
         "    try:\n"
         "        inbox.create(object())\n"
         "    except DatabaseError as error:\n"
-        "        assert f'holdfast[{extra}]' in str(error)\n"
+        "        assert f'pip install {driver!r}' in str(error)\n"
         "    else:\n"
         "        raise AssertionError\n"
     )
