@@ -25,6 +25,7 @@ from holdfast.cluster.ports import Clock, EventSink
 from holdfast.cluster.results import Progress, Role
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import HoldfastError, NoLeaderError, RemovedError, UnavailableError
+from holdfast.rpc.access.certified import CallerCertificates
 from holdfast.rpc.access.guard import Guard
 from holdfast.rpc.access.identify import Identifier
 from holdfast.rpc.access.open_calls import OpenCalls
@@ -64,8 +65,8 @@ _STREAMS_S = 1.0
 _ENGINE_S = 10.0
 #: Clients ask for the members every 10 s.
 _FAREWELL_S = 30.0
-#: Between two looks at the certificate.
-_CERTIFICATES_S = 10.0
+#: The interval at which the certificate's files are checked; it bounds how long a removed authority counts.
+_CERTIFICATES_S = 1.0
 
 _START = Progress(0, 0, 0, Role.FOLLOWER, None)
 
@@ -433,9 +434,11 @@ class Broker:
             auth = settings.auth
             issuer = Issuer(auth, self._clock) if auth.issuer else None
             tokens = TokenBook(self.store, bridge, self._clock, auth.offline_ms / 1000, issuer)
-            self._open_calls = OpenCalls(bridge, services.policy, tokens)
+            own = self._certificates
+            certified = None if own is None else CallerCertificates(own, self._clock)
+            self._open_calls = OpenCalls(bridge, services.policy, tokens, certified)
             self._open_calls.start()
-            identifier = Identifier(settings.tls, lambda: topology.node_ids, tokens)
+            identifier = Identifier(settings.tls, lambda: topology.node_ids, tokens, certified)
             guard = Guard(identifier, services.policy, self._open_calls)
         registry: Any = guard or server
         registry.add_generic_rpc_handlers(services.handlers)

@@ -9,12 +9,22 @@ from pathlib import Path
 from typing import Literal
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID, PublicKeyAlgorithmOID
+
+from holdfast.certificates.chains import has_signed, is_authority, trusted_until
 
 #: So long before its end a certificate is to be renewed.
 SOON = timedelta(days=30)
+#: gRPC's TLS library offers no signature scheme for these kinds of key, so every handshake would fail.
+_UNUSABLE_KEYS = {
+    PublicKeyAlgorithmOID.ED25519: "Ed25519",
+    PublicKeyAlgorithmOID.ED448: "Ed448",
+    PublicKeyAlgorithmOID.DSA: "DSA",
+    PublicKeyAlgorithmOID.RSASSA_PSS: "RSA-PSS",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +64,8 @@ def look_at(cert: Path, key: Path | None, ca: Path | None, now: datetime) -> Loo
     except ValueError:
         raise ValueError(f"{cert} has no certificate in PEM") from None
     faults = _faults_of_time(found, now)
+    if _kind(found) != "authority" and (fault := fault_of_key_kind(found)):
+        faults.append(fault)
     if key is not None:
         faults += _faults_of_key(found, key)
     if ca is not None:
@@ -80,6 +92,19 @@ def a_host_of(pem: bytes) -> str:
     """A name or an address for which a server's certificate counts; empty when it has none."""
     hosts = _hosts(x509.load_pem_x509_certificates(pem)[0])
     return hosts[0].replace("*", "any") if hosts else ""
+
+
+def fault_of_key_kind(cert: x509.Certificate) -> str:
+    """Say why gRPC cannot use a certificate's kind of key; return an empty string if it can."""
+    kind = _UNUSABLE_KEYS.get(cert.public_key_algorithm_oid, "")
+    if cert.public_key_algorithm_oid == PublicKeyAlgorithmOID.EC_PUBLIC_KEY:
+        key = cert.public_key()
+        assert isinstance(key, ec.EllipticCurvePublicKey)
+        if not isinstance(key.curve, ec.SECP256R1 | ec.SECP384R1):
+            kind = "ECDSA P-521" if isinstance(key.curve, ec.SECP521R1) else f"ECDSA {key.curve.name}"
+    if not kind:
+        return ""
+    return f"its key is {kind}, which gRPC cannot use: issue it with an ECDSA P-256, ECDSA P-384 or RSA key"
 
 
 def _faults_of_time(cert: x509.Certificate, now: datetime) -> list[str]:
@@ -119,10 +144,10 @@ def _faults_of_issuer(chain: list[x509.Certificate], file: Path, now: datetime) 
         return [f"{file} has no certificate in PEM"]
     last = chain[0]
     for above in chain[1:]:
-        last = above if _signed(above, last) else last
-    signers = [each for each in authorities if each == last or _signed(each, last)]
+        last = above if has_signed(above, last) else last
+    signers = [each for each in authorities if each == last or has_signed(each, last)]
     if not signers:
-        if last == chain[0] and _signed(last, last):
+        if last == chain[0] and has_signed(last, last):
             return [f"it is self-signed, and not among the authorities in {file}"]
         issuer = _common_name(last.issuer)
         if issuer in (_common_name(each.subject) for each in authorities):
@@ -130,23 +155,17 @@ def _faults_of_issuer(chain: list[x509.Certificate], file: Path, now: datetime) 
         return [f"{issuer}, which signed it, is not among the authorities in {file}"]
     if all(now > each.not_valid_after_utc for each in signers):
         return [f"its authority in {file} has expired"]
+    until = trusted_until(chain, authorities)
+    if until is None:
+        return ["a certificate that follows it in its file signed it, but is no authority"]
+    if until < now <= chain[0].not_valid_after_utc:
+        return ["an intermediate authority that follows it in its file has expired"]
     return []
 
 
-def _signed(authority: x509.Certificate, cert: x509.Certificate) -> bool:
-    try:
-        cert.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
-        return False
-    return True
-
-
 def _kind(cert: x509.Certificate) -> Literal["authority", "broker", "client"]:
-    try:
-        if cert.extensions.get_extension_for_class(x509.BasicConstraints).value.ca:
-            return "authority"
-    except x509.ExtensionNotFound:
-        pass
+    if is_authority(cert):
+        return "authority"
     try:
         usages = cert.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:

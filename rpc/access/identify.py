@@ -10,6 +10,7 @@ from cryptography.x509.oid import NameOID
 
 from holdfast.errors import UnauthenticatedError
 from holdfast.identities import ANONYMOUS, fault_of
+from holdfast.rpc.access.certified import CallerCertificates
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.node.caller import CALLER, NOBODY, Caller, Port
 from holdfast.rpc.node.certificates import broker_name, broker_names
@@ -25,8 +26,8 @@ _CALLER, _KNOWN_BY, _PORT = "holdfast-caller", "holdfast-caller-known-by", "hold
 _TLS = Caller(port=Port.TLS)
 #: A broker without a common name that asks for itself: for what everybody may know.
 _BROKER = Caller(port=Port.CERTIFICATE)
-#: Certificates that are kept in mind.
-_MOST = 1_000
+#: The maximum number of cached identities.
+_CACHE_SIZE = 1_000
 _PORTS = {port.name.lower(): port for port in Port}
 
 
@@ -37,9 +38,17 @@ class Identifier:
         tls: says which name brokers have in their certificates.
         members: gives the ids of the cluster's brokers.
         tokens: those of the cluster.
+        certificates: checks the certificates of callers; None: this broker has no TLS.
     """
 
-    def __init__(self, tls: Tls, members: Callable[[], Collection[str]], tokens: TokenBook) -> None:
+    def __init__(
+        self,
+        tls: Tls,
+        members: Callable[[], Collection[str]],
+        tokens: TokenBook,
+        certificates: CallerCertificates | None,
+    ) -> None:
+        self._certificates = certificates
         self._tls = tls
         self._members = members
         self._tokens = tokens
@@ -56,6 +65,9 @@ class Identifier:
         facts = context.auth_context()
         pem = facts.get("x509_pem_cert")
         if pem is not None:
+            checks = self._certificates
+            if checks is not None and (error := checks.refusal(checks.shown(facts))):
+                raise error
             certificate = next(iter(pem))
             # First, because a broker's certificate needs no common name.
             names = broker_names(certificate)
@@ -89,7 +101,7 @@ class Identifier:
         if fault is not None:
             raise UnauthenticatedError(f"the certificate's common name {identity[:80]!r} {fault}")
         found = Caller(identity, "certificate", Port.CERTIFICATE)
-        if len(self._certified) >= _MOST:
+        if len(self._certified) >= _CACHE_SIZE:
             self._certified.clear()
         self._certified[pem] = found
         return found

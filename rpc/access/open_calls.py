@@ -12,6 +12,7 @@ import grpc
 
 from holdfast.cluster.results import Progress
 from holdfast.errors import HoldfastError, UnauthenticatedError
+from holdfast.rpc.access.certified import CallerCertificates, Shown
 from holdfast.rpc.access.policy import HELD, Held, Policy, refusal
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.node.bridge import EngineBridge
@@ -21,7 +22,7 @@ from holdfast.rpc.node.status import abort
 
 logger = logging.getLogger(__name__)
 
-#: Between looks for tokens whose time is over.
+#: Between looks for tokens and certificates that no longer count.
 _LOOK_S = 0.5
 #: Every so many looks members are held against the definitions of their groups.
 _GROUPS = 10
@@ -32,9 +33,10 @@ _STOP_S = 0.3
 class _Open:
     """A call that is being served."""
 
-    __slots__ = ("caller", "context", "held", "task")
+    __slots__ = ("caller", "context", "held", "shown", "task")
 
-    def __init__(self, context: Context, caller: Caller, held: Held) -> None:
+    def __init__(self, context: Context, caller: Caller, held: Held, shown: Shown | None) -> None:
+        self.shown = shown
         self.context = context
         self.caller = caller
         self.held = held
@@ -44,7 +46,10 @@ class _Open:
 class OpenCalls:
     """The calls of a server that last, from ``start`` on; event loop only."""
 
-    def __init__(self, bridge: EngineBridge, policy: Policy, tokens: TokenBook) -> None:
+    def __init__(
+        self, bridge: EngineBridge, policy: Policy, tokens: TokenBook, certificates: CallerCertificates | None
+    ) -> None:
+        self._certificates = certificates
         self._bridge = bridge
         self._policy = policy
         self._tokens = tokens
@@ -60,7 +65,8 @@ class OpenCalls:
         """Around the serving of a call: it is ended when its caller loses what it needs for it."""
         held = Held()
         HELD.set(held)
-        call = _Open(context, CALLER.get(), held)
+        shown = None if self._certificates is None else self._certificates.shown(context.auth_context())
+        call = _Open(context, CALLER.get(), held, shown)
         self._calls.add(call)
         try:
             yield
@@ -109,6 +115,8 @@ class OpenCalls:
             error = self._fault(call, changed=changed, defined_anew=defined_anew)
             if error is not None:
                 self._calls.discard(call)
+                if self._policy.refusals is not None:
+                    self._policy.refusals.hear(error)
                 task = asyncio.create_task(_end(call, error))
                 self._ending.add(task)
                 task.add_done_callback(self._ending.discard)
@@ -136,6 +144,8 @@ class OpenCalls:
             defined_anew: groups may have been.
         """
         caller = call.caller
+        if self._certificates is not None and (error := self._certificates.refusal(call.shown)):
+            return error
         if self._tokens.has_expired(caller):
             return UnauthenticatedError(f"the token of {caller.identity} has expired during the call")
         if caller.token:

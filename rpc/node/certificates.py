@@ -12,8 +12,10 @@ from pathlib import Path
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from holdfast.certificates.chains import trusted_until
 from holdfast.certificates.checks import look_at
 from holdfast.errors import ConfigurationError
 from holdfast.rpc.settings import Settings, Tls
@@ -25,6 +27,8 @@ _SOON = timedelta(days=14)
 _DAY_S = 24 * 3600.0
 #: Files that are replaced one after the other do not fit for a moment: that is said when it lasts.
 _PATIENCE_S = 10.0
+#: Python's `ssl` module refuses shorter keys on the links between brokers.
+_MIN_RSA_BITS = 2048
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -35,6 +39,37 @@ class Files:
     key: bytes = field(repr=False)
     ca: bytes
     expires_at: datetime
+
+
+class PeerCertificate:
+    """Tracks whether the certificate of an open connection still counts; TLS checks it only once.
+
+    Args:
+        chain: the other side's certificate in PEM, then the intermediate authorities that it sent.
+    """
+
+    __slots__ = ("_ca", "_chain", "_until")
+
+    def __init__(self, chain: bytes) -> None:
+        self._chain = chain
+        #: The authorities for which `_until` was computed.
+        self._ca: bytes | None = None
+        self._until: datetime | None = None
+
+    def fault(self, ca: bytes, now_us: int) -> str:
+        """Say why the certificate no longer counts; return an empty string while it does.
+
+        Args:
+            ca: the authorities that count now, in PEM.
+        """
+        if ca != self._ca:
+            chain, authorities = map(x509.load_pem_x509_certificates, (self._chain, ca))
+            self._ca, self._until = ca, trusted_until(chain, authorities)
+        if self._until is None:
+            return "its authority is no longer in tls.ca"
+        if now_us > self._until.timestamp() * 1_000_000:
+            return f"it, or an authority above it, expired at {_time(self._until)}"
+        return ""
 
 
 class Certificates:
@@ -72,6 +107,11 @@ class Certificates:
         """
         return cls(settings.tls, settings.node_id) if settings.tls.cert else None
 
+    @property
+    def ca(self) -> bytes:
+        """Return the authorities as they were last read, without touching the file system."""
+        return self._files.ca
+
     def current(self) -> Files:
         """Give what the files hold, or held before they were changed into something that cannot be used."""
         if self._stamps() != self._read:
@@ -80,11 +120,15 @@ class Certificates:
         return self._files
 
     def look(self, now: float) -> None:
-        """Say in the log that new files cannot be used, and that the certificate ends soon.
+        """Read changed or refused files again, and log files that cannot be used and a certificate's end.
 
         Args:
             now: in seconds of a clock that never goes back; asked from time to time.
         """
+        if self._error is not None:
+            # Files that were refused can become usable without a change: a certificate's validity begins.
+            with self._lock:
+                self._read = ()
         files = self.current()
         ends = _time(files.expires_at)
         facts = {"expires_at": files.expires_at.isoformat()}
@@ -108,16 +152,22 @@ class Certificates:
             return
         self._read = stamps
         try:
-            self._files = files = read(self._tls, self._node_id)
+            files = read(self._tls, self._node_id)
         except ConfigurationError as error:
             self._error = error
             return
         except Exception as error:  # noqa: BLE001  (of a certificate like no other; connections go on)
             self._error = _bad("tls.cert", self._tls.cert, f"it cannot be read: {error!r}")
             return
-        self._error = None
-        facts = {"expires_at": files.expires_at.isoformat()}
-        logger.info("the certificate was renewed, until %s", _time(files.expires_at), extra=facts)
+        self._error, before = None, self._files
+        if (files.cert, files.key, files.ca) == (before.cert, before.key, before.ca):
+            return
+        self._files = files
+        if files.ca != before.ca:
+            logger.info("the authorities in %s have changed", self._tls.ca)
+        if files.cert != before.cert:
+            facts = {"expires_at": files.expires_at.isoformat()}
+            logger.info("the certificate was renewed, until %s", _time(files.expires_at), extra=facts)
 
     def _stamps(self) -> tuple[object, ...]:
         return tuple(_stamp(path) for path in (self._tls.cert, self._tls.key, self._tls.ca))
@@ -141,6 +191,10 @@ def read(tls: Tls, node_id: str) -> Files:
     if name not in names:
         has = ", ".join(sorted(names)) or "no name"
         raise _bad("tls.cert", tls.cert, f"it is for {has}, and tls.broker_name asks for {name}")
+    public = own.public_key()
+    if isinstance(public, rsa.RSAPublicKey) and public.key_size < _MIN_RSA_BITS:
+        why = f"its RSA key has {public.key_size} bits, and OpenSSL demands at least {_MIN_RSA_BITS}"
+        raise _bad("tls.cert", tls.cert, why)
     for usage, why in (
         (ExtendedKeyUsageOID.SERVER_AUTH, "serverAuth, so clients refuse it"),
         (ExtendedKeyUsageOID.CLIENT_AUTH, "clientAuth, so other brokers refuse it"),
@@ -206,7 +260,7 @@ def _stamp(path: str) -> object:
         found = os.stat(path)
     except OSError:
         return None
-    return found.st_mtime_ns, found.st_size, found.st_ino
+    return found.st_mtime_ns, found.st_ctime_ns, found.st_size, found.st_ino
 
 
 def _time(when: datetime) -> str:

@@ -42,7 +42,7 @@ from holdfast.rpc.peer.links import Link, LinkLost, Stage
 from holdfast.rpc.peer.opening import Opening
 from holdfast.rpc.peer.resolver import Resolver
 from holdfast.rpc.peer.strangers import Strangers
-from holdfast.rpc.peer.tls import BrokerTls, HungUp, TlsFault
+from holdfast.rpc.peer.tls import BrokerTls, HungUp, TlsFault, TlsStream
 from holdfast.v1 import peer_pb2
 
 logger = logging.getLogger(__name__)
@@ -57,6 +57,8 @@ _DIALLING_SECONDS = 1.0
 _ACTIVE_SECONDS = 0.05
 #: How long nobody is let in after the system had no descriptor or memory for a connection.
 _REST_SECONDS = 0.5
+#: The interval at which the certificates of open links are checked again.
+_RECHECK_SECONDS = 1.0
 
 
 class TcpTransport:
@@ -121,6 +123,7 @@ class TcpTransport:
         self._pending: list[Link] = []  # not ready yet
         self._listener: socket.socket | None = None
         self._listen_at: float | None = None  # while the listener rests
+        self._recheck_at = 0.0
         self._strangers = Strangers()
         self._short = False  # the system had no descriptor for the last connection
         self._wake_read, self._wake_write = socket.socketpair()
@@ -243,6 +246,11 @@ class TcpTransport:
     def _run_timers(self, now: float) -> float | None:
         """Do what is due; the time of the next thing, if any."""
         due: list[float] = []
+        if self._tls is not None:
+            if now >= self._recheck_at:
+                self._recheck_at = now + _RECHECK_SECONDS
+                self._drop_untrusted(self._tls)
+            due.append(self._recheck_at)
         for node_id, peer in self._peers.without_link():
             if peer.dial_at <= now:
                 self._dial(node_id, peer, now)
@@ -265,6 +273,17 @@ class TcpTransport:
             else:
                 due.append(self._listen_at)
         return min(due, default=None)
+
+    def _drop_untrusted(self, tls: BrokerTls) -> None:
+        """Close the links whose certificate has expired or lost its authority.
+
+        A peer whose certificate was renewed in the meantime shows the new one on the next link.
+        """
+        for link in [peer.link for peer in self._peers.known.values()]:
+            if link is None or not isinstance(link.stream, TlsStream) or link.stream.certificate is None:
+                continue
+            if fault := tls.fault_of(link.stream.certificate, self._clock.wall_us()):
+                self._drop(link, gone=False, why=f"the certificate that it showed no longer counts: {fault}")
 
     def _dial(self, node_id: str, peer: Peer, now: float) -> None:
         plain_at, peer.plain_at = peer.plain_at, None

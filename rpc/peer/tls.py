@@ -10,12 +10,13 @@ import errno
 import queue
 import socket
 import ssl
+import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from holdfast.errors import ConfigurationError
-from holdfast.rpc.node.certificates import Certificates, Files, broker_name, broker_names
+from holdfast.rpc.node.certificates import Certificates, Files, PeerCertificate, broker_name, broker_names
 from holdfast.rpc.peer.links import LinkLost
 from holdfast.rpc.settings import Tls
 
@@ -101,6 +102,10 @@ class BrokerTls:
         """Give the name that a broker's certificate has."""
         return broker_name(self._settings, node_id)
 
+    def fault_of(self, certificate: PeerCertificate, now_us: int) -> str:
+        """Say why another broker's certificate no longer counts; return an empty string while it does."""
+        return certificate.fault(self._certificates.ca, now_us)
+
     def look(self) -> int:
         """Have ``contexts`` brought up to date; ``has_looked`` tells when they are."""
         self._asked += 1
@@ -140,6 +145,8 @@ class BrokerTls:
         for context in (client, server):
             context.minimum_version = ssl.TLSVersion.TLSv1_3
             context.verify_mode = ssl.CERT_REQUIRED
+            # An intermediate authority counts without its root, as it does for gRPC.
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             context.load_verify_locations(self._settings.ca)
             context.load_cert_chain(self._settings.cert, self._settings.key, password=_no_password)
         return Contexts(client, server)
@@ -165,6 +172,8 @@ class TlsStream:
         self._begun: bytes | memoryview | None = None
         #: What went wrong first: TLS only complains of what is tried after that.
         self._error: OSError | None = None
+        #: The other side's certificate, once the handshake is complete.
+        self.certificate: PeerCertificate | None = None
 
     def shake_hands(self) -> frozenset[str] | None:
         """Go on with the handshake; the names under which the other side may speak for a broker.
@@ -186,9 +195,9 @@ class TlsStream:
             raise _fault(error) from error
         except OSError as error:
             raise LinkLost(str(error), gone=False) from error
-        certificate = self._sock.getpeercert(binary_form=True)
-        assert certificate is not None
-        return broker_names(ssl.DER_cert_to_PEM_cert(certificate).encode())
+        chain = _verified_chain(self._sock)
+        self.certificate = PeerCertificate(b"".join(chain))
+        return broker_names(chain[0])
 
     def recv(self, size: int) -> bytes:
         try:
@@ -235,6 +244,14 @@ class TlsStream:
 
     def close(self) -> None:
         self._sock.close()
+
+
+def _verified_chain(sock: ssl.SSLSocket) -> list[bytes]:
+    """Return the other side's certificate and the authorities above it, in PEM."""
+    if sys.version_info >= (3, 13):
+        return [ssl.DER_cert_to_PEM_cert(each).encode() for each in sock.get_verified_chain()]
+    # Python 3.11 and 3.12 have the same call, but only on the private object.
+    return [each.public_bytes().encode() for each in sock._sslobj.get_verified_chain()]  # type: ignore[attr-defined]
 
 
 def _chunks(parts: Sequence[bytes | memoryview]) -> Iterator[bytes | memoryview]:

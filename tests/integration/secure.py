@@ -49,14 +49,14 @@ async def single(folder: Path, **more: Any) -> AsyncIterator[Broker]:
 @asynccontextmanager
 async def three(folder: Path, **more: Any) -> AsyncIterator[list[Broker]]:
     """Three brokers with certificates, but for those in ``plain``."""
-    plain = more.pop("plain", ())
+    plain, issue = more.pop("plain", ()), more.pop("issue", AUTHORITY.issue_broker)
     members = {
         f"n{i + 1}": {"client": f"127.0.0.1:{port}", "peer": f"127.0.0.1:{port + 1}"}
         for i, port in enumerate(free_ports(3, run=4))
     }
     brokers = []
     for node, member in members.items():
-        files = {} if node in plain else tls(folder / node / "tls", AUTHORITY.issue_broker(node))
+        files = {} if node in plain else tls(folder / node / "tls", issue(node))
         settings = make(
             node_id=node,
             members=members,

@@ -197,6 +197,8 @@ def _check_pair(cert: bytes, cert_path: Path, key: bytes, key_path: Path) -> Non
     from cryptography.exceptions import UnsupportedAlgorithm  # noqa: PLC0415
     from cryptography.hazmat.primitives.serialization import load_pem_private_key  # noqa: PLC0415
 
+    from holdfast.certificates.checks import fault_of_key_kind  # noqa: PLC0415
+
     try:
         own = x509.load_pem_x509_certificates(cert)[0]
     except ValueError:
@@ -214,6 +216,8 @@ def _check_pair(cert: bytes, cert_path: Path, key: bytes, key_path: Path) -> Non
         raise ConfigurationError(f"{key_path} has no private key in PEM") from None
     if secret.public_key() != own.public_key():
         raise ConfigurationError(f"the key {key_path} belongs to another certificate than {cert_path}")
+    if fault := fault_of_key_kind(own):
+        raise ConfigurationError(f"the certificate {cert_path} cannot be used: {fault}")
     if key_path.stat().st_mode & stat.S_IRWXO:
         raise ConfigurationError(
             f"every user of this machine may read the key {key_path}: chmod 600 {key_path}"

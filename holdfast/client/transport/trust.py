@@ -144,6 +144,8 @@ class TrustCheck:
         """The client's own demands."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = names
+        # gRPC accepts an intermediate authority without its root, so this check has to accept it too.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         context.set_alpn_protocols(["h2"])
         if self._credentials.ca is None:
             context.load_default_certs()

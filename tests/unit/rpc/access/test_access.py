@@ -146,7 +146,7 @@ async def test_a_token_ends_at_its_time() -> None:
 async def test_callers_are_known_by_what_they_prove() -> None:
     engine = make_engine()
     book = TokenBook(engine.store, engine.bridge, Clock(), offline_s=30)
-    identify = Identifier(Tls(), lambda: ("n1", "n2"), book).identify
+    identify = Identifier(Tls(), lambda: ("n1", "n2"), book, None).identify
     billing, broker = AUTHORITY.issue_client("billing").cert, AUTHORITY.issue_broker("n2").cert
     assert await identify(called(tls=False)) is NOBODY
     assert (await identify(called())).port is Port.TLS

@@ -29,7 +29,7 @@ from .test_access import AUTHORITY, Clock, called, change, level_of, make_engine
 async def test_brokers_need_no_common_name() -> None:
     engine = make_engine()
     book = TokenBook(engine.store, engine.bridge, Clock(), offline_s=30)
-    identify = Identifier(Tls(), lambda: ("n1", "n2"), book).identify
+    identify = Identifier(Tls(), lambda: ("n1", "n2"), book, None).identify
     usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     now = datetime.now(UTC)
     validity = now - timedelta(hours=1), now + timedelta(days=1)

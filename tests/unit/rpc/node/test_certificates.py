@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from cryptography.hazmat.primitives import serialization
@@ -128,7 +129,7 @@ def test_new_files_are_taken_up(tmp_path: Path) -> None:
 def test_new_files_that_cannot_be_used_are_said_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    caplog.set_level(logging.INFO, certificates.__name__)
+    caplog.set_level(logging.INFO, certificates.logger.name)
     found = Certificates(make(tls=write(tmp_path / "n1")).tls, "n1")
     N2.replace(tmp_path / "n1")
     for second in range(100):
@@ -153,3 +154,24 @@ def test_only_certificates_of_servers_speak_for_brokers() -> None:
     assert "n1" in broker_names(N1.cert)
     assert broker_names(AUTHORITY.issue_client("n1").cert) == frozenset()
     assert broker_names(b"none") == frozenset()
+
+
+def test_a_renewal_is_used_once_its_key_is_private(tmp_path):
+    found = Certificates(make(tls=write(tmp_path / "n1")).tls, "n1")
+    new = AUTHORITY.issue_broker("n1")
+    new.replace(tmp_path / "n1")
+    (tmp_path / "n1" / "tls.key").chmod(0o644)
+    assert found.current().cert == N1.cert
+    (tmp_path / "n1" / "tls.key").chmod(0o600)
+    found.look(0.0)
+    assert found.current().cert == new.cert
+
+
+def test_a_renewal_is_used_once_its_validity_begins(tmp_path, monkeypatch):
+    found = Certificates(make(tls=write(tmp_path / "n1")).tls, "n1")
+    early = AUTHORITY.issue_broker("n1", begins=now(hours=1))
+    early.replace(tmp_path / "n1")
+    assert found.current().cert == N1.cert
+    monkeypatch.setattr(certificates, "datetime", SimpleNamespace(now=lambda zone: now(hours=2)))
+    found.look(0.0)
+    assert found.current().cert == early.cert

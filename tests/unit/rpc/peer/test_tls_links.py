@@ -30,6 +30,9 @@ from .test_tcp import stranger
 class Unchecked:
     """Files that a broker would not start with, but may come to have while it runs."""
 
+    def __init__(self, ca: bytes) -> None:
+        self.ca = ca
+
     def current(self) -> None:
         return None
 
@@ -65,7 +68,7 @@ def self_signed(own: Authority, name: str) -> Issued:
 
 def unchecked(folder: Path, issued: Issued, **more: Any) -> BrokerTls:
     issued.write(folder)
-    return BrokerTls(Unchecked(), settings_of(folder, **more))  # type: ignore[arg-type]
+    return BrokerTls(Unchecked(issued.ca), settings_of(folder, **more))  # type: ignore[arg-type]
 
 
 def only(tmp_path: Path, name: str, authority: Authority) -> BrokerTls:
@@ -202,3 +205,23 @@ def test_nobody_is_told_that_it_was_removed_by_a_stranger(
     with stranger(b.transport.address, encode_frame(peer_pb2.PeerFrame(hello=hello))):
         pump([b], lambda: "go away" in caplog.text)
     assert b.seen == []
+
+
+@pytest.mark.parametrize("end", ["expired", "distrusted"])
+def test_a_link_ends_when_its_certificate_no_longer_counts(start, authority, tmp_path, caplog, end):
+    caplog.set_level(logging.INFO)
+    old = Authority.create("old")
+    both = authority.cert + old.cert
+    own, other = authority.issue_broker("a"), old.issue_broker("b", ends=NOW + DAY)
+    tls = unchecked(tmp_path / "a", Issued(own.cert, own.key, both))
+    a, b = start("a", tls), start("b", unchecked(tmp_path / "b", Issued(other.cert, other.key, both)))
+    pump([a, b], lambda: bool(a.seen and b.seen), seconds=20)
+    a.clock.skipped += 2
+    assert PeerDisconnected("b", refused=False) not in a.transport.poll(0)
+    if end == "expired":
+        a.clock.wall_us = lambda: int((NOW + 2 * DAY).timestamp() * 1e6)
+    else:
+        tls._certificates.ca = authority.cert
+    a.clock.skipped += 1
+    assert PeerDisconnected("b", refused=False) in a.transport.poll(0)
+    assert "link to b lost: the certificate that it showed no longer counts" in caplog.text

@@ -1,0 +1,60 @@
+"""Checks the certificates of callers again at each call, and for as long as a call lasts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from holdfast.cluster.ports import Clock
+from holdfast.errors import HoldfastError, UnauthenticatedError, UnavailableError
+from holdfast.rpc.node.certificates import Certificates, PeerCertificate, broker_names
+
+#: The maximum number of cached certificates.
+_CACHE_SIZE = 10_000
+
+
+class Shown(NamedTuple):
+    """Holds the certificate that a caller showed in its handshake."""
+
+    certificate: PeerCertificate
+    is_broker: bool
+
+
+class CallerCertificates:
+    """Tells whether the certificate of a caller still counts; event loop only.
+
+    Args:
+        own: this broker's files, which name the authorities.
+    """
+
+    def __init__(self, own: Certificates, clock: Clock) -> None:
+        self._own = own
+        self._clock = clock
+        self._cache: dict[bytes, Shown] = {}
+
+    def shown(self, facts: Mapping[str, Iterable[bytes]]) -> Shown | None:
+        """Return the certificate in a call's `auth_context()`, or None if the caller showed none."""
+        leaf = b"".join(facts.get("x509_pem_cert", ()))
+        if not leaf:
+            return None
+        chain = leaf + b"".join(facts.get("x509_pem_cert_chain", ()))
+        found = self._cache.get(chain)
+        if found is None:
+            if len(self._cache) >= _CACHE_SIZE:
+                self._cache.clear()
+            found = self._cache[chain] = Shown(PeerCertificate(chain), bool(broker_names(leaf)))
+        return found
+
+    def refusal(self, shown: Shown | None) -> HoldfastError | None:
+        """Return the error for a caller whose certificate no longer counts, or None."""
+        fault = "" if shown is None else shown.certificate.fault(self._own.ca, self._clock.wall_us())
+        if shown is None or not fault:
+            return None
+        if shown.is_broker:
+            # The client is not at fault, and its retry travels over a new connection or another broker.
+            return UnavailableError(
+                f"the certificate of the broker that forwarded this call no longer counts: {fault}; retry"
+            )
+        return UnauthenticatedError(
+            f"the client's certificate no longer counts: {fault}; connect with a renewed certificate"
+        )
