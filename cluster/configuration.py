@@ -137,6 +137,11 @@ def check_step(old: Configuration, new: Configuration) -> None:
         raise InvalidArgumentError("the history of a log does not change while it goes on")
 
 
+def short_id(history: bytes) -> str:
+    """Return the first digits of a history's id, as logs and ``holdfast cluster status`` show them."""
+    return history[:4].hex()
+
+
 def founding(node_ids: Iterable[str]) -> Configuration:
     """The members that the settings name, before any configuration is in the log."""
     return Configuration(tuple(Member(node_id) for node_id in node_ids))

@@ -179,7 +179,20 @@ class Engine:
         Raises:
             OverloadedError, UnavailableError: as ``reconfigure``.
         """
-        self.reconfigure(lambda old: self.core.upkeep.raised(old, without), token, deadline)
+        self.reconfigure(lambda old: self.core.automatic_changes.raised(old, without), token, deadline)
+
+    def found(self, token: object, deadline: float) -> None:
+        """Let this node and the other empty members elect their first leader, as ``Rejoin.found`` does.
+
+        The answer is delivered to the sink as ``Completed`` with ``token``, in the next turn.
+
+        Raises:
+            OverloadedError, UnavailableError: as ``reconfigure``.
+        """
+        if self._stopping or self.failed is not None:
+            raise UnavailableError("the broker is stopping; use another one")
+        self.core.founding.ask(token)
+        self._transport.wake()
 
     def hand_over(self, node_id: str, timeout: float) -> None:
         """Let another voter lead, if this node does, as soon as it has the whole log; from any thread.
@@ -188,7 +201,7 @@ class Engine:
             node_id: empty: any one.
             timeout: when to give up, in seconds.
         """
-        self.core.upkeep.hand_over(node_id, self._clock.monotonic() + timeout)
+        self.core.hand_over.ask(node_id, self._clock.monotonic() + timeout)
         self._transport.wake()
 
     def stand_still(self, work: Callable[[], None], seconds: float) -> None:
@@ -268,10 +281,12 @@ class Engine:
             joining=core.rejoin.joining or not core.roster.votes,
             configuration=core.roster.configuration,
             configuration_index=core.journal.configuration_index,
-            level=core.upkeep.status(),
+            level=core.automatic_changes.status(),
             has_room=not (core.leading and self._requests.refuses),
             directory=core.greeting.own.directory,
             history=core.journal.history,
+            other_histories=core.histories.foreign,
+            waits_for_founding=core.rejoin.waits_for_founding,
             usage=self._usage,
             queue=self._requests.queue_clock.read(),
         )
@@ -453,6 +468,7 @@ class Engine:
         core = self.core
         completed.visible(self._visible)
         ended = completed.take_completed() + core.repair.take_ended() + core.changes.take_ended()
+        ended += core.founding.take_ended()
         state = (self._visible, core.term, core.role, core.leader_id)
         if ended or state != self._delivered:
             self._delivered = state

@@ -122,6 +122,10 @@ class Transport(Protocol):
         """
         ...
 
+    def disconnect(self, node_id: str, why: str) -> None:
+        """End the link to a node, if there is one. The next link begins with a new handshake."""
+        ...
+
     def start(self) -> None: ...
 
     def poll(self, timeout: float) -> Sequence[TransportEvent]:

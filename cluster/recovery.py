@@ -64,7 +64,7 @@ def recover(w: Writer, own: Member, history: bytes) -> None:
     meta = journal.read_meta(w)
     notes = configuration.read_notes(w)
     before = Configuration.decode(notes[-1].content).level if notes else FIRST
-    alone = _alone(own, max(before, FIRST + 1), history)
+    alone = _alone(own, before, history)
     term = journal.verified_term(w, meta.last_index)
     if term is None:
         raise StorageError(f"log entry {meta.last_index} has no term")
@@ -79,20 +79,18 @@ def recover(w: Writer, own: Member, history: bytes) -> None:
 def begin_history(w: Writer, own: Member, history: bytes, index: int) -> None:
     """Make restored data, which covers the log up to ``index``, that of a cluster of one.
 
-    At the first feature level nothing names members or histories: the cluster begins as the settings say.
+    Data of the first feature level goes on at the second, the first one that can name a history.
     """
     applied = configuration.read_applied(w)
-    if applied is None:
-        _begin(w, own, FIRST)
-        return
-    alone = _alone(own, Configuration.decode(applied.content).level, history)
+    alone = _alone(own, Configuration.decode(applied.content).level if applied else FIRST, history)
     stored = StoredConfiguration(index, alone.encode())
     configuration.write_applied(w, stored)
     configuration.write_notes(w, [stored])
     _begin(w, own, alone.level)
 
 
-def _alone(own: Member, number: int, history: bytes) -> Configuration:
+def _alone(own: Member, level_before: int, history: bytes) -> Configuration:
+    number = max(level_before, FIRST + 1)
     return Configuration((own,), number, level(number).release, history)
 
 

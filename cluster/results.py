@@ -141,6 +141,10 @@ class EngineStatus:
     directory: bytes = b""
     #: The id of its log's history; empty until it knows one.
     history: bytes = b""
+    #: The members that had another history when they were last heard.
+    other_histories: frozenset[str] = frozenset()
+    #: It is empty, knows of no cluster, and may not found one without an operator.
+    waits_for_founding: bool = False
     #: Of its store, as it was last measured.
     usage: Usage | None = None
     queue: QueueTimes = QueueTimes()

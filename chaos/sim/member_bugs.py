@@ -1,4 +1,4 @@
-"""Planted bugs of membership and feature levels (``cluster/raft/{roster,changes,upkeep}.py``)."""
+"""Planted bugs of membership and feature levels (``cluster/raft/{roster,changes}.py``)."""
 
 from __future__ import annotations
 

@@ -422,6 +422,9 @@ class SimTransport:
         self.peers = frozenset(peers)
         self.network.dial(self.node_id)
 
+    def disconnect(self, node_id: str, why: str) -> None:
+        self.network.reconnect(self.node_id, node_id)
+
     def start(self) -> None:
         self.network.attach(self)
 

@@ -132,7 +132,7 @@ class Changes:
             check_step(old, new)  # before a leader steps back for it
             if core.node_id not in new.voters:
                 # A leader counts itself: another one has to remove it.
-                core.upkeep.hand_over("", asked.deadline)
+                core.hand_over.ask("", asked.deadline)
                 raise NoLeaderError(f"{core.node_id} leads and is to go: another broker has to lead first")
             index = self.append(new)
         except HoldfastError as error:

@@ -35,12 +35,16 @@ from holdfast.cluster.raft.adapter import (
     rebind,
 )
 from holdfast.cluster.raft.applying import Applying
+from holdfast.cluster.raft.automatic_changes import AutomaticChanges
 from holdfast.cluster.raft.changes import Changes
 from holdfast.cluster.raft.cures import Cures
 from holdfast.cluster.raft.election import PreVote
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.following import Following
-from holdfast.cluster.raft.greeting import OLD_COPY, REMOVED, Greeting
+from holdfast.cluster.raft.founding import Founding
+from holdfast.cluster.raft.greeting import OLD_COPY, OTHER_HISTORY, REMOVED, Greeting
+from holdfast.cluster.raft.hand_over import HandOver
+from holdfast.cluster.raft.histories import Histories
 from holdfast.cluster.raft.host import Host, MachineLike
 from holdfast.cluster.raft.journal import StoreJournal
 from holdfast.cluster.raft.leading import Leading
@@ -53,7 +57,6 @@ from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.raft.shipping import Shipper
 from holdfast.cluster.raft.snapshots import Snapshots
 from holdfast.cluster.raft.state import LEADER
-from holdfast.cluster.raft.upkeep import Upkeep
 from holdfast.cluster.raft.voting import Voting
 from holdfast.errors import DataDirectoryError
 from holdfast.storage.port import Store
@@ -105,7 +108,10 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.pre_vote = PreVote(settings, rng)
         self.rejoin = Rejoin(self)
         self.changes = Changes(self)
-        self.upkeep = Upkeep(self, own)
+        self.automatic_changes = AutomaticChanges(self, own)
+        self.founding = Founding(self)
+        self.histories = Histories(self)
+        self.hand_over = HandOver(self)
         #: What the engine found when it last looked at the store: no more log is
         #: taken as a follower, no more records as a leader, bytes until the former.
         self.no_room = False
@@ -267,6 +273,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         follower.hello = event.hello
         follower.joining = event.hello.joining
         self.greeting.met(event.hello, event.boot_id)
+        self.histories.note_linked(event.node_id)
         self.roster.greet(follower)
         follower.link_broken = False
         follower.link_fresh = True
@@ -317,6 +324,8 @@ class RaftCore(Following, Leading, Voting, Applying):
             )
         if event.reason == REMOVED:
             raise removed(self.node_id)
+        if event.reason == OTHER_HISTORY:
+            self.histories.note_foreign(event.node_id)
         if self.emit is not None:
             self.emit(events.LinkRefused(event.node_id, event.reason, event.message))
 
@@ -360,8 +369,11 @@ class RaftCore(Following, Leading, Voting, Applying):
     def _checkCommandsToApply(self) -> None:
         """After the commit and apply of this tick: append what waits, and send at once."""
         now = self.clock.monotonic()
+        self.histories.tick()
+        self.founding.tick(now)
         self.changes.tick(now)
-        self.upkeep.tick(now)
+        self.hand_over.tick(now)
+        self.automatic_changes.tick(now)
         self.host.append_proposals(now)
         if self._SyncObj__raftState == LEADER:
             self.shipper.ship(now)

@@ -105,6 +105,8 @@ class Following(RaftState):
             if self.cures.answer_stale_leader:
                 self.outbox.hold(follower.node_id, self.envelope.append_reply(current, success=False))
             return False
+        if not self.histories.may_follow(follower, now):
+            return False
         if term == current and self._SyncObj__raftState == LEADER:
             raise LogConflictError(f"{follower.node_id} leads in term {term}, as this node does")
         self._hear_leader(now)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 #: The peer's release does not know the rules of this log.
 OLD_RELEASE = "OLD_RELEASE"
-#: The peer's log goes back to another restore or recovery, so that its indexes mean something else.
+#: The peer's log goes back to another founding, restore or recovery, so that its indexes mean something else.
 OTHER_HISTORY = "OTHER_HISTORY"
 #: The peer is not one of the members that the settings name.
 STRANGER = "STRANGER"
@@ -72,6 +72,7 @@ class Greeting:
             history=core.journal.history,
             configuration_index=core.journal.configuration_index if self._was_member() else 0,
             last_index=core.journal.durable_index,
+            commit_index=core.commit_index,
             joining=core.rejoin.joining,
             term=core.term,
         )
@@ -94,26 +95,23 @@ class Greeting:
         core = self._core
         log = core.journal
         configuration = log.configuration
-        if configuration is not None:
-            if max(hello.max_level, FIRST) < configuration.level:
-                needed = level(configuration.level)
-                return Refusal(
-                    OLD_RELEASE,
-                    f"the cluster is at feature level {needed.number}; start {hello.node_id} with "
-                    f"release {needed.release} or a newer one",
-                )
-            if hello.history and log.history and hello.history != log.history:
-                return Refusal(
-                    OTHER_HISTORY,
-                    f"{hello.node_id} has another history than {core.node_id}: one of them was restored, "
-                    "recovered or founded apart; empty the data directory of the one that is to follow",
-                )
-            if (
-                hello.configuration_index
-                and hello.configuration_index <= log.configuration_index <= core.commit_index
-                and hello.node_id not in configuration
-            ):
-                return Refusal(REMOVED, f"{hello.node_id} was removed from the cluster")
+        if configuration is not None and max(hello.max_level, FIRST) < configuration.level:
+            needed = level(configuration.level)
+            return Refusal(
+                OLD_RELEASE,
+                f"the cluster is at feature level {needed.number}; start {hello.node_id} with "
+                f"release {needed.release} or a newer one",
+            )
+        if core.histories.differs(hello):
+            core.histories.note_foreign(hello.node_id)
+            return Refusal(OTHER_HISTORY, core.histories.explain(hello))
+        if (
+            configuration is not None
+            and hello.configuration_index
+            and hello.configuration_index <= log.configuration_index <= core.commit_index
+            and hello.node_id not in configuration
+        ):
+            return Refusal(REMOVED, f"{hello.node_id} was removed from the cluster")
         if self.is_stranger(hello.node_id):
             return Refusal(STRANGER, f"{hello.node_id} is not a member of the cluster of {core.node_id}")
         if self._is_old_copy(hello, boot_id):

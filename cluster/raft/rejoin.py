@@ -15,6 +15,8 @@ snapshots, and neither votes nor stands. The steps are:
 
 At the birth of a cluster there is no past: when everybody says so, or a
 majority does and the rest is silent for a while, a node is a voter at once.
+Without ``auto_found`` an operator has to ask one node for that, and all members
+have to say so. The other nodes then follow the one that was asked.
 
 **Why this is safe.** Let W be the node, n the number of voters and m a majority of them. Fewer than m nodes
 have forgotten at a time; with more, records may be gone whatever is done.
@@ -59,7 +61,8 @@ query: W stays joining until that is upgraded.
 
 *Feature level.* All of this is for logs of feature level 1, where the voters are those of the settings. From
 level 2 on a voter is known by its data directory: a node that lost its own is another one. It is removed as a
-voter, gets the log, and is added again (``upkeep.py``), for which a majority of the others is enough.
+voter, gets the log, and is added again (``automatic_changes.py``), for which a majority of the others is
+enough.
 """
 
 from __future__ import annotations
@@ -70,6 +73,7 @@ from typing import TYPE_CHECKING
 from holdfast.cluster import events
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.messages import PeerFrame
+from holdfast.errors import FailedPreconditionError, UnavailableError
 from holdfast.storage import membership
 from holdfast.storage.journal import FIRST_BASE_INDEX
 from holdfast.storage.membership import Membership
@@ -123,12 +127,50 @@ class Rejoin:
         """May it vote for others? Of two members the other one has all that was ever committed."""
         return not self.joining or (not self.uncounted and len(self._core.followers) == 1)
 
+    @property
+    def waits_for_founding(self) -> bool:
+        """Tell whether this node is empty and may not be born before an operator asks for it."""
+        core = self._core
+        return not core.settings.auto_found and self.joining and self.fresh and not core.roster.waits
+
+    def found(self) -> None:
+        """Become a voter of a new cluster at an operator's request; do nothing on a node that has joined.
+
+        Raises:
+            FailedPreconditionError: the node waits to be added, or a member has data.
+            UnavailableError: a member has not answered, and may have data.
+        """
+        core = self._core
+        if not self.joining:
+            return
+        if core.roster.waits:
+            raise FailedPreconditionError(
+                f"{core.node_id} was started with --join and waits to be added; only brokers with `members`, "
+                "or a single broker, can found a cluster"
+            )
+        with_data = sorted(node_id for node_id, answer in self._answers.items() if not answer.fresh)
+        if with_data or not self.fresh:
+            raise FailedPreconditionError(
+                f"the cluster was founded before, says {', '.join(with_data) or core.node_id}. If a majority "
+                "has lost its data, go on from a broker that still has it with `holdfast recover`"
+            )
+        silent = [f.node_id for f in core.roster.voters if not f.connected or f.node_id not in self._answers]
+        if silent:
+            raise UnavailableError(
+                f"{core.node_id} cannot reach {', '.join(sorted(silent))}; a cluster is founded only when "
+                "all members are up and empty"
+            )
+        self._joined(born=True)
+
     # -- the node that joins ------------------------------------------------------
 
     def connected(self, follower: Follower, now: float) -> None:
         """A link is up: ask at once. Comes before any frame of that link."""
         self._begin(now)
         if self.joining:
+            if not self._core.settings.auto_found:
+                # It may be back with another disk: an operator's request must rest on a new answer.
+                self._answers.pop(follower.node_id, None)
             self._ask(follower)
 
     def tick(self, now: float) -> None:
@@ -186,6 +228,8 @@ class Rejoin:
     def _settle(self, now: float) -> None:
         core = self._core
         if core.roster.waits:
+            return
+        if self.waits_for_founding and not any(answer.joined for answer in self._answers.values()):
             return
         if core.roster.alone or self._is_birth(now):
             self._joined(born=True)

@@ -120,7 +120,7 @@ class Requests:
         core = self._core
         if core.leading:
             self._settle_uncommitted(core.commit_index)
-            if self.queue.waiting and not core.upkeep.holds_appends:
+            if self.queue.waiting and not core.holds_appends:
                 self._append(now)
             if self.reads.fresh or self._read_requests.check_rounds:
                 self._read_requests.start_round()
@@ -331,7 +331,7 @@ class Requests:
         core = self._core
         if core.leading:
             if self.queue.waiting and self._uncommitted_bytes < self._settings.max_uncommitted_bytes:
-                return now + _LOOK_AGAIN if core.upkeep.holds_appends else now
+                return now + _LOOK_AGAIN if core.holds_appends else now
             if self._read_requests.due:
                 return now
         elif self.queue.waiting or self.reads.fresh:

@@ -92,6 +92,8 @@ class EngineSettings:
     repair_deadline: float = 3.0
 
     # -- members and feature level
+    #: Empty members found a cluster by themselves. False: they wait for an operator's request.
+    auto_found: bool = True
     #: The highest level that the log may be raised to; members change from level 2 on.
     max_level: int = FIRST
     #: All members can go back to the release before for this long after the last one was upgraded.

@@ -16,11 +16,15 @@ from holdfast.cluster.ports import (
     Transport,
 )
 from holdfast.cluster.raft import messages
+from holdfast.cluster.raft.automatic_changes import AutomaticChanges
 from holdfast.cluster.raft.changes import Changes
 from holdfast.cluster.raft.cures import Cures
 from holdfast.cluster.raft.election import PreVote
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.founding import Founding
 from holdfast.cluster.raft.greeting import Greeting
+from holdfast.cluster.raft.hand_over import HandOver
+from holdfast.cluster.raft.histories import Histories
 from holdfast.cluster.raft.host import Host, MachineLike
 from holdfast.cluster.raft.journal import StoreJournal
 from holdfast.cluster.raft.outbox import Outbox
@@ -30,7 +34,6 @@ from holdfast.cluster.raft.roster import Roster
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.raft.shipping import Shipper
 from holdfast.cluster.raft.snapshots import Snapshots
-from holdfast.cluster.raft.upkeep import Upkeep
 from holdfast.cluster.results import Role
 from holdfast.storage.port import Store
 
@@ -76,7 +79,10 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     greeting: Greeting
     roster: Roster
     changes: Changes
-    upkeep: Upkeep
+    automatic_changes: AutomaticChanges
+    founding: Founding
+    histories: Histories
+    hand_over: HandOver
     shipper: Shipper
     snapshots: Snapshots
     repair: Repair
@@ -145,6 +151,11 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         """A leader knows the commit index once an entry of its own term is committed."""
         noop = self._SyncObj__noopIDx
         return self.leading and noop is not None and self._SyncObj__raftCommitIndex >= noop
+
+    @property
+    def holds_appends(self) -> bool:
+        """Tell whether a leader lets operations wait: for its first configuration, or for its successor."""
+        return self.founding.holds_appends or self.hand_over.holds_appends
 
     def match_index(self, follower: Follower) -> int:
         return self._SyncObj__raftMatchIndex.get(follower.node, 0)

@@ -163,6 +163,11 @@ class TcpTransport:
                     "other brokers cannot call this one: %s. Free the port and restart this broker", error
                 )
 
+    def disconnect(self, node_id: str, why: str) -> None:
+        peer = self._peers.known.get(node_id)
+        if peer is not None and peer.link is not None:
+            self._drop(peer.link, gone=False, why=why)
+
     def start(self) -> None:
         if self._listener is None and not self._alone:
             try:

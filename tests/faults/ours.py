@@ -109,6 +109,9 @@ class HandTransport:
     def set_peers(self, peers: Mapping[str, str]) -> None:
         self.peers = dict(peers)
 
+    def disconnect(self, node_id: str, why: str) -> None:
+        self.up.discard(node_id)
+
     def start(self) -> None:
         return
 

@@ -12,7 +12,8 @@ import pytest
 
 import holdfast
 from holdfast.chaos import released
-from holdfast.cluster.raft.upkeep import Upkeep
+from holdfast.cluster.raft.automatic_changes import AutomaticChanges
+from holdfast.cluster.raft.founding import Founding
 from holdfast.errors import InvalidArgumentError
 from holdfast.priorities import Priority
 from holdfast.rpc.node.feature_level import FeatureLevel
@@ -194,9 +195,10 @@ async def receive_of_fair_group(bus, client):
 )
 async def test_calls_wait_for_the_feature_level_of_a_new_cluster(tmp_path, monkeypatch, call):
     """The level is held back until the call waits for it."""
-    awaited, wait, is_new = threading.Event(), FeatureLevel.wait, Upkeep._is_new
-    monkeypatch.setattr(FeatureLevel, "wait", lambda level: awaited.set() or wait(level))
-    monkeypatch.setattr(Upkeep, "_is_new", lambda upkeep, level: awaited.is_set() and is_new(upkeep, level))
+    awaited, wait, is_new = threading.Event(), FeatureLevel.wait, AutomaticChanges._is_new
+    monkeypatch.setattr(FeatureLevel, "wait", lambda *given: awaited.set() or wait(*given))
+    monkeypatch.setattr(Founding, "_level", lambda _: 1)
+    monkeypatch.setattr(AutomaticChanges, "_is_new", lambda *both: awaited.is_set() and is_new(*both))
     async with single(tmp_path) as (broker, client), holdfast.connect(broker.client_address) as bus:
         await client.publish(b"x")
         await call(bus, client)

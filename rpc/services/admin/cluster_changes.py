@@ -122,7 +122,7 @@ class MembershipService:
     # -- the calls, on the leader ------------------------------------------------------
 
     async def add(self, request: cluster_pb2.AddBrokersRequest, timeout: float) -> None:
-        """Add brokers that wait for it, as learners; they vote later, see ``cluster/raft/upkeep.py``.
+        """Add brokers that wait for it, as learners; they vote once they have caught up.
 
         Raises:
             BrokerExistsError: one is a member.

@@ -22,6 +22,7 @@ def born(nodes: int, spares: int = 0, seed: int = 1, settings: EngineSettings = 
     cluster = SimCluster(nodes, seed=seed, settings=settings, spares=spares)
     cluster.elect()
     assert cluster.run_until(lambda: level(cluster) == 2)
+    cluster.settle()
     return cluster
 
 

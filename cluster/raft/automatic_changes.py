@@ -1,4 +1,4 @@
-"""What a leader does of its own accord about members and the feature level: one step at a time.
+"""Makes the changes of members and feature level that need no operator, one step at a time.
 
 * The level rises once every member can follow, and a waiting time has passed in which all of them may go back
   to the release before. A cluster that no older release has run waits for nothing.
@@ -17,8 +17,6 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-import xxhash
-
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST, level
 from holdfast.cluster.raft.followers import Follower
@@ -29,55 +27,26 @@ from holdfast.storage import incarnation
 if TYPE_CHECKING:
     from holdfast.cluster.raft.core import RaftCore
 
-#: How long a leader that hands over takes nothing new, seconds.
-_HOLD = 0.2
 #: Between two looks, seconds.
 _INTERVAL = 0.1
 #: Two brokers under one name, an operator's mistake, end each other's links sooner than this. Seconds.
 _SURE_AFTER = 1.0
 
 
-class Upkeep:
-    """On the engine's thread."""
+class AutomaticChanges:
+    """Finds a leader's next step; on the engine's thread."""
 
     def __init__(self, core: RaftCore, own: Member) -> None:
         self._core = core
         self._own = own
         self._next_look = 0.0
-        #: Who is to lead instead of this node (empty: anybody), since when it is tried, and until when.
-        self._successor: tuple[str, float, float] | None = None
         with core.store.read() as reader:
             #: Wall time since when all members can follow the next level; 0: not yet.
             self._able_since_us = incarnation.read_able_since(reader)
 
-    def hand_over(self, node_id: str, deadline: float) -> None:
-        """Let another voter lead as soon as it has the whole log; from any thread."""
-        self._successor = (node_id, self._core.clock.monotonic(), deadline)
-
-    @property
-    def holds_appends(self) -> bool:
-        """Nothing is appended for a moment, so that the successor can have the whole log."""
-        successor = self._successor
-        return successor is not None and 0 <= self._core.clock.monotonic() - successor[1] < _HOLD
-
-    def _help_successor(self, now: float) -> None:
-        successor = self._successor
-        if successor is None:
-            return
-        node_id, began, deadline = successor
-        if not self._core.leading or now >= deadline:
-            self._successor = None
-        elif now < began:
-            return  # one that was asked may be about to win
-        elif self._core.transfer_leadership(node_id or None) is not None or now >= began + _HOLD:
-            # Appends go on until the next try.
-            pause = now + self._core.settings.election_max
-            self._successor = (node_id, pause, deadline) if pause < deadline else None
-
     def tick(self, now: float) -> None:
         """Take the next step, if one is due."""
         core = self._core
-        self._help_successor(now)
         if now < self._next_look or core.settings.max_level == FIRST:
             return
         self._next_look = now + _INTERVAL
@@ -85,7 +54,7 @@ class Upkeep:
         blocked = list(self._blockers(highest)) if old.level < highest else []
         if old.level < highest and not core.roster.waits:
             self._note_ability(blocked)
-        if not core.leading or not core.changes.ready:
+        if not core.leading or not core.changes.ready or core.founding.holds_appends:
             return
         wanted = None
         if old.level < highest and not blocked and (self._has_waited() or self._is_new(highest)):
@@ -136,14 +105,12 @@ class Upkeep:
                     f"feature level {highest} waits for {node_id}, which {why}", metadata={"node": node_id}
                 )
         # From level 2 on the log knows the members' directories: another one is another broker.
-        members = tuple(map(self._introduced, old.members)) if old.level == FIRST else old.members
-        history = old.history or xxhash.xxh3_128_digest(
-            b"%s %d %d" % (core.greeting.own.directory, core.term, core.journal.last_index)
-        )
+        members = tuple(map(self.introduced, old.members)) if old.level == FIRST else old.members
+        history = old.history or core.histories.new_id()
         return Configuration(members, highest, level(highest).release, history)
 
-    def _introduced(self, member: Member) -> Member:
-        """A member that the settings name, as it says of itself."""
+    def introduced(self, member: Member) -> Member:
+        """Return a member of the settings with the addresses and the data directory that it reports."""
         core = self._core
         if member.node_id == core.node_id:
             present = replace(self._own, directory=core.greeting.own.directory)
@@ -208,17 +175,17 @@ class Upkeep:
                 new = old.without(member.replaces).with_member(replace(member, replaces=""))
                 if self._core.node_id in new.voters:
                     return new
-                self.hand_over("", self._core.clock.monotonic() + _INTERVAL * 10)
+                self._core.hand_over.ask("", self._core.clock.monotonic() + _INTERVAL * 10)
         return None
 
     def _with_new_directory(self, old: Configuration, now: float) -> Configuration | None:
-        """A voter that lost its data becomes a learner, which will vote again."""
+        """Make a learner of a voter that lost its data, or of a late founder; it will vote again."""
         for member in old.members:
             follower = self._core.followers.get(member.node_id)
             if (
                 follower is not None
                 and follower.connected
-                and now - follower.connected_at >= _SURE_AFTER
+                and (not member.directory or now - follower.connected_at >= _SURE_AFTER)
                 and follower.hello.directory not in (b"", member.directory)
             ):
                 return old.with_member(

@@ -1,0 +1,110 @@
+"""Keeps brokers of different histories from replicating to each other.
+
+A history is one log from its founding, restore or recovery on. Raft takes two entries of the same index and
+term for the same entry, which holds within one history only. The first committed configuration names the
+history with a random id, and brokers compare ids when they meet.
+
+A link can be older than an id, because a broker learns the id only from the log. Two more rules cover that:
+
+* A broker that learns its id checks its links again.
+* A broker that has an id follows only a leader that has shown the same id, or whose data directory is that
+  of a member. For any other leader it makes the link anew, to hear the leader's present id.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import xxhash
+
+from holdfast.cluster import events
+from holdfast.cluster.configuration import short_id
+from holdfast.cluster.raft.followers import Follower
+from holdfast.v1 import peer_pb2
+
+if TYPE_CHECKING:
+    from holdfast.cluster.raft.core import RaftCore
+
+#: A link is made anew at most this often to hear a leader's id, seconds.
+_ASK_AGAIN_AFTER = 1.0
+
+
+class Histories:
+    """Compares this node's history with those of its peers; on the engine's thread.
+
+    Attributes:
+        foreign: the members that had another history when they were last heard; for any thread.
+    """
+
+    def __init__(self, core: RaftCore) -> None:
+        self._core = core
+        self._checked_with = b""
+        self.foreign: frozenset[str] = frozenset()
+
+    def new_id(self) -> bytes:
+        """Return an id for a history that this leader begins; its data directory's name is random."""
+        core = self._core
+        return xxhash.xxh3_128_digest(
+            b"%s %d %d" % (core.greeting.own.directory, core.term, core.journal.last_index)
+        )
+
+    def differs(self, hello: peer_pb2.Hello) -> bool:
+        """Tell whether a peer certainly has another history."""
+        log = self._core.journal
+        if log.history and hello.history:
+            return log.history != hello.history
+        # Data of the first feature level has no id. It is foreign if it is committed past the place where
+        # the other log has a configuration, for it would have that configuration and its id otherwise.
+        if log.history:
+            return hello.commit_index >= log.configuration_index
+        return bool(hello.history) and 0 < hello.configuration_index <= self._core.commit_index
+
+    def explain(self, hello: peer_pb2.Hello) -> str:
+        """Return the text that both brokers log when they refuse each other."""
+        ids = {self._core.node_id: self._core.journal.history, hello.node_id: hello.history}
+        one, other = sorted(ids)
+        its, others = (short_id(ids[node_id]) or "no id" for node_id in (one, other))
+        return (
+            f"{one} has another history ({its}) than {other} ({others}): one side was founded on empty data "
+            "directories, restored or recovered. Both keep their data, and neither replicates to the other. "
+            "Run `holdfast cluster status` to see what to do, before you empty any data directory"
+        )
+
+    def past_is_known(self) -> bool:
+        """Tell whether a member has shown committed entries that this node's empty log lacks."""
+        last = self._core.journal.last_index
+        return any(peer.hello.history or peer.hello.commit_index > last for peer in self._core.roster.voters)
+
+    def may_follow(self, leader: Follower, now: float) -> bool:
+        """Tell whether a leader is known to be of this node's history; if not, ask for its id again."""
+        own, hello, member = self._core.journal.history, leader.hello, leader.member
+        if not own or hello.history == own:
+            return True
+        if not hello.history and member is not None and member.directory == hello.directory:
+            return True
+        self.note_foreign(leader.node_id)
+        if now - leader.connected_at >= _ASK_AGAIN_AFTER:
+            self._core.transport.disconnect(leader.node_id, "it has not shown this broker's history")
+        return False
+
+    def tick(self) -> None:
+        """End the links to brokers of other histories, once this node has learnt its own id."""
+        core = self._core
+        if core.journal.history == self._checked_with:
+            return
+        self._checked_with = core.journal.history
+        for peer in core.followers.values():
+            if peer.connected and self.differs(peer.hello):
+                core.transport.disconnect(peer.node_id, "it has another history")
+
+    def note_foreign(self, node_id: str) -> None:
+        """Count that a peer was refused or ignored for its history, and remember it if it is a member."""
+        core = self._core
+        if node_id in core.roster.configuration:
+            self.foreign |= {node_id}
+        if core.emit is not None:
+            core.emit(events.FrameDropped(node_id, "other_history"))
+
+    def note_linked(self, node_id: str) -> None:
+        """Forget that a peer had another history: it has passed a handshake since."""
+        self.foreign -= {node_id}
