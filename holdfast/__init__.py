@@ -79,6 +79,7 @@ if TYPE_CHECKING:
         TopicInfo,
     )
     from holdfast.client.publishing.transaction import Transaction, TransactionResult
+    from holdfast.conditions import Condition
     from holdfast.errors import HoldfastError
 
 #: The public names and where they live. Loaded when first asked for, so that
@@ -145,6 +146,7 @@ _HOMES = {
         "Record",
         "TopicInfo",
     ),
+    "conditions": ("Condition",),
     "errors": ("HoldfastError",),
 }
 _HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
@@ -164,6 +166,7 @@ __all__ = [
     "ClientOptions",
     "ClusterInfo",
     "Committed",
+    "Condition",
     "Context",
     "DeadLetter",
     "DeadLetterFilter",

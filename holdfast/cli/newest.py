@@ -52,8 +52,12 @@ async def print_newest(
     partitions: tuple[int, ...],
     follow: bool,
     linearizable: bool,
+    where: str | None = None,
 ) -> None:
-    """Write the newest ``count`` records of these partitions together; none are named: of all."""
+    """Write the newest ``count`` records of these partitions together; none are named: of all.
+
+    With a condition, the whole topic is read, because the newest matches can lie anywhere.
+    """
     info = (await bus.topic(topic)).partition_info
     read = {part.partition for part in info} if not partitions else set(partitions)
     newest = Newest(count, write)
@@ -65,10 +69,11 @@ async def print_newest(
     batches = bus.replay_batches(
         topic,
         start={
-            part.partition: max(part.start_offset, part.end_offset - count)
+            part.partition: max(part.start_offset, part.end_offset - count if where is None else 0)
             for part in info
             if part.partition in read
         },
+        where=where,
         partitions=partitions,
         follow=follow,
         linearizable=linearizable,

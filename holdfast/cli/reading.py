@@ -27,6 +27,7 @@ class ReplayRequest:
     limit: int | None
     basis: Literal["record", "append"]
     linearizable: bool
+    where: str | None = None
 
 
 def say_waiting(group: str = "") -> None:
@@ -58,6 +59,7 @@ def replay(bus: holdfast.Client, request: ReplayRequest) -> AsyncGenerator[holdf
         request.topic,
         start=to_place(request.start),
         end=None if request.end is None else to_place(request.end),
+        where=request.where,
         partitions=request.partitions,
         follow=request.follow,
         linearizable=request.linearizable,

@@ -82,10 +82,14 @@ def report(error: HoldfastError, *, as_json: bool) -> None:
         print(json.dumps({"error": body}), file=sys.stderr)
         return
     hint = " (trying again may help)" if error.retriable else ""
-    text = " ".join(str(error).split())
+    # The message about a mistake in a condition ends with two lines that point at the mistake.
+    message, *pointer = str(error).rsplit("\n", 2 if "column" in error.metadata else 0)
+    text = " ".join(message.split())
     if progress := error.metadata.get("progress"):
         note(f"holdfast: {progress}")
     note(f"holdfast: {text}{hint} [{error.reason}]")
+    for line in pointer:
+        note(line)
 
 
 def _usage(error: BaseException) -> int:

@@ -31,6 +31,10 @@ def replay(
     end: Annotated[
         str | None, typer.Option("--to", metavar="POSITION", help="Stop before this; else at the end of now.")
     ] = None,
+    where: Annotated[
+        str | None,
+        typer.Option("--where", metavar="EXPR", help="Print only the records that match: \"key == 'ada'\"."),
+    ] = None,
     partitions: Annotated[
         list[int] | None,
         typer.Option("--partition", "-p", min=0, metavar="N", help="Only this one; may be repeated."),
@@ -91,6 +95,7 @@ def replay(
                 partitions=tuple(partitions or ()),
                 follow=follow,
                 linearizable=linearizable,
+                where=where,
             ),
         )
         return
@@ -103,5 +108,6 @@ def replay(
         limit=limit,
         basis="append" if basis is Basis.APPEND else "record",
         linearizable=linearizable,
+        where=where,
     )
     with_client(endpoints, lambda bus: print_replay(bus, request, as_json=as_json))

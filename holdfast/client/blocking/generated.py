@@ -24,6 +24,7 @@ from holdfast.client.model.group_diagnosis import GroupDiagnosis
 from holdfast.client.model.groups import FoundRecord, GroupDefinition, GroupInfo, RecordPlace, RetryingRecord
 from holdfast.client.model.positions import Place, TimeBasis
 from holdfast.client.model.types import Batch, ClusterInfo, PartitionDigest, TopicInfo
+from holdfast.conditions import Condition
 from holdfast.errors import HoldfastError
 
 if TYPE_CHECKING:
@@ -489,6 +490,7 @@ class BlockingCalls:
         *,
         start: Place = "earliest",
         end: Place | None = None,
+        where: str | Condition | None = None,
         partitions: Collection[int] = (),
         follow: bool = False,
         linearizable: bool = False,
@@ -509,6 +511,7 @@ class BlockingCalls:
                 topic,
                 start=start,
                 end=end,
+                where=where,
                 partitions=partitions,
                 follow=follow,
                 linearizable=linearizable,

@@ -12,9 +12,11 @@ from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.consuming.replay import CaughtUp, Replay
+from holdfast.client.consuming.replay_filter import ReplayFilter
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.positions import Place, TimeBasis
 from holdfast.client.model.types import Batch, Record
+from holdfast.conditions import Condition
 
 
 class ReadingCalls(Calls):
@@ -28,6 +30,7 @@ class ReadingCalls(Calls):
         *,
         start: Place = "earliest",
         end: Place | None = None,
+        where: str | Condition | None = None,
         partitions: Collection[int] = (),
         follow: bool = False,
         linearizable: bool = False,
@@ -43,6 +46,8 @@ class ReadingCalls(Calls):
                 partition (others start at the earliest), or an aware datetime.
             end: exclusive, likewise; None: the end of the log at the time of
                 the call, or no end when following.
+            where: a condition such as ``key == 'ada'``; only matching records are returned. The client
+                evaluates it, and logs a warning if it fails on a record.
             partitions: numbers; empty: all.
             follow: go on with new records as they are committed.
             linearizable: fail when no leader answers. Else a broker without one gives what it has; with
@@ -56,7 +61,7 @@ class ReadingCalls(Calls):
             UnknownTopicError, UnknownPartitionError: nothing to read from.
             OffsetOutOfRangeError: the offset is not kept any more, or not there
                 yet; ``metadata`` has the range.
-            InvalidArgumentError: a place that is none.
+            InvalidArgumentError: a position is invalid, or the condition has a mistake.
             HoldfastError: no broker could be read from for ``timeout`` seconds.
         """
         async with aclosing(
@@ -64,6 +69,7 @@ class ReadingCalls(Calls):
                 topic,
                 start=start,
                 end=end,
+                where=where,
                 partitions=partitions,
                 follow=follow,
                 linearizable=linearizable,
@@ -81,6 +87,7 @@ class ReadingCalls(Calls):
         *,
         start: Place = "earliest",
         end: Place | None = None,
+        where: str | Condition | None = None,
         partitions: Collection[int] = (),
         follow: bool = False,
         linearizable: bool = False,
@@ -96,6 +103,7 @@ class ReadingCalls(Calls):
         Raises:
             HoldfastError: as ``replay``.
         """
+        chosen = None if where is None else ReplayFilter(where)
         reading = Replay(
             self._connected,
             topic,
@@ -107,12 +115,19 @@ class ReadingCalls(Calls):
             time_basis=time_basis,
             timeout=self.options.delivery_timeout if timeout is None else timeout,
         )
-        async with aclosing(reading.batches()) as items:
-            async for item in items:
-                if not isinstance(item, CaughtUp):
-                    yield item
-                elif on_caught_up is not None:
-                    on_caught_up()
+        try:
+            async with aclosing(reading.batches()) as items:
+                async for item in items:
+                    if isinstance(item, CaughtUp):
+                        if on_caught_up is not None:
+                            on_caught_up()
+                    elif chosen is None:
+                        yield item
+                    elif matching := chosen.apply(item):
+                        yield matching
+        finally:
+            if chosen is not None:
+                chosen.close()
 
     def subscribe(
         self,

@@ -291,6 +291,12 @@ class Batch:
             ),
         )
 
+    def select(self, indexes: Sequence[int]) -> Batch:
+        """Return a batch of the records at these indexes of this batch."""
+        base_offset = self.offsets[0] - self._pick[0]
+        pick = [self._pick[index] for index in indexes]
+        return Batch(self.topic, self.partition, base_offset, self.append_time_us, self._columns, pick)
+
     def __iter__(self) -> Iterator[Record]:
         return self.records()
 

@@ -21,6 +21,7 @@ PUBLIC = [
     "ClientOptions",
     "ClusterInfo",
     "Committed",
+    "Condition",
     "Context",
     "DeadLetter",
     "DeadLetterFilter",

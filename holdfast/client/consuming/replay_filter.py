@@ -1,0 +1,38 @@
+"""Applies the condition of ``replay(where=...)`` in the client."""
+
+from __future__ import annotations
+
+import logging
+
+from holdfast.client.model.types import Batch
+from holdfast.conditions import Condition, EvaluationError, Subject
+
+logger = logging.getLogger(__name__)
+
+
+class ReplayFilter:
+    """Keeps the records of batches that match a condition, and logs those on which the condition fails."""
+
+    def __init__(self, where: str | Condition) -> None:
+        self._condition = where if isinstance(where, Condition) else Condition(where)
+        self._errors = 0
+
+    def apply(self, batch: Batch) -> Batch:
+        """Return the matching records of a batch, which may be none."""
+        kept = []
+        for at, record in enumerate(batch):
+            subject = Subject(record.topic, record.key, record.value, record.headers, record.timestamp_us)
+            try:
+                if self._condition.test(subject):
+                    kept.append(at)
+            except EvaluationError as error:
+                self._errors += 1
+                if self._errors == 1:
+                    message = "the replay skips %s[%d]@%d, because its condition failed: %s"
+                    logger.warning(message, record.topic, record.partition, record.offset, error)
+        return batch.select(kept)
+
+    def close(self) -> None:
+        """Log the number of errors, of which only the first was logged so far."""
+        if self._errors > 1:
+            logger.warning("the replay skipped %d records on which its condition failed", self._errors)

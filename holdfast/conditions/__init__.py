@@ -1,0 +1,11 @@
+"""Evaluates conditions on records: a subset of CEL that clients and brokers share (docs/conditions.md).
+
+``parser`` turns the text into a tree, ``compiler`` turns the tree into closures, and ``values`` holds CEL's
+rules for operators and functions. A result depends on the record alone, so every leader decides the same.
+"""
+
+from holdfast.conditions.expression import Condition, KeyExpression
+from holdfast.conditions.subject import Subject
+from holdfast.conditions.values import EvaluationError
+
+__all__ = ["Condition", "EvaluationError", "KeyExpression", "Subject"]

@@ -1,0 +1,108 @@
+"""Compiles the tree of an expression into closures, so that a record costs no look at the tree."""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from holdfast.conditions import values
+from holdfast.conditions.parser import Call, Constant, Node, Path, Variable
+from holdfast.conditions.subject import VARIABLES, Subject
+from holdfast.conditions.values import EvaluationError, element, unsupported
+
+Evaluate = Callable[[Subject], Any]
+
+
+def _negate(value: Any) -> bool:
+    if type(value) is not bool:
+        raise unsupported("'!'", value)
+    return not value
+
+
+_UNARY: Mapping[str, Callable[[Any], Any]] = {"!": _negate, **values.FUNCTIONS}
+_BINARY: Mapping[str, Callable[[Any, Any], bool]] = {
+    "==": values.equal,
+    "!=": lambda left, right: not values.equal(left, right),
+    "<": values.ordering("<", operator.lt),
+    "<=": values.ordering("<=", operator.le),
+    ">": values.ordering(">", operator.gt),
+    ">=": values.ordering(">=", operator.ge),
+    "in": values.is_in,
+    "has": values.has_field,
+    **values.METHODS,
+}
+
+
+def compile_tree(node: Node) -> Evaluate:
+    """Return a function that gives the value of a tree for a record, or raises ``EvaluationError``."""
+    match node:
+        case Constant(value):
+            return lambda _: value
+        case Variable(name):
+            return VARIABLES[name]
+        case Path(Variable("headers"), [(Constant(str(name)), text)]):
+            return _header(name, text)
+        case Path(base, steps):
+            return _path(compile_tree(base), [(compile_tree(index), text) for index, text in steps])
+        case Call("&&" | "||" as symbol, operands):
+            return _logical(symbol, [compile_tree(each) for each in operands])
+        case Call(name, [operand]):
+            function, inner = _UNARY[name], compile_tree(operand)
+            return lambda subject: function(inner(subject))
+        case Call("==", [operand, Constant(str(text))]):
+            # This is the most common condition, and Python compares with a string as CEL does.
+            inner = compile_tree(operand)
+            return lambda subject: inner(subject) == text
+        case _:
+            binary, (left, right) = _BINARY[node.name], map(compile_tree, node.operands)
+            return lambda subject: binary(left(subject), right(subject))
+
+
+def _header(wanted: str, text: str) -> Evaluate:
+    """Return a function that finds one header, without building the map of all headers."""
+
+    def evaluate(subject: Subject) -> str:
+        for name, value in subject.headers:
+            if name == wanted:
+                try:
+                    return value.decode()
+                except UnicodeDecodeError:
+                    raise EvaluationError(f"{text} is not UTF-8") from None
+        raise EvaluationError(f"{text} is missing")
+
+    return evaluate
+
+
+def _path(base: Evaluate, steps: Sequence[tuple[Evaluate, str]]) -> Evaluate:
+    def evaluate(subject: Subject) -> Any:
+        value = base(subject)
+        for index, text in steps:
+            value = element(value, index(subject), text)
+        return value
+
+    return evaluate
+
+
+def _logical(symbol: str, operands: Sequence[Evaluate]) -> Evaluate:
+    """Return ``&&`` or ``||``. An operand that decides the result outweighs errors of the others."""
+    decisive = symbol == "||"
+    neutral = not decisive
+
+    def evaluate(subject: Subject) -> bool:
+        problem = None
+        for operand in operands:
+            try:
+                value: object = operand(subject)
+            except EvaluationError as error:
+                problem = problem or str(error)
+                continue
+            if value is decisive:
+                return decisive
+            if value is not neutral:
+                problem = problem or str(unsupported(f"'{symbol}'", value))
+        if problem:
+            raise EvaluationError(problem)
+        return neutral
+
+    return evaluate

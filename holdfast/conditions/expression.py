@@ -1,0 +1,136 @@
+"""Defines the two kinds of expression: conditions, and the new keys of routes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from holdfast.conditions.compiler import compile_tree
+from holdfast.conditions.lexer import MistakeError
+from holdfast.conditions.parser import parse
+from holdfast.conditions.subject import Subject
+from holdfast.conditions.values import EvaluationError, type_name
+from holdfast.errors import InvalidArgumentError
+from holdfast.plain_text import plain
+
+#: An error shows this many characters on each side of a mistake.
+_CONTEXT = 36
+_TOO_DEEP = "the value is nested too deeply"
+
+
+class _Record(Protocol):
+    """Describes ``holdfast.Record``, which this package must not import."""
+
+    @property
+    def topic(self) -> str: ...
+    @property
+    def key(self) -> bytes | None: ...
+    @property
+    def value(self) -> bytes: ...
+    @property
+    def headers(self) -> Sequence[tuple[str, bytes]]: ...
+    @property
+    def timestamp_us(self) -> int: ...
+
+
+class _Expression:
+    """Holds a compiled expression.
+
+    Attributes:
+        text: the expression as it was written.
+        variables: the parts of a record that the expression names. A caller need not decode the others.
+    """
+
+    def __init__(self, text: str, field: str) -> None:
+        if not isinstance(text, str):
+            problem = f"{field} must be a string, not {type(text).__name__}"
+            raise InvalidArgumentError(problem, metadata={"field": field})
+        try:
+            tree, self.variables = parse(text)
+        except MistakeError as mistake:
+            raise _refusal(text, field, mistake) from None
+        self.text = text
+        self._evaluate = compile_tree(tree)
+
+    def __str__(self) -> str:
+        return self.text
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.text!r})"
+
+    def __reduce__(self) -> tuple[type, tuple[str]]:
+        return type(self), (self.text,)
+
+
+class Condition(_Expression):
+    """Selects records by their key, headers, topic, event time and JSON fields, in a subset of CEL.
+
+    ::
+
+        holdfast.Condition("headers.region == 'eu' && json.cents >= 10000").matches(record)
+
+    Args:
+        field: the name by which an error refers to the text.
+
+    Raises:
+        InvalidArgumentError: the text has a mistake. ``metadata["column"]`` says where, counted from 1.
+    """
+
+    def __init__(self, text: str, field: str = "where") -> None:
+        super().__init__(text, field)
+
+    def matches(self, record: _Record) -> bool:
+        """Tell whether the condition is true for a record. An error, such as a missing field, is no match."""
+        try:
+            return self.test(
+                Subject(record.topic, record.key, record.value, record.headers, record.timestamp_us)
+            )
+        except EvaluationError:
+            return False
+
+    def test(self, subject: Subject) -> bool:
+        """Tell whether the condition is true or false for a record.
+
+        Raises:
+            EvaluationError: the condition is neither, for example because a field is missing.
+        """
+        try:
+            result = self._evaluate(subject)
+        except RecursionError:
+            raise EvaluationError(_TOO_DEEP) from None
+        if type(result) is not bool:
+            raise EvaluationError(f"the condition gives {type_name(result)}, not true or false")
+        return result
+
+
+class KeyExpression(_Expression):
+    """Computes a new key from a record. Arguments and errors are those of ``Condition``."""
+
+    def __init__(self, text: str, field: str = "new_key") -> None:
+        super().__init__(text, field)
+
+    def key(self, subject: Subject) -> bytes:
+        """Return the new key: a string as UTF-8, or an integer as its decimal digits.
+
+        Raises:
+            EvaluationError: the expression gives neither.
+        """
+        try:
+            result = self._evaluate(subject)
+        except RecursionError:
+            raise EvaluationError(_TOO_DEEP) from None
+        if type(result) not in (str, int):
+            raise EvaluationError(f"the new key is {type_name(result)}, not a string or an integer")
+        return str(result).encode()
+
+
+def _refusal(text: str, field: str, mistake: MistakeError) -> InvalidArgumentError:
+    """Return the error for a mistake, with the text around it and a pointer below."""
+    at = mistake.at
+    line = text.translate(str.maketrans("\t\r\n", "   "))
+    before = ("..." if at > _CONTEXT else "") + plain(line[max(0, at - _CONTEXT) : at])
+    after = plain(line[at : at + _CONTEXT]) + ("..." if len(line) > at + _CONTEXT else "")
+    return InvalidArgumentError(
+        f"{field}, column {at + 1}: {mistake}\n    {before}{after}\n    {' ' * len(before)}^",
+        metadata={"field": field, "column": str(at + 1)},
+    )

@@ -1,0 +1,196 @@
+"""Implements CEL's operators and functions on Python values.
+
+Types are compared exactly, because Python takes ``True`` for the integer 1 and CEL does not.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from holdfast.plain_text import plain
+
+INT_MIN, INT_MAX = -(1 << 63), (1 << 63) - 1
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_INTEGER = re.compile(r"\s*([+-]?)0*(\d{1,19})\s*", re.ASCII)
+_DOUBLE = re.compile(
+    r"\s*[+-]?((\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?|inf|infinity|nan)\s*", re.ASCII | re.IGNORECASE
+)
+_RFC_3339 = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d)", re.ASCII)
+
+
+class EvaluationError(Exception):
+    """An expression has no result for a record. The message names the cause and quotes no record's data."""
+
+    def __str__(self) -> str:
+        # The message quotes the user's expression, and is written to logs.
+        return plain(super().__str__())
+
+
+class Timestamp(int):
+    """Holds a time as nanoseconds since the Unix epoch, as a type that is no number to CEL."""
+
+    __slots__ = ()
+
+
+_TYPE_NAMES: Mapping[type, str] = {
+    type(None): "null",
+    bool: "a boolean",
+    int: "an integer",
+    float: "a double",
+    str: "a string",
+    list: "a list",
+    dict: "a map",
+    Timestamp: "a timestamp",
+}
+_NUMBERS = frozenset((int, float))
+_ORDERED = frozenset((bool, int, float, str, Timestamp))
+
+
+def type_name(value: object) -> str:
+    """Return the name of a value's type, with its article."""
+    return _TYPE_NAMES[type(value)]
+
+
+def unsupported(what: str, *operands: object) -> EvaluationError:
+    """Return the error for an operator or a function that got the wrong types."""
+    return EvaluationError(f"{what} does not take {' and '.join(map(type_name, operands))}")
+
+
+def parse_timestamp(text: str) -> Timestamp | None:
+    """Return the time that a text in the form of RFC 3339 names, or None if it names none."""
+    found = _RFC_3339.fullmatch(text.upper())
+    if found is None:
+        return None
+    try:
+        seconds = (datetime.fromisoformat(found[1] + found[3]) - _EPOCH) // timedelta(seconds=1)
+    except ValueError:
+        return None
+    return Timestamp(seconds * 1_000_000_000 + int((found[2] or "").ljust(9, "0")))
+
+
+def equal(left: Any, right: Any) -> bool:
+    """Tell whether two values are equal. Values of unlike types are not, except integers and doubles."""
+    kind = type(left)
+    if kind is not type(right):
+        return kind in _NUMBERS and type(right) in _NUMBERS and left == right
+    if kind is list:
+        return len(left) == len(right) and all(map(equal, left, right))
+    if kind is dict:
+        return left.keys() == right.keys() and all(equal(left[name], right[name]) for name in left)
+    same: bool = left == right
+    return same
+
+
+def ordering(symbol: str, compare: Callable[[Any, Any], bool]) -> Callable[[Any, Any], bool]:
+    """Return an operator such as ``<`` that refuses unlike types."""
+
+    def ordered(left: Any, right: Any) -> bool:
+        kind, other = type(left), type(right)
+        if (kind is other and kind in _ORDERED) or (kind in _NUMBERS and other in _NUMBERS):
+            return compare(left, right)
+        raise unsupported(f"'{symbol}'", left, right)
+
+    return ordered
+
+
+def is_in(item: Any, container: Any) -> bool:
+    """Tell whether a list has an item, or a map has a key."""
+    if type(container) is list:
+        # Only a string equals a string, so Python's faster search gives CEL's answer.
+        return item in container if type(item) is str else any(equal(item, each) for each in container)
+    if type(container) is dict and type(item) in (str, int, float, bool):
+        return item in container
+    raise unsupported("'in'", item, container)
+
+
+def element(container: Any, at: Any, name: str) -> Any:
+    """Return a field of a map or an item of a list. ``name`` is the expression's text, for errors."""
+    if type(container) is dict and type(at) is str:
+        if at not in container:
+            raise EvaluationError(f"{name} is missing")
+        found = container[at]
+        if type(found) is bytes:
+            raise EvaluationError(f"{name} is not UTF-8")
+        return found
+    # A whole double counts as an index, because some JSON writers have no integers.
+    if type(container) is list and (type(at) is int or (type(at) is float and at.is_integer())):
+        if not 0 <= at < len(container):
+            raise EvaluationError(f"{name} is missing")
+        return container[int(at)]
+    raise EvaluationError(f"{name} is missing: {type_name(container)} is indexed with {type_name(at)}")
+
+
+def has_field(container: Any, name: str) -> bool:
+    """Tell whether a map has a field."""
+    if type(container) is not dict:
+        raise unsupported("has()", container)
+    return name in container
+
+
+def _size(value: Any) -> int:
+    if type(value) not in (str, list, dict):
+        raise unsupported("size()", value)
+    return len(value)
+
+
+def _to_int(value: Any) -> int:
+    kind = type(value)
+    if kind is Timestamp:
+        return int(value) // 1_000_000_000
+    if kind is str:
+        found = _INTEGER.fullmatch(value)
+        if found is None:
+            raise EvaluationError("int() got a string that is no integer of 64 bits")
+        value = int(found[1] + found[2])
+    elif kind not in (int, float, bool):
+        raise unsupported("int()", value)
+    if not INT_MIN <= value <= INT_MAX or (kind is float and value == INT_MIN):
+        raise EvaluationError("int() got a number that does not fit into 64 bits")
+    return int(value)
+
+
+def _to_double(value: Any) -> float:
+    if type(value) is str:
+        if _DOUBLE.fullmatch(value) is None:
+            raise EvaluationError("double() got a string that is no number")
+    elif type(value) not in _NUMBERS:
+        raise unsupported("double()", value)
+    try:
+        return float(value)
+    except OverflowError:
+        raise EvaluationError("double() got an integer that is too large") from None
+
+
+def _to_string(value: Any) -> str:
+    if type(value) not in (str, int):
+        raise unsupported("string()", value)
+    return str(value)
+
+
+def _of_strings(name: str, method: Callable[[str, str], bool]) -> Callable[[Any, Any], bool]:
+    def call(text: Any, part: Any) -> bool:
+        if type(text) is not str or type(part) is not str:
+            raise unsupported(f"{name}()", text, part)
+        return method(text, part)
+
+    return call
+
+
+#: These are called as ``size(x)``.
+FUNCTIONS: Mapping[str, Callable[[Any], Any]] = {
+    "size": _size,
+    "int": _to_int,
+    "double": _to_double,
+    "string": _to_string,
+}
+
+#: These are called as ``s.contains(t)``.
+METHODS: Mapping[str, Callable[[Any, Any], bool]] = {
+    "startsWith": _of_strings("startsWith", str.startswith),
+    "endsWith": _of_strings("endsWith", str.endswith),
+    "contains": _of_strings("contains", str.__contains__),
+}
