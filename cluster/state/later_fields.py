@@ -20,6 +20,8 @@ from holdfast.v1.records_pb2 import PRIORITY_NORMAL
 
 #: Groups that share their records fairly between tenants.
 TENANTS = Feature(3, "fair_by needs", "fair_by")
+#: Updates of a topic that leave some of its limits unchanged.
+PARTIAL_UPDATES = Feature(4, "partial updates need", "unchanged")
 
 #: The feature of each, by the full name of the field. Operations declare theirs in ``operations.py``.
 SINCE: Mapping[str, Feature] = {
@@ -27,6 +29,7 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.Op.principal": Feature(2, "principals need"),
     "holdfast.v1.TopicLimits.priority": Feature(3, "priorities need", "limits.priority", (PRIORITY_NORMAL,)),
     "holdfast.v1.TopicLimits.backlog": Feature(3, "backlog limits need", "limits.backlog"),
+    "holdfast.v1.UpdateTopicOp.unchanged": PARTIAL_UPDATES,
     "holdfast.v1.GroupDefinition.fair_by": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_rate": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_rate_seconds": TENANTS,

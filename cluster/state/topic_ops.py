@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from google.protobuf.field_mask_pb2 import FieldMask
+
 from holdfast.cluster.state import backlog_limits
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import TopicCreated, TopicDeleted, TopicUpdated
@@ -20,6 +22,16 @@ _SHORTEST_TTL_MS = 1_000
 _LONGEST_TTL_MS = 604_800_000
 #: A later release may know more: only these mean something at the levels that this one knows.
 _PRIORITIES = frozenset(range(records_pb2.PRIORITY_BULK + 1))
+
+#: The limits that an update can leave unchanged. The list is a rule of feature level 4, so it is written out.
+_CAN_STAY = (
+    "max_record_bytes",
+    "retention_ms",
+    "retention_bytes",
+    "idempotency_ttl_ms",
+    "priority",
+    "backlog",
+)
 
 
 def create_topic(context: EntryContext, op: log_pb2.CreateTopicOp) -> log_pb2.OpResult:
@@ -64,14 +76,20 @@ def define_topic(
 
 
 def update_topic(context: EntryContext, op: log_pb2.UpdateTopicOp) -> log_pb2.OpResult:
-    """Replace all limits of a topic.
+    """Replace the limits of a topic, except for those that are to stay unchanged.
 
     Raises:
         HoldfastError: refused, nothing was written.
     """
     old = _find(context.w, op.name)
-    _check_limits(op.limits, context.limits)
-    row = _row(old.id, old.name, old.partitions, op.limits, old.created_at_us)
+    limits = topics_pb2.TopicLimits()
+    limits.CopyFrom(op.limits)
+    for name in op.unchanged:
+        if name not in _CAN_STAY:
+            raise InvalidArgumentError(f"a topic has no limit {name[:64]!r}", metadata={"field": "unchanged"})
+    FieldMask(paths=op.unchanged).MergeMessage(topic_message(old).limits, limits, replace_repeated_field=True)
+    _check_limits(limits, context.limits)
+    row = _row(old.id, old.name, old.partitions, limits, old.created_at_us)
     topics.write(context.w, row)
     context.catalog.forget(row.id)
     context.emit(TopicUpdated(row.id, row.name))

@@ -148,12 +148,14 @@ class CreateTopicOp(_message.Message):
     def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., limits: _Optional[_Union[_topics_pb2.TopicLimits, _Mapping]] = ..., if_not_exists: _Optional[bool] = ...) -> None: ...
 
 class UpdateTopicOp(_message.Message):
-    __slots__ = ("name", "limits")
+    __slots__ = ("name", "limits", "unchanged")
     NAME_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
+    UNCHANGED_FIELD_NUMBER: _ClassVar[int]
     name: str
     limits: _topics_pb2.TopicLimits
-    def __init__(self, name: _Optional[str] = ..., limits: _Optional[_Union[_topics_pb2.TopicLimits, _Mapping]] = ...) -> None: ...
+    unchanged: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., limits: _Optional[_Union[_topics_pb2.TopicLimits, _Mapping]] = ..., unchanged: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DeleteTopicOp(_message.Message):
     __slots__ = ("name",)

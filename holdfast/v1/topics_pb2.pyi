@@ -122,14 +122,16 @@ class ListTopicsResponse(_message.Message):
     def __init__(self, topics: _Optional[_Iterable[_Union[Topic, _Mapping]]] = ...) -> None: ...
 
 class UpdateTopicRequest(_message.Message):
-    __slots__ = ("name", "limits", "partitions")
+    __slots__ = ("name", "limits", "partitions", "unchanged")
     NAME_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    UNCHANGED_FIELD_NUMBER: _ClassVar[int]
     name: str
     limits: TopicLimits
     partitions: int
-    def __init__(self, name: _Optional[str] = ..., limits: _Optional[_Union[TopicLimits, _Mapping]] = ..., partitions: _Optional[int] = ...) -> None: ...
+    unchanged: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., limits: _Optional[_Union[TopicLimits, _Mapping]] = ..., partitions: _Optional[int] = ..., unchanged: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DeleteTopicRequest(_message.Message):
     __slots__ = ("name",)

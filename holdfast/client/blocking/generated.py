@@ -97,6 +97,46 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.backup(place, full=full, report=report))
 
+    def change_topic(
+        self,
+        name: str,
+        *,
+        max_record_bytes: int | None = None,
+        retention_ms: int | None = None,
+        retention_bytes: int | None = None,
+        idempotency_ttl_ms: int | None = None,
+        backlog: Iterable[BacklogLimit] | None = None,
+        priority: str | None = None,
+        timeout: float | None = None,
+    ) -> TopicInfo:
+        """Change the settings of a topic that are named, and keep the others.
+
+        Args:
+            max_record_bytes: largest record; 0: the broker's default.
+            retention_ms: milliseconds after which records are trimmed; 0: never.
+            retention_bytes: size a partition is trimmed to; 0: no limit.
+            idempotency_ttl_ms: for so long a repeat of an idempotency key is known from now on,
+                those of earlier records as long as was said then; 0: no keys are taken.
+            backlog: how far groups may fall behind, for all groups; empty: no group has a limit.
+            priority: as ``create_topic``. Clients that are open keep to the old one.
+
+        Raises:
+            UnknownTopicError: there is none of this name.
+            InvalidArgumentError: over a limit of the cluster.
+        """
+        return self._inner.run(
+            self._client.change_topic(
+                name,
+                max_record_bytes=max_record_bytes,
+                retention_ms=retention_ms,
+                retention_bytes=retention_bytes,
+                idempotency_ttl_ms=idempotency_ttl_ms,
+                backlog=backlog,
+                priority=priority,
+                timeout=timeout,
+            )
+        )
+
     def check_access(
         self,
         identity: str = "",
@@ -676,24 +716,18 @@ class BlockingCalls:
         self,
         name: str,
         *,
-        max_record_bytes: int = 0,
-        retention_ms: int = 0,
-        retention_bytes: int = 0,
-        idempotency_ttl_ms: int = 0,
-        backlog: Iterable[BacklogLimit] = (),
-        priority: str = "normal",
+        max_record_bytes: int | None = None,
+        retention_ms: int | None = None,
+        retention_bytes: int | None = None,
+        idempotency_ttl_ms: int | None = None,
+        backlog: Iterable[BacklogLimit] | None = None,
+        priority: str | None = None,
         timeout: float | None = None,
     ) -> TopicInfo:
-        """Replace a topic's limits, all of them.
+        """Replace all settings of a topic: those that are not named go back to their defaults.
 
-        Args:
-            max_record_bytes: largest record; 0: the broker's default.
-            retention_ms: milliseconds after which records are trimmed; 0: never.
-            retention_bytes: size a partition is trimmed to; 0: no limit.
-            idempotency_ttl_ms: for so long a repeat of an idempotency key is known from now on,
-                those of earlier records as long as was said then; 0: no keys are taken.
-            backlog: how far groups may fall behind; empty: as far as they do.
-            priority: as ``create_topic``. Clients that are open keep to the old one.
+        A warning is logged when that clears a setting. Prefer ``change_topic``, which takes the same
+        arguments and keeps what is not named.
 
         Raises:
             UnknownTopicError: there is none of this name.

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 
 import grpc
+from google.protobuf.field_mask_pb2 import FieldMask
 
 from holdfast.client.model.backlog import from_backlogs, from_limits
 from holdfast.client.model.times import from_us
@@ -71,6 +73,16 @@ class Admin:
         self, name: str, limits: topics_pb2.TopicLimits, timeout: float | None
     ) -> TopicInfo:
         request = topics_pb2.UpdateTopicRequest(name=name, limits=limits)
+        return _topic(await self._connection.call(UPDATE_TOPIC, request, timeout))
+
+    async def change_topic(
+        self, name: str, limits: topics_pb2.TopicLimits, unchanged: Sequence[str], timeout: float | None
+    ) -> TopicInfo:
+        """Set the limits of a topic, except for the fields in ``unchanged``."""
+        request = topics_pb2.UpdateTopicRequest(name=name, limits=limits, unchanged=unchanged)
+        # Below feature level 4 brokers replace all limits, so the present values are sent along.
+        present = await self._connection.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=name), timeout)
+        FieldMask(paths=unchanged).MergeMessage(present.limits, request.limits, replace_repeated_field=True)
         return _topic(await self._connection.call(UPDATE_TOPIC, request, timeout))
 
     async def delete_topic(self, name: str, timeout: float | None) -> None:

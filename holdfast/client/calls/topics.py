@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import logging
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from holdfast.client.calls.topic_requests import Admin
@@ -13,6 +14,18 @@ from holdfast.client.model.types import ClusterInfo, PartitionDigest, TopicInfo
 from holdfast.errors import HoldfastError
 from holdfast.priorities import Priority, parse_priority
 from holdfast.v1 import topics_pb2
+
+logger = logging.getLogger(__name__)
+
+#: The settings of a topic with their defaults, in the order in which the calls take them.
+_DEFAULTS: dict[str, Any] = {
+    "max_record_bytes": 0,
+    "retention_ms": 0,
+    "retention_bytes": 0,
+    "idempotency_ttl_ms": 0,
+    "backlog": (),
+    "priority": "normal",
+}
 
 
 class TopicCalls:
@@ -84,19 +97,19 @@ class TopicCalls:
         """
         return await self._administrator.topics(timeout)
 
-    async def update_topic(
+    async def change_topic(
         self,
         name: str,
         *,
-        max_record_bytes: int = 0,
-        retention_ms: int = 0,
-        retention_bytes: int = 0,
-        idempotency_ttl_ms: int = 0,
-        backlog: Iterable[BacklogLimit] = (),
-        priority: str = "normal",
+        max_record_bytes: int | None = None,
+        retention_ms: int | None = None,
+        retention_bytes: int | None = None,
+        idempotency_ttl_ms: int | None = None,
+        backlog: Iterable[BacklogLimit] | None = None,
+        priority: str | None = None,
         timeout: float | None = None,
     ) -> TopicInfo:
-        """Replace a topic's limits, all of them.
+        """Change the settings of a topic that are named, and keep the others.
 
         Args:
             max_record_bytes: largest record; 0: the broker's default.
@@ -104,18 +117,57 @@ class TopicCalls:
             retention_bytes: size a partition is trimmed to; 0: no limit.
             idempotency_ttl_ms: for so long a repeat of an idempotency key is known from now on,
                 those of earlier records as long as was said then; 0: no keys are taken.
-            backlog: how far groups may fall behind; empty: as far as they do.
+            backlog: how far groups may fall behind, for all groups; empty: no group has a limit.
             priority: as ``create_topic``. Clients that are open keep to the old one.
 
         Raises:
             UnknownTopicError: there is none of this name.
             InvalidArgumentError: over a limit of the cluster.
         """
-        limits = _limits(
-            max_record_bytes, retention_ms, retention_bytes, idempotency_ttl_ms, backlog, priority
-        )
+        given = (max_record_bytes, retention_ms, retention_bytes, idempotency_ttl_ms, backlog, priority)
+        limits, unnamed = _named_limits(given)
+        updated = await self._administrator.change_topic(name, limits, unnamed, timeout)
+        self._forget(name)
+        return updated
+
+    async def update_topic(
+        self,
+        name: str,
+        *,
+        max_record_bytes: int | None = None,
+        retention_ms: int | None = None,
+        retention_bytes: int | None = None,
+        idempotency_ttl_ms: int | None = None,
+        backlog: Iterable[BacklogLimit] | None = None,
+        priority: str | None = None,
+        timeout: float | None = None,
+    ) -> TopicInfo:
+        """Replace all settings of a topic: those that are not named go back to their defaults.
+
+        A warning is logged when that clears a setting. Prefer ``change_topic``, which takes the same
+        arguments and keeps what is not named.
+
+        Raises:
+            UnknownTopicError: there is none of this name.
+            InvalidArgumentError: over a limit of the cluster.
+        """
+        given = (max_record_bytes, retention_ms, retention_bytes, idempotency_ttl_ms, backlog, priority)
+        limits, unnamed = _named_limits(given)
+        before = await self._administrator.topic(name, timeout)
         updated = await self._administrator.update_topic(name, limits, timeout)
         self._forget(name)
+        cleared = [
+            f"{setting}={getattr(before, setting)!r}"
+            for setting in unnamed
+            if getattr(before, setting) != getattr(updated, setting)
+        ]
+        if cleared:
+            logger.warning(
+                "update_topic(%r) cleared %s, because it resets every setting that is not named; "
+                "change_topic keeps them",
+                name,
+                ", ".join(cleared),
+            )
         return updated
 
     async def delete_topic(self, name: str, *, timeout: float | None = None) -> None:
@@ -153,6 +205,12 @@ class TopicCalls:
             DeadlineExceededError: the index was not reached in time.
         """
         return await self._administrator.digest(topic, min_applied_index, timeout)
+
+
+def _named_limits(values: Sequence[object]) -> tuple[topics_pb2.TopicLimits, list[str]]:
+    """Return the limits with defaults in place of None, and the names of the settings that were None."""
+    named = {name: value for name, value in zip(_DEFAULTS, values, strict=True) if value is not None}
+    return _limits(**(_DEFAULTS | named)), [name for name in _DEFAULTS if name not in named]
 
 
 def _limits(

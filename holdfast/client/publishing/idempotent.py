@@ -453,7 +453,7 @@ class KeyedProducer:
         if not found.limits.idempotency_ttl_ms:
             raise FailedPreconditionError(
                 f"topic {queue.topic!r} takes no idempotency keys; give it a window first: "
-                f"update_topic({queue.topic!r}, idempotency_ttl_ms=...)",
+                f"change_topic({queue.topic!r}, idempotency_ttl_ms=...)",
                 metadata={"field": "idempotency_key", "topic": queue.topic},
             )
         queue.window = found.limits.idempotency_ttl_ms / 1000

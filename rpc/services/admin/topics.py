@@ -12,6 +12,7 @@ import logging
 
 import grpc
 
+from holdfast.cluster.state.later_fields import PARTIAL_UPDATES
 from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.results import topic_message
 from holdfast.errors import FailedPreconditionError, NoLeaderError, OverloadedError
@@ -136,6 +137,8 @@ class TopicsService:
         op = log_pb2.Op()
         op.update_topic.name = request.name
         op.update_topic.limits.CopyFrom(request.limits)
+        if self._level is not None and self._level.present >= PARTIAL_UPDATES.level:
+            op.update_topic.unchanged.extend(request.unchanged)
         event = AuditEvent("update topic", f"topic:{request.name}", request)
         result, _ = await self._auditor.submit(event, op, timeout)
         return result.topic

@@ -142,6 +142,7 @@ def test_what_a_client_can_do() -> None:
         "transaction",
         "transfer_leadership",
         "update_topic",
+        "change_topic",
         "upgrade_cluster",
     }
     assert methods - {"start", "drain"} <= {

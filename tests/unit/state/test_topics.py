@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.events import TopicCreated, TopicDeleted, TopicUpdated
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.retention import plan_trims
 from holdfast.storage import groups, journal, partitions, producers, topics
 from holdfast.storage.port import Table
+from holdfast.v1 import log_pb2
 
 from .replica_kit import Replica, append, commit, create, delete, trim, update
 
@@ -146,3 +148,15 @@ def test_events() -> None:
     replica.do(update("t"))
     replica.do(delete("t"))
     assert seen == [TopicCreated(topic_id, "t", 2), TopicUpdated(topic_id, "t"), TopicDeleted(topic_id, "t")]
+
+
+def test_an_update_keeps_the_stored_value_of_what_is_to_stay_unchanged() -> None:
+    def change(*unchanged: str) -> bytes:
+        limits = {"retention_ms": 1, "retention_bytes": 2, "max_record_bytes": 3}
+        return encode_op(log_pb2.Op(update_topic={"name": "t", "limits": limits, "unchanged": unchanged}))
+
+    replica = Replica()
+    replica.do(create("t", 1, retention_ms=5))
+    limits = replica.do(change("retention_ms", "max_record_bytes")).topic.limits
+    assert (limits.retention_ms, limits.retention_bytes, limits.max_record_bytes) == (5, 2, 0)
+    assert replica.refused(change("colour"))[0] == "INVALID_ARGUMENT"
