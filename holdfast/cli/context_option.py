@@ -8,6 +8,7 @@ import typer
 from typer.main import get_command
 
 from holdfast.cli.options import CONTEXT
+from holdfast.cli.repeated_options import given_twice
 
 
 def with_context(app: typer.Typer) -> Any:
@@ -53,5 +54,7 @@ def _option() -> Any:
 def _remember(name: str) -> str:
     # It may stand before the command or behind it.
     if name:
+        if CONTEXT.get() not in (None, name):
+            raise given_twice(CONTEXT.get(), name)
         CONTEXT.set(name)
     return name

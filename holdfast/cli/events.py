@@ -20,6 +20,7 @@ class Event:
         timestamp_us: None: stamped when it is published.
         partition: None: by key.
         line: where it was read, from 1.
+        exported_partitions: the number of partitions of the topic that it was exported from; 0: not known.
     """
 
     value: bytes
@@ -29,6 +30,7 @@ class Event:
     headers: tuple[tuple[str, bytes], ...] = ()
     partition: int | None = None
     line: int = field(default=0, compare=False)
+    exported_partitions: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,6 +44,7 @@ def from_export(
                 ),
                 partition=int(row["partition"]),
                 line=number,
+                exported_partitions=int(row.get("partitions", 0)),
             )
         except (KeyError, TypeError, ValueError, AttributeError):
             raise InvalidArgumentError(
@@ -69,9 +70,11 @@ async def export_records(
 ) -> int:
     """Write all records that the request names, and return how many there are."""
     count = 0
+    # Every line has the number, so that any part of an export can be imported.
+    about = {"partitions": (await bus.topic(request.topic)).partitions}
     async with aclosing(replay(bus, request)) as records:
         async for record in records:
-            write((to_json(as_row(record)) + "\n").encode())
+            write((to_json(as_row(record) | about) + "\n").encode())
             count += 1
     return count
 

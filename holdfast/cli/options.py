@@ -33,6 +33,13 @@ class Rank(StrEnum):
     BULK = "bulk"
 
 
+class PartitionBy(StrEnum):
+    """Says where `holdfast import` takes a record's partition from."""
+
+    EXPORT = "export"
+    KEY = "key"
+
+
 PriorityOption = Annotated[
     Rank | None,
     typer.Option(

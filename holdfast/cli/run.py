@@ -18,6 +18,7 @@ from typer.exceptions import TyperException
 from holdfast.cli.app import app
 from holdfast.cli.context_option import with_context
 from holdfast.cli.output import note
+from holdfast.cli.repeated_options import refuse_repeats
 from holdfast.errors import HoldfastError, InternalError
 
 FAILED, USAGE, INTERRUPTED = 1, 2, 130
@@ -27,10 +28,10 @@ def run(arguments: Sequence[str]) -> int:
     """Run one command and return its exit code."""
     as_json = "--json" in arguments
     try:
+        tree = with_context(app)
+        refuse_repeats(tree)
         # What options leave behind is this command's alone.
-        result = copy_context().run(
-            with_context(app), args=list(arguments), prog_name="holdfast", standalone_mode=False
-        )
+        result = copy_context().run(tree, args=list(arguments), prog_name="holdfast", standalone_mode=False)
         sys.stdout.flush()
         return result if isinstance(result, int) else 0
     except typer.Exit as stop:

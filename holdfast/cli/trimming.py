@@ -13,7 +13,7 @@ async def lost_by(bus: holdfast.Client, name: str, changes: dict[str, int], time
     """Describe the records that a topic would lose by new limits; empty: none.
 
     Args:
-        changes: the new limits, by the names that ``Client.update_topic`` has for them.
+        changes: the new limits, by the names that ``Client.change_topic`` has for them.
     """
     topic = await bus.topic(name, timeout=timeout)
     retention_ms, size = changes.get("retention_ms", 0), changes.get("retention_bytes", 0)

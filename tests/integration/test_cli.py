@@ -198,7 +198,7 @@ def test_a_topic_is_exported_and_imported_as_it_was(holdfast: Holdfast, endpoint
     last = _lines(holdfast("replay", "old", "--last", "2", "--json"))
     assert (len(last), last[0]["value"]) == (2, "1 lamp")
     assert len(_lines(holdfast("replay", "old", "--last", "1", "--partition", "2", "--json"))) == 1
-    assert "partitions 0 to 0, not" in holdfast("import", "small", "--file", "old.ndjson.gz", status=1).stderr
+    assert "placed by their keys" in holdfast("import", "small", "--file", "old.ndjson.gz").stderr
     assert "there already" in holdfast("export", "old", "--file", "old.ndjson.gz", status=1).stderr
 
 

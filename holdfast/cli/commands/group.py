@@ -317,7 +317,12 @@ async def _update(
         raise FailedPreconditionError(
             f"group {name!r} was never defined; define it: holdfast group create {name} --topic TOPIC"
         )
-    return await bus.put_group(name, change(group.definition), timeout=timeout)
+    old, new = group.definition, change(group.definition)
+    updated = await bus.put_group(name, new, timeout=timeout)
+    dropped = sorted({*old.topics, *old.patterns} - {*new.topics, *new.patterns})
+    if dropped:
+        note(f"{name} no longer reads {', '.join(dropped)}: --topic and --pattern replace the whole list")
+    return updated
 
 
 def _fields(

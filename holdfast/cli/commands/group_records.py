@@ -12,18 +12,20 @@ from holdfast.cli.output import note, say
 from holdfast.cli.times import parse_position
 
 Name = Annotated[str, typer.Argument(metavar="GROUP")]
-Topic = Annotated[str, typer.Option("--topic", "-t", metavar="TOPIC", help="Of the topics it reads.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", metavar=FLAG, help="Do not ask.")]
 _TIMEOUT = 10.0
 
 
 def seek(
     name: Name,
-    topic: Topic,
     to: Annotated[
         str,
         typer.Option("--to", metavar="POSITION", help="earliest, latest, an offset, a time or how long ago."),
     ],
+    topics: Annotated[
+        list[str] | None,
+        typer.Option("--topic", "-t", metavar="TOPIC", help="May be repeated. Without it: all its topics."),
+    ] = None,
     partitions: Annotated[
         list[int] | None, typer.Option("--partition", min=0, help="Only this one; may be repeated.")
     ] = None,
@@ -32,9 +34,15 @@ def seek(
     timeout: Timeout = _TIMEOUT,
     as_json: Json = False,
 ) -> None:
-    """Have a group go on elsewhere in a topic; what it settled behind that place is handed out again."""
+    """Move a group to another position; records that it settled after that position are delivered again."""
     at = parse_position(to, "--to")
-    where = f"in partition {', '.join(map(str, partitions))} of {topic}" if partitions else f"in {topic}"
+    named = list(dict.fromkeys(topics or ()))
+    for topic in named:
+        check_given(topic, "--topic", "all topics of the group")
+    if not named and (partitions or at.kind == "offset"):
+        raise typer.BadParameter("an offset or a partition belongs to a topic: give --topic.")
+    where = ", ".join(named) or "all its topics"
+    where = f"in partition {', '.join(map(str, partitions))} of {where}" if partitions else f"in {where}"
     confirm(
         yes,
         f"this moves group {name} to {to} {where}",
@@ -42,14 +50,13 @@ def seek(
         "nothing was moved",
     )
     from holdfast.cli.group_output import show
-    from holdfast.cli.reading import to_place
+    from holdfast.cli.seeking import seek_topics
     from holdfast.cli.session import with_client
 
-    group = with_client(
-        endpoints,
-        lambda bus: bus.seek_group(name, topic, to_place(at), partitions=partitions or (), timeout=timeout),
+    show(
+        with_client(endpoints, lambda bus: seek_topics(bus, name, named, at, partitions or (), timeout)),
+        as_json,
     )
-    show(group, as_json)
 
 
 def retries(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -55,17 +55,28 @@ def set_quota(
     from holdfast.cli.session import with_client
     from holdfast.client.calls.quotas import Quota
 
-    with_client(
-        endpoints,
-        lambda bus: bus.set_quota(
+    async def replace(bus: Any) -> None:
+        before = [
+            old for old in await bus.quotas(timeout=timeout) if (old.identity, old.topic) == (identity, topic)
+        ]
+        await bus.set_quota(
             identity,
             topic,
             bytes_per_second=most,
             requests_per_second=requests,
             streams=streams,
             timeout=timeout,
-        ),
-    )
+        )
+        for old in before:
+            for option, was, now in (
+                ("--bytes", old.bytes_per_second, most),
+                ("--requests", old.requests_per_second, requests),
+                ("--streams", old.streams, streams),
+            ):
+                if was and not now:
+                    note(f"removed the limit {option} {was}: `quota set` replaces the whole quota")
+
+    with_client(endpoints, replace)
     if as_json:
         print_json(asdict(Quota(identity, topic, most, requests, streams)))
     else:

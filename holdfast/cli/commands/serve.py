@@ -8,6 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from holdfast.cli.options import FLAG, Json, parse_size
+from holdfast.cli.repeated_options import given_twice
 
 
 def serve(
@@ -59,7 +60,7 @@ def serve(
 ) -> None:
     """Run a broker in the foreground; without options a single node.
 
-    Settings come from the file, then HOLDFAST_* variables, then these options.
+    Settings come from the file, then HOLDFAST_* variables, then --set, then the other options.
     With --json the log is JSON, one object a line. Ctrl-C or SIGTERM stops it.
     """
     overrides: dict[str, Any] = {}
@@ -67,7 +68,8 @@ def serve(
         name, equals, value = assignment.partition("=")
         if not equals:
             raise typer.BadParameter(f"{assignment!r} is not name=value.", param_hint="'--set'")
-        overrides[name.strip()] = value
+        if overrides.setdefault(name.strip(), value) != value:
+            raise given_twice(overrides[name.strip()], value, f"--set {name.strip()}")
     named = {
         "data_dir": data_dir,
         "listen": listen,

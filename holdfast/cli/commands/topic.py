@@ -210,18 +210,12 @@ def _some(groups: list[str]) -> str:
 
 
 async def _update(bus: Any, name: str, changes: dict[str, Any], timeout: float) -> Any:
-    # An update replaces all limits on the wire; what is not named is sent as it stands.
-    topic = await bus.topic(name, timeout=timeout)
-    limits = (
-        "max_record_bytes",
-        "retention_ms",
-        "retention_bytes",
-        "idempotency_ttl_ms",
-        "backlog",
-        "priority",
-    )
-    kept = {limit: getattr(topic, limit) for limit in limits}
-    return await bus.update_topic(name, timeout=timeout, **(kept | changes))
+    before = await bus.topic(name, timeout=timeout)
+    topic = await bus.change_topic(name, timeout=timeout, **changes)
+    dropped = sorted({limit.group for limit in before.backlog} - {limit.group for limit in topic.backlog})
+    if dropped:
+        note(f"removed the backlog limit of {_some(dropped)}: --backlog replaces the whole list")
+    return topic
 
 
 def _limits(

@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from holdfast.cli.commands.publish import Patience, Skip
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, PartitionBy
 
 
 def export_topic(
@@ -70,11 +70,18 @@ def export_topic(
 
 
 def import_topic(
-    topic: Annotated[
-        str, typer.Argument(metavar="TOPIC", help="With as many partitions as the exported one.")
-    ],
+    topic: Annotated[str, typer.Argument(metavar="TOPIC")],
     file: Annotated[
         Path | None, typer.Option("--file", "-f", metavar="FILE", help="Of `export`; else standard input.")
+    ] = None,
+    partition_by: Annotated[
+        PartitionBy | None,
+        typer.Option(
+            "--partition-by",
+            help="Keep the exported partitions, or place records by key. Without it: by key if the topic "
+            "has another number of partitions than the exported one.",
+            show_default=False,
+        ),
     ] = None,
     skip: Skip = 0,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
@@ -87,18 +94,24 @@ def import_topic(
     """
     from contextlib import ExitStack
 
-    from holdfast.cli.exports import from_export
-    from holdfast.cli.publishing import Wishes, publish_all
+    from holdfast.cli.importing import placed_events
+    from holdfast.cli.publishing import Published, Wishes, publish_all
     from holdfast.cli.session import with_connection
     from holdfast.cli.sources import sized, standard_input
+    from holdfast.client.transport.connection import Connection
+    from holdfast.client.transport.endpoint import GET_TOPIC
+    from holdfast.v1.topics_pb2 import GetTopicRequest
 
     if file is None and sys.stdin.isatty():
         raise typer.BadParameter("nothing to import: give --file FILE, or pipe an export in.")
     with ExitStack() as stack:
         stream = standard_input() if file is None else stack.enter_context(file.open("rb"))
         source = sized(stream, "standard input" if file is None else str(file))
-        source.events = from_export(stream, source.name, source.advance)
-        published = with_connection(
-            endpoints, lambda found: publish_all(found, topic, source, Wishes(timeout, skip))
-        )
+
+        async def publish(connection: Connection) -> Published:
+            found = await connection.call(GET_TOPIC, GetTopicRequest(name=topic, to_publish=True), timeout)
+            source.events = placed_events(stream, source, topic, found.partitions, partition_by)
+            return await publish_all(connection, topic, source, Wishes(timeout, skip))
+
+        published = with_connection(endpoints, publish)
     published.show(as_json=as_json)

@@ -76,3 +76,11 @@ def test_what_is_still_open_is_named(
     assert not caplog.records
     process._check_open(make(auth={"required": True}))
     assert "nobody can show who it is" in caplog.records[0].getMessage()
+
+
+def test_a_setting_with_two_values_is_refused(
+    started: list[Settings], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["serve", "--set", "auth.admins=ann", "--set", "auth.admins=bob"]) == 2
+    assert "'--set auth.admins': it takes one value, but 'ann' and 'bob' are given" in capsys.readouterr().err
+    assert not started

@@ -1,0 +1,157 @@
+"""Calls and commands that change several things say what they remove, and leave the rest alone."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from collections import defaultdict
+
+import pytest
+
+import holdfast
+from holdfast import BacklogLimit, GroupDefinition
+from holdfast.cli.run import run
+from holdfast.errors import FailedPreconditionError
+from tests.integration.conftest import environment
+
+SETTINGS = {
+    "max_record_bytes": 4 << 20,
+    "retention_ms": 86_400_000,
+    "retention_bytes": 1 << 30,
+    "idempotency_ttl_ms": 60_000,
+    "backlog": (BacklogLimit("slow", max_records=1000),),
+    "priority": "critical",
+}
+DEFAULTS = dict.fromkeys(SETTINGS, 0) | {"backlog": (), "priority": "normal"}
+KEYS = [str(number) for number in range(20)]
+
+
+@pytest.fixture(scope="module")
+def bus(endpoint):
+    with holdfast.connect_sync(endpoint) as client:
+        yield client
+
+
+@pytest.fixture
+def command(endpoint, tmp_path, monkeypatch, capsys):
+    """Return a function that runs a command line in this process, and returns its standard error."""
+    monkeypatch.chdir(tmp_path)
+    for name, value in environment(endpoint).items():
+        monkeypatch.setenv(name, value)
+
+    def call(line, status=0):
+        code = run(line.split())
+        said = capsys.readouterr().err
+        assert code == status, said
+        return said
+
+    return call
+
+
+def settings_of(topic):
+    return {name: getattr(topic, name) for name in SETTINGS}
+
+
+@pytest.mark.parametrize("name", SETTINGS)
+def test_change_topic_changes_only_what_is_named(bus, name):
+    bus.create_topic(name, **SETTINGS)
+    assert settings_of(bus.change_topic(name, **{name: DEFAULTS[name]})) == SETTINGS | {name: DEFAULTS[name]}
+    assert settings_of(bus.change_topic(name, **{name: SETTINGS[name]})) == SETTINGS
+
+
+async def test_changes_at_the_same_time_do_not_undo_each_other(endpoint):
+    async with holdfast.connect(endpoint) as client:
+        await client.create_topic("raced", priority="bulk")
+        await asyncio.gather(*[client.change_topic("raced", **{name: SETTINGS[name]}) for name in SETTINGS])
+        assert settings_of(await client.topic("raced")) == SETTINGS
+
+
+def test_update_topic_warns_only_of_what_it_clears_unasked(bus, caplog):
+    bus.create_topic("replaced", retention_ms=5000, retention_bytes=7000, priority="critical")
+    with caplog.at_level(logging.WARNING, "holdfast"):
+        assert settings_of(bus.update_topic("replaced", retention_bytes=0)) == DEFAULTS
+        bus.update_topic("replaced", retention_bytes=1)
+    (warning,) = caplog.messages
+    assert "cleared retention_ms=5000, priority='critical', because" in warning
+
+
+def test_the_error_about_idempotency_keys_recommends_change_topic(bus):
+    bus.create_topic("keyless")
+    with pytest.raises(FailedPreconditionError, match=r"change_topic\('keyless', idempotency_ttl_ms="):
+        bus.publish("keyless", b"x", idempotency_key="k")
+
+
+def test_commands_that_replace_a_list_say_what_they_drop(bus, command):
+    command("topic create listed --backlog a=10 --backlog b=10")
+    assert "removed the backlog limit of group a" in command("topic update listed --backlog b=20")
+    assert command("topic update listed --retention 1d") == ""
+    bus.create_topic("other")
+    command("group create lister --topic listed --topic other")
+    assert "no longer reads other" in command("group update lister --topic listed")
+    command("quota set ann --requests 10 --streams 2")
+    assert "removed the limit --requests 10" in command("quota set ann --streams 3")
+
+
+def test_a_seek_moves_every_named_topic_or_the_whole_group(bus, command):
+    topics = ("a", "b", "eu.c")
+    for topic in topics:
+        bus.create_topic(topic)
+        bus.publish_many(topic, [b"x"] * (1 if topic == "b" else 2))
+    bus.create_group("g", GroupDefinition(topics=["a", "b"], patterns=["eu.*"]))
+
+    def floors():
+        return [partition.floor for partition in bus.group("g").partitions]
+
+    command("group seek g --to latest --yes")
+    assert floors() == [2, 1, 2]
+    command("group seek g --topic a --topic typo --to earliest --yes", status=1)
+    assert "give --topic" in command("group seek g --to 0 --yes", status=2)
+    assert floors() == [2, 1, 2]
+    command("group seek g --topic a --topic b --to earliest --yes")
+    assert floors() == [0, 0, 2]
+    assert "moved in a; still to move: b" in command("group seek g -t a -t b --to 2 --yes", status=1)
+
+
+@pytest.fixture
+def export(bus, command, tmp_path, request):
+    """Export three partitions to `new`, and to `old` as release 0.3 did; return a prefix for topics."""
+    topic = request.node.name.replace("[", "-").replace("]", "")
+    bus.create_topic(topic, partitions=3)
+    for value in (b"1", b"2"):
+        bus.publish_many(topic, [value] * len(KEYS), KEYS)
+    command(f"publish {topic} keyless --partition 2")
+    command(f"export {topic} --file new")
+    rows = [json.loads(line) for line in (tmp_path / "new").read_text().splitlines()]
+    assert {row.pop("partitions") for row in rows} == {3}
+    (tmp_path / "old").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    return topic
+
+
+@pytest.mark.parametrize("partitions", [1, 2, 6])
+def test_an_import_into_another_number_of_partitions_keeps_each_key_together(
+    bus, command, export, partitions
+):
+    for topic, options in (
+        (f"{export}.new", "--file new"),
+        (f"{export}.old", "--file old --partition-by key"),
+    ):
+        bus.create_topic(topic, partitions=partitions)
+        said = command(f"import {topic} {options}")
+        assert ("placed by their keys" in said) == (options == "--file new")
+        bus.publish_many(topic, [b"3"] * len(KEYS), KEYS)
+        values = defaultdict(list)
+        for record in bus.replay(topic, linearizable=True):
+            values[record.key, record.partition].append(record.value)
+        assert values.pop((None, 2 % partitions)) == [b"keyless"]
+        assert list(values.values()) == [[b"1", b"2", b"3"]] * len(KEYS)
+
+
+def test_an_import_that_keeps_partitions_never_stops_halfway_or_splits_keys_silently(bus, command, export):
+    bus.create_topic("narrow", partitions=2)
+    for options in ("--file old", "--file new --partition-by export"):
+        assert "add --partition-by key" in command(f"import narrow {options}", status=1)
+    assert list(bus.replay("narrow", linearizable=True)) == []
+    bus.create_topic("wide", partitions=6)
+    assert command("import wide --file old").count("later records of its key go to another partition") == 1
+    assert command(f"import {export} --file old") == command(f"import {export} --file new") == ""
