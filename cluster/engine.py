@@ -217,6 +217,14 @@ class Engine:
         """What an entry would be stamped with now, if this node leads; from any thread."""
         return self._requests.log_clock.now_us()
 
+    def last_stamp_us(self) -> int:
+        """Return the stamp of the newest entry that this node has made or applied; from any thread."""
+        return self._requests.log_clock.last_us
+
+    def rewind_clock(self) -> None:
+        """Stamp the next entry with the wall time, even if the log is ahead of it; from any thread."""
+        self._requests.log_clock.rewind()
+
     def repair(
         self,
         damage: DamagedRowError,

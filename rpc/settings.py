@@ -48,6 +48,7 @@ MAX_QUOTA_BYTES = 32 << 40
 _MAY_BE_ZERO = frozenset(
     {
         "upgrade.wait_ms",
+        "maintenance.clock_jump_wait_ms",
         "maintenance.scrub_mib_per_s",
         "delivery.settle_delay_ms",
         "delivery.commit_delay_ms",
@@ -164,6 +165,8 @@ class Maintenance(Section, frozen=True):
     interval_ms: int = 10_000
     #: Idle time after which a producer's idempotence state is deleted, in milliseconds: a week.
     producer_idle_ms: int = 7 * 24 * 3600 * 1000
+    #: Time for which retention ignores that the clock has jumped ahead by 5 minutes or more, in milliseconds.
+    clock_jump_wait_ms: int = 900_000
     #: Speed at which each broker checks its own data for damage, in MiB a second; 0: no checks.
     scrub_mib_per_s: int = 4
 

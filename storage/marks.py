@@ -85,6 +85,22 @@ def expire(w: Writer, now_us: int, limit: int) -> list[int]:
     return [topic_id for _, topic_id, _ in doomed]
 
 
+def topic_of(key: bytes) -> int:
+    """Return the topic id of the mark with this key in ``Table.MARKS``."""
+    topic_id: int = _KEY.unpack(key)[0]
+    return topic_id
+
+
+def shorten(w: Writer, key: bytes, expires_us: int) -> bool:
+    """Make the mark with this key in ``Table.MARKS`` expire no later than then; tell whether it changed."""
+    value = w.get(Table.MARKS, key)
+    if value is None or _EXPIRY.unpack_from(value)[0] <= expires_us:
+        return False
+    topic_id, digest = _KEY.unpack(key)
+    _put(w, topic_id, digest, expires_us, _EXPIRY.pack(expires_us) + value[_EXPIRY.size :])
+    return True
+
+
 def count(r: Reader) -> int:
     """Marks of all topics, and transactions."""
     return r.count(Table.MARKS)

@@ -221,6 +221,43 @@ def index_scan(r: Reader, topic_id: int, partition: int, from_offset: int) -> It
         yield _decode(topic_id, partition, base, value)
 
 
+def rewind(w: Writer, key: bytes, now_us: int) -> bool:
+    """Let the append times of the partition with this key go on from ``now_us``, if they are ahead of it.
+
+    Its batches keep their times; ``appended_by`` puts them in order again.
+
+    Returns:
+        Whether the partition changed.
+    """
+    topic_id, partition = _PARTITION.unpack(key)
+    state = read_state(w, topic_id, partition)
+    if state is None or state.last_append_us <= now_us:
+        return False
+    _write_state(w, topic_id, partition, msgspec.structs.replace(state, last_append_us=now_us))
+    return True
+
+
+def appended_by(r: Reader, state: PartitionState, row: IndexRow) -> int:
+    """Return a batch's append time; for one from before a ``rewind``, a time by which it was appended.
+
+    Such a batch is stamped later than the partition's last one. It counts as appended with the first batch
+    behind it that is not.
+    """
+    found_us = state.last_append_us
+    if row.append_time_us <= found_us:
+        return row.append_time_us
+    low, high = row.next_offset, state.next_offset
+    while low < high:
+        later = index_at(r, row.topic_id, row.partition, (low + high) // 2)
+        if later is None:
+            raise _hole(row.topic_id, row.partition, (low + high) // 2)
+        if later.append_time_us <= state.last_append_us:
+            found_us, high = later.append_time_us, later.base_offset
+        else:
+            low = later.next_offset
+    return found_us
+
+
 def offset_at_time(
     r: Reader, topic_id: int, partition: int, time_us: int, basis: Literal["record", "append"]
 ) -> int:
@@ -242,7 +279,8 @@ def offset_at_time(
         row = index_at(r, topic_id, partition, (low + high) // 2)
         if row is None:
             raise _hole(topic_id, partition, (low + high) // 2)
-        if (row.append_time_us if by_append else row.running_max_timestamp_us) >= time_us:
+        at_us = appended_by(r, state, row) if by_append else row.running_max_timestamp_us
+        if at_us >= time_us:
             high = row.base_offset
         else:
             low = row.next_offset

@@ -72,6 +72,18 @@ def write(w: Writer, topic_id: int, partition: int, producer_id: int, row: Produ
     w.put(Table.PRODUCERS, _KEY.pack(topic_id, partition, producer_id), head + packed)
 
 
+def rewind(w: Writer, key: bytes, now_us: int) -> bool:
+    """Count the producer with this key as idle since ``now_us`` at the latest; tell whether it changed."""
+    if key == _EXPIRY_CURSOR:
+        return False
+    topic_id, partition, producer_id = _KEY.unpack(key)
+    row = read(w, topic_id, partition, producer_id)
+    if row is None or row.last_time_us <= now_us:
+        return False
+    write(w, topic_id, partition, producer_id, msgspec.structs.replace(row, last_time_us=now_us))
+    return True
+
+
 def count(r: Reader) -> int:
     """How many rows there are."""
     return r.count(Table.PRODUCERS) - (r.get(Table.PRODUCERS, _EXPIRY_CURSOR) is not None)

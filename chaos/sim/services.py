@@ -78,6 +78,12 @@ class _Asked:
     def stamp_us(self) -> int:
         return self._engine.stamp_us()
 
+    def last_stamp_us(self) -> int:
+        return self._engine.last_stamp_us()
+
+    def rewind_clock(self) -> None:
+        self._engine.rewind_clock()
+
     def status(self) -> EngineStatus:
         return self._engine.status()
 

@@ -59,6 +59,7 @@ class Applying(RaftState):
         clock = self.clock.monotonic
         began = before = clock()
         until = began + self.settings.apply_time
+        newest = None
         while index < last and budget > 0 and before <= until:
             index += 1
             try:
@@ -70,6 +71,7 @@ class Applying(RaftState):
             results: list[log_pb2.OpResult] = []
             if command.kind == COMMAND:
                 budget -= len(command.data)
+                newest = command.data
                 applied = self.machine.apply(self.store.writer(), index, command.data)
                 results = applied.results
                 self.applied_ops += len(results)
@@ -89,6 +91,8 @@ class Applying(RaftState):
             self.entry_apply_s = after - before
             before = after
             self.host.applied(index, term or 0, results)
+        if newest is not None:
+            self.host.caught_up(newest)
         self.apply_s += before - began
         self.roster.check_removal(index)
         return False

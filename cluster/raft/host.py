@@ -43,6 +43,9 @@ class Host(Protocol):
 
     def applied(self, index: int, term: int, results: list[log_pb2.OpResult]) -> None: ...
 
+    def caught_up(self, entry: bytes) -> None:
+        """Take note of the last command that a turn has applied."""
+
     def leadership_changed(self, leading: bool, now: float) -> None: ...
 
     def link_lost(self, node_id: str) -> None: ...

@@ -7,6 +7,9 @@ from holdfast.cluster.ports import Clock
 #: Of a second, while wall time is behind; in millionths. Slower, so that wall time catches up.
 _SLOWER_US = 900_000
 
+#: Clocks that differ by so many microseconds are not merely imprecise: one of them is wrong.
+LARGE_JUMP_US = 300_000_000
+
 
 class LogClock:
     """Wall time, as long as that is ahead of what entries have been stamped with.
@@ -14,7 +17,7 @@ class LogClock:
     Otherwise it goes on from there by the monotonic clock, slower, until wall time has caught up: it
     never goes back, whoever leads and however clocks are set, and never stands still. Due times are
     so long after an entry's stamp, and are compared with this: standing still, it would put off every
-    retry until wall time is there.
+    retry until wall time is there. Only an operator sets it back, with ``rewind``.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -22,6 +25,16 @@ class LogClock:
         #: The last stamp, in microseconds, and when it was noted. Replaced as a whole: other threads
         #: read it.
         self._last = (0, 0.0)
+        self._rewinds = False
+
+    @property
+    def last_us(self) -> int:
+        """Return the newest stamp that this node made or met; 0: none. From any thread."""
+        return self._last[0]
+
+    def rewind(self) -> None:
+        """Make the next stamp the wall time, unless another leader stamps first; from any thread."""
+        self._rewinds = True
 
     def now_us(self) -> int:
         """Microseconds since the Unix epoch; from any thread."""
@@ -34,11 +47,15 @@ class LogClock:
 
     def stamp(self, wall_us: int, now: float) -> int:
         """The time of an entry that is made now; what comes later is no earlier."""
-        stamp = self.read(wall_us, now)
+        if self._rewinds:
+            self._rewinds, stamp = False, wall_us
+        else:
+            stamp = self.read(wall_us, now)
         self._last = (stamp, now)
         return stamp
 
     def met(self, stamp_us: int, now: float) -> None:
-        """An entry of another leader has this stamp."""
-        if stamp_us > self.read(0, now):
+        """Go on from the stamp of the newest entry of another leader, who may have rewound the clock."""
+        self._rewinds = False
+        if stamp_us != self._last[0]:
             self._last = (stamp_us, now)

@@ -6,6 +6,9 @@ whether anything was done. None outlives its deadline.
 
 from __future__ import annotations
 
+import logging
+from contextlib import suppress
+from datetime import timedelta
 from typing import TYPE_CHECKING
 
 from holdfast.cluster import events
@@ -34,6 +37,8 @@ from holdfast.v1 import log_pb2, peer_pb2
 
 if TYPE_CHECKING:
     from holdfast.cluster.raft.core import RaftCore
+
+logger = logging.getLogger(__name__)
 
 #: While a leader hands over, it looks this often whether it still does, seconds.
 _LOOK_AGAIN = 0.005
@@ -66,6 +71,7 @@ class Requests:
         self._uncommitted_bytes = 0
         self.log_clock = LogClock(clock)
         self._wall_offset: int | None = None
+        self._leading = False
         self._next_sweep = 0.0
         self._answers = Answers(self.queue, emit)
         self._forwarding = Forwarding(settings, self.queue, self._answers, self.queue_clock)
@@ -78,6 +84,7 @@ class Requests:
 
     def attach(self, core: RaftCore) -> None:
         self._core = core
+        self._meet_last_entry(self._clock.monotonic())
         self._answers.attach(core)
         self._forwarding.attach(core)
         self._read_requests.attach(core)
@@ -190,13 +197,34 @@ class Requests:
         the length of the turn, and retries would come that much too early.
         """
         now, wall = self._clock.monotonic(), self._clock.wall_us()
-        offset = wall - int(now * 1_000_000)
-        if self._wall_offset is not None and self._emit is not None:
-            jump = offset - self._wall_offset
-            if abs(jump) >= self._settings.clock_jump_us:
-                self._emit(events.ClockJumped(jump))
-        self._wall_offset = offset
+        self._report_jump(wall, now)
         return self.log_clock.stamp(wall, now)
+
+    def _report_jump(self, wall_us: int, now: float) -> None:
+        """Report that the wall clock has moved against the monotonic clock since the last entry."""
+        offset = wall_us - int(now * 1_000_000)
+        jump = 0 if self._wall_offset is None else offset - self._wall_offset
+        self._wall_offset = offset
+        if abs(jump) < self._settings.clock_jump_us:
+            return
+        logger.warning(
+            "the wall clock of this broker has jumped %s by %s",
+            "ahead" if jump > 0 else "back",
+            timedelta(seconds=round(abs(jump) / 1_000_000)),
+            extra={"jump_s": jump / 1_000_000},
+        )
+        if self._emit is not None:
+            self._emit(events.ClockJumped(jump))
+
+    def _meet_last_entry(self, now: float) -> None:
+        for command in self._core.journal.last_commands(32):
+            self._meet(command.data, now)
+            break
+
+    def _meet(self, entry: bytes, now: float) -> None:
+        # An entry without a readable stamp is answered with an error by the state machine.
+        with suppress(StorageError):
+            self.log_clock.met(entry_time_us(entry), now)
 
     def _settle_uncommitted(self, commit: int) -> None:
         pending = self._uncommitted
@@ -274,6 +302,7 @@ class Requests:
         self._read_requests.round_answered()
 
     def leadership_changed(self, leading: bool, now: float) -> None:
+        self._leading = leading
         self._uncommitted.clear()
         self._uncommitted_bytes = 0
         self.reads.start_over()
@@ -284,9 +313,14 @@ class Requests:
         # Time never goes back along the log, whoever stamps it. Were the newest entries damaged, and this
         # clock behind them, it could by so much; append times do not, for each partition keeps its own
         # maximum.
-        for command in self._core.journal.last_commands(32):
-            self.log_clock.met(entry_time_us(command.data), now)
-            break
+        self._meet_last_entry(now)
+
+    def caught_up(self, entry: bytes) -> None:
+        if not self._leading:
+            # Followers measure ages on the log's clock too.
+            now = self._clock.monotonic()
+            self._report_jump(self._clock.wall_us(), now)
+            self._meet(entry, now)
 
     def link_lost(self, node_id: str) -> None:
         self._forwarding.link_lost(node_id)

@@ -18,6 +18,7 @@ from holdfast.cluster.state.offsets import commit_offsets
 from holdfast.cluster.state.quotas import change_quota
 from holdfast.cluster.state.reshape import reshape
 from holdfast.cluster.state.restore import restore
+from holdfast.cluster.state.rewind import rewind_clock
 from holdfast.cluster.state.seek import seek_group
 from holdfast.cluster.state.settle import settle
 from holdfast.cluster.state.sweep import sweep
@@ -93,6 +94,9 @@ OPERATIONS: Mapping[str, Operation] = {
     "trim": Operation(trim, touches=Touches.PARTITIONS | Touches.PRODUCERS),
     "expire_producers": Operation(expire_producers, touches=Touches.PRODUCERS),
     "expire_marks": Operation(expire_marks),
+    "rewind_clock": Operation(
+        rewind_clock, Feature(4, "rewinding the clock needs"), Touches.PARTITIONS | Touches.PRODUCERS
+    ),
     "commit_offsets": Operation(commit_offsets),
     "put_group": Operation(put_group),
     "reshape": Operation(reshape),

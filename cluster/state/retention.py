@@ -25,6 +25,7 @@ def plan_trims(
     r: Reader,
     now_us: int,
     *,
+    log_us: int = 0,
     after: tuple[int, int] = (0, 0),
     max_ops: int = MAX_OPS,
     limits: StateLimits | None = None,
@@ -34,7 +35,8 @@ def plan_trims(
     Looks at every partition: some 20 ms for 10,000, so not on an event loop.
 
     Args:
-        now_us: microseconds since the Unix epoch, of the leader's clock.
+        now_us: microseconds since the Unix epoch, of the leader's wall clock.
+        log_us: the time along the log, which may be ahead of it.
         after: (topic id, partition) to begin after, going round; pass the last
             one of the plan before, so that each gets its turn.
         max_ops: at most so many.
@@ -52,7 +54,7 @@ def plan_trims(
             before = max(state.next_offset, 1)
         else:
             before = max(
-                _before_by_time(r, topic, partition, state, now_us),
+                _before_by_time(r, topic, partition, state, now_us, max(log_us, now_us)),
                 _before_by_size(r, topic, partition, state, step),
             )
         if topic is None or before > state.start_offset:
@@ -80,7 +82,7 @@ def plan_mark_expiry(
 ) -> list[log_pb2.Op]:
     """ExpireMarksOps for the marks whose time is over, as many as it takes; at most ``max_ops``.
 
-    By the leader's clock; the operations themselves go by stamped time, which is no earlier.
+    ``now_us`` is the time along the log, by which the operations themselves go.
     """
     step = (limits or StateLimits()).step_rows
     expired = sum(1 for _ in islice(marks.expired(r, now_us), step * max_ops))
@@ -88,15 +90,25 @@ def plan_mark_expiry(
     return [op] * -(-expired // step)
 
 
-def _before_by_time(r: Reader, topic: TopicRow, partition: int, state: PartitionState, now_us: int) -> int:
-    """Up to where batches were appended longer ago than the topic keeps them."""
+def _before_by_time(
+    r: Reader, topic: TopicRow, partition: int, state: PartitionState, wall_us: int, log_us: int
+) -> int:
+    """Return up to where batches were appended longer ago than the topic keeps them.
+
+    An age is measured on the clock that stamped the batch. A stamp ahead of the wall clock comes from the
+    log clock, after some leader's clock was ahead. By that clock the batches from before would be too old.
+    """
     if not topic.retention_ms or state.start_offset == state.next_offset:
         return 0
-    keep_since = now_us - topic.retention_ms * 1000
-    if state.last_append_us < keep_since:
+    keep_us = topic.retention_ms * 1000
+    if state.last_append_us < wall_us - keep_us:
         return state.next_offset
     first = partitions.index_at(r, topic.id, partition, state.start_offset)
-    if first is None or first.append_time_us >= keep_since:
+    if first is None:
+        return 0
+    first_us = partitions.appended_by(r, state, first)
+    keep_since = (log_us if first_us > wall_us else wall_us) - keep_us
+    if first_us >= keep_since:
         return 0
     return partitions.offset_at_time(r, topic.id, partition, keep_since, "append")
 

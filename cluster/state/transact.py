@@ -33,7 +33,7 @@ from holdfast.v1 import log_pb2
 
 #: How long an answer may be kept, in milliseconds: a second to a day.
 _SHORTEST_KEEP_MS = 1_000
-_LONGEST_KEEP_MS = 86_400_000
+LONGEST_KEEP_MS = 86_400_000
 
 _Append = tuple[log_pb2.AppendOp, Checked]
 
@@ -71,8 +71,8 @@ def _check_bounds(context: EntryContext, op: log_pb2.TransactOp, blob_length: in
     limits = context.limits
     if not op.appends and not op.consume:
         raise _invalid("appends", "of a transaction are none, and it consumes nothing")
-    if not _SHORTEST_KEEP_MS <= op.keep_ms <= _LONGEST_KEEP_MS:
-        raise _invalid("keep_ms", f"is {op.keep_ms}: {_SHORTEST_KEEP_MS} to {_LONGEST_KEEP_MS} are allowed")
+    if not _SHORTEST_KEEP_MS <= op.keep_ms <= LONGEST_KEEP_MS:
+        raise _invalid("keep_ms", f"is {op.keep_ms}: {_SHORTEST_KEEP_MS} to {LONGEST_KEEP_MS} are allowed")
     if blob_length > limits.max_transaction_bytes:
         raise _too_large("bytes", blob_length, limits.max_transaction_bytes)
     batches = sum(len(append.batches) for append in op.appends)

@@ -150,3 +150,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Broker {{ $labels.instance }} has nearly as many files open as it may'
+
+      - alert: HoldfastClockJumped
+        expr: increase(holdfast_clock_jumps_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'The wall clock of broker {{ $labels.instance }} has jumped'
+          description: 'Its log says by how much. After a jump ahead, retention waits for maintenance.clock_jump_wait_ms.'
+
+      - alert: HoldfastLogClockAhead
+        expr: holdfast_clock_ahead_seconds > 300
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'New records are stamped {{ $value | humanizeDuration }} ahead of the clock of broker {{ $labels.instance }}'
+          description: 'Check the clocks of all brokers, then run: holdfast cluster rewind-clock'

@@ -76,6 +76,9 @@ class LocalEngine:
     ) -> None:
         raise damage  # of a store in memory: a fault of ours
 
+    def last_stamp_us(self) -> int:
+        return self.stamp_us()
+
     def stamp_us(self) -> int:
         return self._broker.times.wall_us()
 

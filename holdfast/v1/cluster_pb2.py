@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19holdfast/v1/cluster.proto\x12\x0bholdfast.v1\"7\n\x10GetStatusRequest\x12\x0f\n\x07wait_ms\x18\x01 \x01(\r\x12\x12\n\nafter_term\x18\x02 \x01(\x04\"\xc4\x04\n\rClusterStatus\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x0f\n\x07version\x18\x03 \x01(\t\x12\x1f\n\x04role\x18\x04 \x01(\x0e\x32\x11.holdfast.v1.Role\x12\x11\n\tleader_id\x18\x05 \x01(\t\x12\x16\n\x0eleader_address\x18\x06 \x01(\t\x12\x0c\n\x04term\x18\x07 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x08 \x01(\x04\x12\x15\n\rapplied_index\x18\t \x01(\x04\x12\x17\n\x0f\x66irst_log_index\x18\n \x01(\x04\x12\x16\n\x0elast_log_index\x18\x0b \x01(\x04\x12$\n\x07members\x18\x0c \x03(\x0b\x32\x13.holdfast.v1.Member\x12\x16\n\x0euptime_seconds\x18\r \x01(\x01\x12\x12\n\ndata_bytes\x18\x0e \x01(\x04\x12\x13\n\x0bquota_bytes\x18\x0f \x01(\x04\x12\x18\n\x10\x61\x63\x63\x65pting_writes\x18\x10 \x01(\x08\x12\x0f\n\x07joining\x18\x11 \x01(\x08\x12\r\n\x05level\x18\x12 \x01(\r\x12\x15\n\rhighest_level\x18\x13 \x01(\r\x12\x31\n\x0elevel_blockers\x18\x14 \x03(\x0b\x32\x19.holdfast.v1.LevelBlocker\x12\x19\n\x11level_rises_at_us\x18\x15 \x01(\x03\x12\x1b\n\x13\x63onfiguration_index\x18\x16 \x01(\x04\x12\x0f\n\x07history\x18\x17 \x01(\x0c\x12\x11\n\tdirectory\x18\x18 \x01(\x0c\"/\n\x0cLevelBlocker\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\"\xa7\x01\n\x06Member\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x16\n\x0e\x63lient_address\x18\x02 \x01(\t\x12\x14\n\x0cpeer_address\x18\x03 \x01(\t\x12\x11\n\tconnected\x18\x04 \x01(\x08\x12\x13\n\x0bmatch_index\x18\x05 \x01(\x04\x12\x13\n\x0blag_entries\x18\x06 \x01(\x04\x12\x0f\n\x07learner\x18\x07 \x01(\x08\x12\x10\n\x08replaces\x18\x08 \x01(\t\"<\n\x11\x41\x64\x64\x42rokersRequest\x12\'\n\x07\x62rokers\x18\x01 \x03(\x0b\x32\x16.holdfast.v1.NewBroker\"\\\n\tNewBroker\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x16\n\x0e\x63lient_address\x18\x02 \x01(\t\x12\x14\n\x0cpeer_address\x18\x03 \x01(\t\x12\x10\n\x08replaces\x18\x04 \x01(\t\"&\n\x13RemoveBrokerRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\",\n\x19TransferLeadershipRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\"$\n\x11RaiseLevelRequest\x12\x0f\n\x07without\x18\x01 \x03(\t\"m\n\x15\x43hangeClusterResponse\x12\x1b\n\x13\x63onfiguration_index\x18\x01 \x01(\x04\x12\x11\n\tleader_id\x18\x02 \x01(\t\x12$\n\x07members\x18\x03 \x03(\x0b\x32\x13.holdfast.v1.Member\"<\n\x10GetDigestRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x19\n\x11min_applied_index\x18\x02 \x01(\x04\"m\n\x11GetDigestResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x15\n\rapplied_index\x18\x02 \x01(\x04\x12\x30\n\npartitions\x18\x03 \x03(\x0b\x32\x1c.holdfast.v1.PartitionDigest\"\x84\x01\n\x0fPartitionDigest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x14\n\x0cstart_offset\x18\x03 \x01(\x03\x12\x12\n\nend_offset\x18\x04 \x01(\x03\x12\x0e\n\x06\x64igest\x18\x05 \x01(\x0c\x12\x15\n\rdigest_before\x18\x06 \x01(\x0c\"Z\n\rBackupRequest\x12\x13\n\x0b\x61\x66ter_index\x18\x01 \x01(\x04\x12$\n\x06\x63opied\x18\x02 \x03(\x0b\x32\x14.holdfast.v1.LogMark\x12\x0e\n\x06tables\x18\x03 \x01(\x08\"(\n\x07LogMark\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0e\n\x06\x63rc32c\x18\x02 \x01(\x07\"\x9d\x01\n\nBackupPart\x12)\n\x05\x62\x65gin\x18\x01 \x01(\x0b\x32\x18.holdfast.v1.BackupBeginH\x00\x12#\n\x03log\x18\x02 \x01(\x0b\x32\x14.holdfast.v1.LogRowsH\x00\x12\x10\n\x06tables\x18\x03 \x01(\x0cH\x00\x12%\n\x03\x65nd\x18\x04 \x01(\x0b\x32\x16.holdfast.v1.BackupEndH\x00\x42\x06\n\x04part\"c\n\x0b\x42\x61\x63kupBegin\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x0f\n\x07version\x18\x03 \x01(\t\x12\x0f\n\x07history\x18\x04 \x01(\x0c\x12\r\n\x05index\x18\x05 \x01(\x04\",\n\x07LogRows\x12!\n\x04rows\x18\x01 \x03(\x0b\x32\x13.holdfast.v1.LogRow\"5\n\x06LogRow\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03row\x18\x02 \x01(\x0c\x12\x0f\n\x07time_us\x18\x03 \x01(\x03\"\x8c\x01\n\tBackupEnd\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0f\n\x07time_us\x18\x03 \x01(\x03\x12\x0e\n\x06tables\x18\x04 \x01(\x08\x12\x0f\n\x07\x66ollows\x18\x05 \x01(\x08\x12\x30\n\npartitions\x18\x06 \x03(\x0b\x32\x1c.holdfast.v1.PartitionDigest*T\n\x04Role\x12\x14\n\x10ROLE_UNSPECIFIED\x10\x00\x12\x11\n\rROLE_FOLLOWER\x10\x01\x12\x12\n\x0eROLE_CANDIDATE\x10\x02\x12\x0f\n\x0bROLE_LEADER\x10\x03\x32\xba\x04\n\x07\x43luster\x12\x46\n\tGetStatus\x12\x1d.holdfast.v1.GetStatusRequest\x1a\x1a.holdfast.v1.ClusterStatus\x12J\n\tGetDigest\x12\x1d.holdfast.v1.GetDigestRequest\x1a\x1e.holdfast.v1.GetDigestResponse\x12?\n\x06\x42\x61\x63kup\x12\x1a.holdfast.v1.BackupRequest\x1a\x17.holdfast.v1.BackupPart0\x01\x12P\n\nAddBrokers\x12\x1e.holdfast.v1.AddBrokersRequest\x1a\".holdfast.v1.ChangeClusterResponse\x12T\n\x0cRemoveBroker\x12 .holdfast.v1.RemoveBrokerRequest\x1a\".holdfast.v1.ChangeClusterResponse\x12`\n\x12TransferLeadership\x12&.holdfast.v1.TransferLeadershipRequest\x1a\".holdfast.v1.ChangeClusterResponse\x12P\n\nRaiseLevel\x12\x1e.holdfast.v1.RaiseLevelRequest\x1a\".holdfast.v1.ChangeClusterResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19holdfast/v1/cluster.proto\x12\x0bholdfast.v1\"7\n\x10GetStatusRequest\x12\x0f\n\x07wait_ms\x18\x01 \x01(\r\x12\x12\n\nafter_term\x18\x02 \x01(\x04\"\xc4\x04\n\rClusterStatus\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x0f\n\x07version\x18\x03 \x01(\t\x12\x1f\n\x04role\x18\x04 \x01(\x0e\x32\x11.holdfast.v1.Role\x12\x11\n\tleader_id\x18\x05 \x01(\t\x12\x16\n\x0eleader_address\x18\x06 \x01(\t\x12\x0c\n\x04term\x18\x07 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x08 \x01(\x04\x12\x15\n\rapplied_index\x18\t \x01(\x04\x12\x17\n\x0f\x66irst_log_index\x18\n \x01(\x04\x12\x16\n\x0elast_log_index\x18\x0b \x01(\x04\x12$\n\x07members\x18\x0c \x03(\x0b\x32\x13.holdfast.v1.Member\x12\x16\n\x0euptime_seconds\x18\r \x01(\x01\x12\x12\n\ndata_bytes\x18\x0e \x01(\x04\x12\x13\n\x0bquota_bytes\x18\x0f \x01(\x04\x12\x18\n\x10\x61\x63\x63\x65pting_writes\x18\x10 \x01(\x08\x12\x0f\n\x07joining\x18\x11 \x01(\x08\x12\r\n\x05level\x18\x12 \x01(\r\x12\x15\n\rhighest_level\x18\x13 \x01(\r\x12\x31\n\x0elevel_blockers\x18\x14 \x03(\x0b\x32\x19.holdfast.v1.LevelBlocker\x12\x19\n\x11level_rises_at_us\x18\x15 \x01(\x03\x12\x1b\n\x13\x63onfiguration_index\x18\x16 \x01(\x04\x12\x0f\n\x07history\x18\x17 \x01(\x0c\x12\x11\n\tdirectory\x18\x18 \x01(\x0c\"/\n\x0cLevelBlocker\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\"\xa7\x01\n\x06Member\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x16\n\x0e\x63lient_address\x18\x02 \x01(\t\x12\x14\n\x0cpeer_address\x18\x03 \x01(\t\x12\x11\n\tconnected\x18\x04 \x01(\x08\x12\x13\n\x0bmatch_index\x18\x05 \x01(\x04\x12\x13\n\x0blag_entries\x18\x06 \x01(\x04\x12\x0f\n\x07learner\x18\x07 \x01(\x08\x12\x10\n\x08replaces\x18\x08 \x01(\t\"<\n\x11\x41\x64\x64\x42rokersRequest\x12\'\n\x07\x62rokers\x18\x01 \x03(\x0b\x32\x16.holdfast.v1.NewBroker\"\\\n\tNewBroker\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x16\n\x0e\x63lient_address\x18\x02 \x01(\t\x12\x14\n\x0cpeer_address\x18\x03 \x01(\t\x12\x10\n\x08replaces\x18\x04 \x01(\t\"&\n\x13RemoveBrokerRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\",\n\x19TransferLeadershipRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\"$\n\x11RaiseLevelRequest\x12\x0f\n\x07without\x18\x01 \x03(\t\"$\n\x12RewindClockRequest\x12\x0e\n\x06now_us\x18\x01 \x01(\x03\"m\n\x15\x43hangeClusterResponse\x12\x1b\n\x13\x63onfiguration_index\x18\x01 \x01(\x04\x12\x11\n\tleader_id\x18\x02 \x01(\t\x12$\n\x07members\x18\x03 \x03(\x0b\x32\x13.holdfast.v1.Member\"<\n\x10GetDigestRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x19\n\x11min_applied_index\x18\x02 \x01(\x04\"m\n\x11GetDigestResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x15\n\rapplied_index\x18\x02 \x01(\x04\x12\x30\n\npartitions\x18\x03 \x03(\x0b\x32\x1c.holdfast.v1.PartitionDigest\"\x84\x01\n\x0fPartitionDigest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x14\n\x0cstart_offset\x18\x03 \x01(\x03\x12\x12\n\nend_offset\x18\x04 \x01(\x03\x12\x0e\n\x06\x64igest\x18\x05 \x01(\x0c\x12\x15\n\rdigest_before\x18\x06 \x01(\x0c\"Z\n\rBackupRequest\x12\x13\n\x0b\x61\x66ter_index\x18\x01 \x01(\x04\x12$\n\x06\x63opied\x18\x02 \x03(\x0b\x32\x14.holdfast.v1.LogMark\x12\x0e\n\x06tables\x18\x03 \x01(\x08\"(\n\x07LogMark\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0e\n\x06\x63rc32c\x18\x02 \x01(\x07\"\x9d\x01\n\nBackupPart\x12)\n\x05\x62\x65gin\x18\x01 \x01(\x0b\x32\x18.holdfast.v1.BackupBeginH\x00\x12#\n\x03log\x18\x02 \x01(\x0b\x32\x14.holdfast.v1.LogRowsH\x00\x12\x10\n\x06tables\x18\x03 \x01(\x0cH\x00\x12%\n\x03\x65nd\x18\x04 \x01(\x0b\x32\x16.holdfast.v1.BackupEndH\x00\x42\x06\n\x04part\"c\n\x0b\x42\x61\x63kupBegin\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x0f\n\x07version\x18\x03 \x01(\t\x12\x0f\n\x07history\x18\x04 \x01(\x0c\x12\r\n\x05index\x18\x05 \x01(\x04\",\n\x07LogRows\x12!\n\x04rows\x18\x01 \x03(\x0b\x32\x13.holdfast.v1.LogRow\"5\n\x06LogRow\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0b\n\x03row\x18\x02 \x01(\x0c\x12\x0f\n\x07time_us\x18\x03 \x01(\x03\"\x8c\x01\n\tBackupEnd\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0f\n\x07time_us\x18\x03 \x01(\x03\x12\x0e\n\x06tables\x18\x04 \x01(\x08\x12\x0f\n\x07\x66ollows\x18\x05 \x01(\x08\x12\x30\n\npartitions\x18\x06 \x03(\x0b\x32\x1c.holdfast.v1.PartitionDigest*T\n\x04Role\x12\x14\n\x10ROLE_UNSPECIFIED\x10\x00\x12\x11\n\rROLE_FOLLOWER\x10\x01\x12\x12\n\x0eROLE_CANDIDATE\x10\x02\x12\x0f\n\x0bROLE_LEADER\x10\x03\x32\x8e\x05\n\x07\x43luster\x12\x46\n\tGetStatus\x12\x1d.holdfast.v1.GetStatusRequest\x1a\x1a.holdfast.v1.ClusterStatus\x12J\n\tGetDigest\x12\x1d.holdfast.v1.GetDigestRequest\x1a\x1e.holdfast.v1.GetDigestResponse\x12?\n\x06\x42\x61\x63kup\x12\x1a.holdfast.v1.BackupRequest\x1a\x17.holdfast.v1.BackupPart0\x01\x12P\n\nAddBrokers\x12\x1e.holdfast.v1.AddBrokersRequest\x1a\".holdfast.v1.ChangeClusterResponse\x12T\n\x0cRemoveBroker\x12 .holdfast.v1.RemoveBrokerRequest\x1a\".holdfast.v1.ChangeClusterResponse\x12`\n\x12TransferLeadership\x12&.holdfast.v1.TransferLeadershipRequest\x1a\".holdfast.v1.ChangeClusterResponse\x12P\n\nRaiseLevel\x12\x1e.holdfast.v1.RaiseLevelRequest\x1a\".holdfast.v1.ChangeClusterResponse\x12R\n\x0bRewindClock\x12\x1f.holdfast.v1.RewindClockRequest\x1a\".holdfast.v1.ChangeClusterResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,8 +32,8 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'holdfast.v1.cluster_pb2', _
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013holdfast.v1P\001Z\026holdfast/v1;holdfastv1'
-  _globals['_ROLE']._serialized_start=2239
-  _globals['_ROLE']._serialized_end=2323
+  _globals['_ROLE']._serialized_start=2277
+  _globals['_ROLE']._serialized_end=2361
   _globals['_GETSTATUSREQUEST']._serialized_start=42
   _globals['_GETSTATUSREQUEST']._serialized_end=97
   _globals['_CLUSTERSTATUS']._serialized_start=100
@@ -52,28 +52,30 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_end=1141
   _globals['_RAISELEVELREQUEST']._serialized_start=1143
   _globals['_RAISELEVELREQUEST']._serialized_end=1179
-  _globals['_CHANGECLUSTERRESPONSE']._serialized_start=1181
-  _globals['_CHANGECLUSTERRESPONSE']._serialized_end=1290
-  _globals['_GETDIGESTREQUEST']._serialized_start=1292
-  _globals['_GETDIGESTREQUEST']._serialized_end=1352
-  _globals['_GETDIGESTRESPONSE']._serialized_start=1354
-  _globals['_GETDIGESTRESPONSE']._serialized_end=1463
-  _globals['_PARTITIONDIGEST']._serialized_start=1466
-  _globals['_PARTITIONDIGEST']._serialized_end=1598
-  _globals['_BACKUPREQUEST']._serialized_start=1600
-  _globals['_BACKUPREQUEST']._serialized_end=1690
-  _globals['_LOGMARK']._serialized_start=1692
-  _globals['_LOGMARK']._serialized_end=1732
-  _globals['_BACKUPPART']._serialized_start=1735
-  _globals['_BACKUPPART']._serialized_end=1892
-  _globals['_BACKUPBEGIN']._serialized_start=1894
-  _globals['_BACKUPBEGIN']._serialized_end=1993
-  _globals['_LOGROWS']._serialized_start=1995
-  _globals['_LOGROWS']._serialized_end=2039
-  _globals['_LOGROW']._serialized_start=2041
-  _globals['_LOGROW']._serialized_end=2094
-  _globals['_BACKUPEND']._serialized_start=2097
-  _globals['_BACKUPEND']._serialized_end=2237
-  _globals['_CLUSTER']._serialized_start=2326
-  _globals['_CLUSTER']._serialized_end=2896
+  _globals['_REWINDCLOCKREQUEST']._serialized_start=1181
+  _globals['_REWINDCLOCKREQUEST']._serialized_end=1217
+  _globals['_CHANGECLUSTERRESPONSE']._serialized_start=1219
+  _globals['_CHANGECLUSTERRESPONSE']._serialized_end=1328
+  _globals['_GETDIGESTREQUEST']._serialized_start=1330
+  _globals['_GETDIGESTREQUEST']._serialized_end=1390
+  _globals['_GETDIGESTRESPONSE']._serialized_start=1392
+  _globals['_GETDIGESTRESPONSE']._serialized_end=1501
+  _globals['_PARTITIONDIGEST']._serialized_start=1504
+  _globals['_PARTITIONDIGEST']._serialized_end=1636
+  _globals['_BACKUPREQUEST']._serialized_start=1638
+  _globals['_BACKUPREQUEST']._serialized_end=1728
+  _globals['_LOGMARK']._serialized_start=1730
+  _globals['_LOGMARK']._serialized_end=1770
+  _globals['_BACKUPPART']._serialized_start=1773
+  _globals['_BACKUPPART']._serialized_end=1930
+  _globals['_BACKUPBEGIN']._serialized_start=1932
+  _globals['_BACKUPBEGIN']._serialized_end=2031
+  _globals['_LOGROWS']._serialized_start=2033
+  _globals['_LOGROWS']._serialized_end=2077
+  _globals['_LOGROW']._serialized_start=2079
+  _globals['_LOGROW']._serialized_end=2132
+  _globals['_BACKUPEND']._serialized_start=2135
+  _globals['_BACKUPEND']._serialized_end=2275
+  _globals['_CLUSTER']._serialized_start=2364
+  _globals['_CLUSTER']._serialized_end=3018
 # @@protoc_insertion_point(module_scope)

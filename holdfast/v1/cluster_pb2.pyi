@@ -142,6 +142,12 @@ class RaiseLevelRequest(_message.Message):
     without: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, without: _Optional[_Iterable[str]] = ...) -> None: ...
 
+class RewindClockRequest(_message.Message):
+    __slots__ = ("now_us",)
+    NOW_US_FIELD_NUMBER: _ClassVar[int]
+    now_us: int
+    def __init__(self, now_us: _Optional[int] = ...) -> None: ...
+
 class ChangeClusterResponse(_message.Message):
     __slots__ = ("configuration_index", "leader_id", "members")
     CONFIGURATION_INDEX_FIELD_NUMBER: _ClassVar[int]

@@ -69,6 +69,11 @@ class ClusterStub:
                 request_serializer=holdfast_dot_v1_dot_cluster__pb2.RaiseLevelRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.FromString,
                 _registered_method=True)
+        self.RewindClock = channel.unary_unary(
+                '/holdfast.v1.Cluster/RewindClock',
+                request_serializer=holdfast_dot_v1_dot_cluster__pb2.RewindClockRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.FromString,
+                _registered_method=True)
 
 
 class ClusterServicer:
@@ -126,6 +131,14 @@ class ClusterServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RewindClock(self, request, context):
+        """Sets the log's clock back to the leader's wall clock, after some leader's clock was ahead. New records
+        are stamped with the present time again. It can be repeated.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ClusterServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -162,6 +175,11 @@ def add_ClusterServicer_to_server(servicer, server):
             'RaiseLevel': grpc.unary_unary_rpc_method_handler(
                     servicer.RaiseLevel,
                     request_deserializer=holdfast_dot_v1_dot_cluster__pb2.RaiseLevelRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.SerializeToString,
+            ),
+            'RewindClock': grpc.unary_unary_rpc_method_handler(
+                    servicer.RewindClock,
+                    request_deserializer=holdfast_dot_v1_dot_cluster__pb2.RewindClockRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.SerializeToString,
             ),
     }
@@ -353,6 +371,33 @@ class Cluster:
             target,
             '/holdfast.v1.Cluster/RaiseLevel',
             holdfast_dot_v1_dot_cluster__pb2.RaiseLevelRequest.SerializeToString,
+            holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RewindClock(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Cluster/RewindClock',
+            holdfast_dot_v1_dot_cluster__pb2.RewindClockRequest.SerializeToString,
             holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.FromString,
             options,
             channel_credentials,

@@ -62,7 +62,7 @@ ADDRESS_KIND_CLIENT: AddressKind
 ADDRESS_KIND_PEER: AddressKind
 
 class Op(_message.Message):
-    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "principal")
+    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "principal")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     UPDATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -82,6 +82,7 @@ class Op(_message.Message):
     CHANGE_ACCESS_FIELD_NUMBER: _ClassVar[int]
     AUDITED_FIELD_NUMBER: _ClassVar[int]
     CHANGE_QUOTA_FIELD_NUMBER: _ClassVar[int]
+    REWIND_CLOCK_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     append: AppendOp
     create_topic: CreateTopicOp
@@ -102,8 +103,9 @@ class Op(_message.Message):
     change_access: ChangeAccessOp
     audited: AuditedOp
     change_quota: ChangeQuotaOp
+    rewind_clock: RewindClockOp
     principal: str
-    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class AppendOp(_message.Message):
     __slots__ = ("topic_id", "producer_id", "producer_epoch", "batches")
@@ -146,6 +148,14 @@ class CreateTopicOp(_message.Message):
     limits: _topics_pb2.TopicLimits
     if_not_exists: bool
     def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., limits: _Optional[_Union[_topics_pb2.TopicLimits, _Mapping]] = ..., if_not_exists: _Optional[bool] = ...) -> None: ...
+
+class RewindClockOp(_message.Message):
+    __slots__ = ("table", "start")
+    TABLE_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    table: int
+    start: bytes
+    def __init__(self, table: _Optional[int] = ..., start: _Optional[bytes] = ...) -> None: ...
 
 class UpdateTopicOp(_message.Message):
     __slots__ = ("name", "limits", "unchanged")
@@ -202,7 +212,7 @@ class ExpireProducersOp(_message.Message):
     def __init__(self, idle_since_us: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class OpResult(_message.Message):
-    __slots__ = ("error", "append", "topic", "group", "settle", "transact", "marked", "more")
+    __slots__ = ("error", "append", "topic", "group", "settle", "transact", "marked", "more", "next_rewind")
     ERROR_FIELD_NUMBER: _ClassVar[int]
     APPEND_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -211,6 +221,7 @@ class OpResult(_message.Message):
     TRANSACT_FIELD_NUMBER: _ClassVar[int]
     MARKED_FIELD_NUMBER: _ClassVar[int]
     MORE_FIELD_NUMBER: _ClassVar[int]
+    NEXT_REWIND_FIELD_NUMBER: _ClassVar[int]
     error: _errors_pb2.Error
     append: _bus_pb2.PublishResponse
     topic: _topics_pb2.Topic
@@ -219,7 +230,8 @@ class OpResult(_message.Message):
     transact: TransactResult
     marked: _containers.RepeatedCompositeFieldContainer[MarkedRecord]
     more: bool
-    def __init__(self, error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., append: _Optional[_Union[_bus_pb2.PublishResponse, _Mapping]] = ..., topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_groups_pb2.Group, _Mapping]] = ..., settle: _Optional[_Union[SettleResult, _Mapping]] = ..., transact: _Optional[_Union[TransactResult, _Mapping]] = ..., marked: _Optional[_Iterable[_Union[MarkedRecord, _Mapping]]] = ..., more: _Optional[bool] = ...) -> None: ...
+    next_rewind: RewindClockOp
+    def __init__(self, error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., append: _Optional[_Union[_bus_pb2.PublishResponse, _Mapping]] = ..., topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_groups_pb2.Group, _Mapping]] = ..., settle: _Optional[_Union[SettleResult, _Mapping]] = ..., transact: _Optional[_Union[TransactResult, _Mapping]] = ..., marked: _Optional[_Iterable[_Union[MarkedRecord, _Mapping]]] = ..., more: _Optional[bool] = ..., next_rewind: _Optional[_Union[RewindClockOp, _Mapping]] = ...) -> None: ...
 
 class GroupRow(_message.Message):
     __slots__ = ("definition", "implicit", "created_at_us", "topics_seen")

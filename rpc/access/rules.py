@@ -101,6 +101,7 @@ _RULES: Mapping[Any, Mapping[str, Rule | Free]] = {
         "RemoveBroker": Rule(cluster_pb2.RemoveBrokerRequest, _administer),
         "TransferLeadership": Rule(cluster_pb2.TransferLeadershipRequest, _administer),
         "RaiseLevel": Rule(cluster_pb2.RaiseLevelRequest, _administer),
+        "RewindClock": Rule(cluster_pb2.RewindClockRequest, _administer),
     },
     access_pb2.DESCRIPTOR.services_by_name["Access"]: {
         "Allow": Rule(access_pb2.AllowRequest, _administer),

@@ -15,6 +15,7 @@ from holdfast.cluster.results import Role
 from holdfast.cluster.state.retention import plan_expiry, plan_mark_expiry, plan_trims
 from holdfast.cluster.state.sweep import plan_sweep
 from holdfast.errors import HoldfastError
+from holdfast.rpc.jobs.retention_clock import RetentionClock, Times
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
@@ -37,21 +38,31 @@ class LeaderJobs:
     Args:
         interval_s: seconds between looks.
         producer_idle_s: idempotence state of producers idle this long is dropped.
+        clock_jump_wait_s: how long a large jump of the clock has to last before retention counts it.
     """
 
     def __init__(
-        self, store: Store, bridge: EngineBridge, clock: Clock, *, interval_s: float, producer_idle_s: float
+        self,
+        store: Store,
+        bridge: EngineBridge,
+        clock: Clock,
+        *,
+        interval_s: float,
+        producer_idle_s: float,
+        clock_jump_wait_s: float = 0.0,
     ) -> None:
         self._store = store
         self._bridge = bridge
         self._clock = clock
         self._interval_s = interval_s
         self._producer_idle_us = int(producer_idle_s * 1_000_000)
+        self._retention_clock = RetentionClock(clock_jump_wait_s)
         self._after = (0, 0)
         self._swept = b""
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
+        self._follow_log()
         self._task = asyncio.create_task(self._run(), name="holdfast-leader-jobs")
 
     async def close(self) -> None:
@@ -80,9 +91,10 @@ class LeaderJobs:
         proposed = 0
         while proposed < _MAX_STEPS:
             if self._bridge.progress.role is not Role.LEADER:
+                self._follow_log()
                 return proposed
             # A plan looks at every partition: not on the event loop.
-            ops = await asyncio.to_thread(self._plan_trims)
+            ops = await asyncio.to_thread(self._plan_trims, self._times())
             if not ops:
                 break
             for op in ops:
@@ -90,7 +102,7 @@ class LeaderJobs:
                 self._after = (op.trim.topic_id, op.trim.partition)
                 await self._propose(op)
             proposed += len(ops)
-        expiry = await asyncio.to_thread(self._plan_expiry)
+        expiry = await asyncio.to_thread(self._plan_expiry, self._times())
         if expiry is not None and self._bridge.progress.role is Role.LEADER:
             await self._propose(expiry)
             proposed += 1
@@ -130,18 +142,26 @@ class LeaderJobs:
         await asyncio.sleep(min(loop.time() - began, _MAX_REST_S))
         return result
 
-    def _plan_trims(self) -> list[log_pb2.Op]:
+    def _follow_log(self) -> None:
+        stamp_us = self._bridge.last_stamp_us() or self._clock.wall_us()
+        self._retention_clock.follow(stamp_us, self._clock.monotonic())
+
+    def _times(self) -> Times:
+        clock = self._clock
+        return self._retention_clock.read(clock.wall_us(), self._bridge.stamp_us(), clock.monotonic())
+
+    def _plan_trims(self, times: Times) -> list[log_pb2.Op]:
         with self._store.read() as reader:
-            return plan_trims(reader, self._clock.wall_us(), after=self._after, max_ops=_PLANNED)
+            return plan_trims(reader, times.wall_us, log_us=times.log_us, after=self._after, max_ops=_PLANNED)
 
     def _plan_mark_expiry(self) -> list[log_pb2.Op]:
         with self._store.read() as reader:
-            return plan_mark_expiry(reader, self._clock.wall_us())
+            return plan_mark_expiry(reader, self._bridge.stamp_us())
 
     def _plan_sweep(self) -> tuple[log_pb2.Op | None, bytes]:
         with self._store.read() as reader:
             return plan_sweep(reader, self._swept)
 
-    def _plan_expiry(self) -> log_pb2.Op | None:
+    def _plan_expiry(self, times: Times) -> log_pb2.Op | None:
         with self._store.read() as reader:
-            return plan_expiry(reader, self._clock.wall_us(), idle_us=self._producer_idle_us)
+            return plan_expiry(reader, times.wall_us, idle_us=self._producer_idle_us)

@@ -60,6 +60,8 @@ class EnginePort(Protocol):
 
     def stamp_us(self) -> int: ...
 
+    def last_stamp_us(self) -> int: ...
+
     def repair(
         self,
         damage: DamagedRowError,
@@ -105,8 +107,12 @@ class EngineBridge:
     # -- calls -------------------------------------------------------------
 
     def stamp_us(self) -> int:
-        """The time along the log, of the leader; see ``LogClock``."""
+        """Return the time along the log, on which the ages of records are measured; from any thread."""
         return self._clock.wall_us() if self._engine is None else self._engine.stamp_us()
+
+    def last_stamp_us(self) -> int:
+        """Return the stamp of the newest entry that this node knows; 0: it knows none."""
+        return 0 if self._engine is None else self._engine.last_stamp_us()
 
     def propose(self, op: bytes, timeout: float, term: int = 0) -> asyncio.Future[Completed]:
         """Propose an operation framed by ``commands.encode_op``; ``timeout`` in seconds.

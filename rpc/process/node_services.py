@@ -160,6 +160,7 @@ class NodeServices:
             clock,
             interval_s=maintenance.interval_ms / 1000,
             producer_idle_s=maintenance.producer_idle_ms / 1000,
+            clock_jump_wait_s=maintenance.clock_jump_wait_ms / 1000,
         )
         #: For whoever runs on a real disk: started on its own.
         self.scrubbing = Scrubbing(store, bridge, clock, rate=maintenance.scrub_mib_per_s * MIB, emit=events)
@@ -169,7 +170,7 @@ class NodeServices:
             store, bridge, engine, cache, topology, version, clock, permissions, self.leader_waits
         )
         info.changes = MembershipService(
-            engine, bridge, topology, self.leader, info.status, connect, auditor
+            engine, bridge, topology, self.leader, info.status, clock, level, connect, auditor
         ).methods(timeout)
         #: What a server registers.
         self.handlers: tuple[grpc.GenericRpcHandler[bytes, bytes], ...] = (

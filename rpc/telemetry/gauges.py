@@ -123,6 +123,7 @@ class BrokerGauges:
     voters: int = 1
     subscriptions: int = 0
     status_waiting: int = 0
+    clock_ahead_s: float = 0.0
 
 
 #: The values of a series' labels, and its own.
@@ -172,6 +173,12 @@ GAUGES = (
         "1",
         "Whether this broker knows a leader (1) or not (0)",
         lambda g: g.has_leader,
+    ),
+    _one(
+        "holdfast.clock.ahead",
+        "s",
+        "Time by which the log's clock is ahead of this broker's wall clock",
+        lambda g: g.clock_ahead_s,
     ),
     _one("holdfast.raft.term", "1", "Raft term that this broker is in", lambda g: g.term),
     _one(

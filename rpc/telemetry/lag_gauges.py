@@ -42,6 +42,7 @@ class LagGauges:
     Args:
         leads: whether this node leads now.
         workloads: what members work on, per group that has some connected.
+        stamp_us: the time along the log, on which ages are measured; None: the wall clock.
     """
 
     def __init__(
@@ -51,11 +52,13 @@ class LagGauges:
         clock: Clock,
         workloads: Callable[[], Mapping[str, Workload]] = dict,
         *,
+        stamp_us: Callable[[], int] | None = None,
         max_series: int = MAX_SERIES,
         max_rows: int = MAX_ROWS,
     ) -> None:
         self._store = store
         self._leads = leads
+        self._stamp_us = stamp_us or clock.wall_us
         self._clock = clock
         self._workloads = workloads
         self._max_series = max_series
@@ -118,7 +121,7 @@ class LagGauges:
         Where many groups make all else slow too, few are read.
         """
         found: list[GroupLag] = []
-        now_us = self._clock.wall_us()
+        now_us = self._stamp_us()
         looked, done = 0, set()
         most = self._max_rows if all_fit else self._max_rows // 4
 

@@ -38,6 +38,10 @@ _FEW = 1_000
 _SIZES_S = 60.0
 
 
+def _wall_us() -> int:
+    return time.time_ns() // 1_000
+
+
 class GaugeSource:
     """A moment of one broker, read anew when the last one is older than ``max_age_s``.
 
@@ -55,7 +59,9 @@ class GaugeSource:
         shedder: LoadShedder | None = None,
         subscriptions: Callable[[], int] = int,
         status_waiting: Callable[[], int] = int,
+        stamp_us: Callable[[], int] = _wall_us,
     ) -> None:
+        self._stamp_us = stamp_us
         self._subscriptions = subscriptions
         self._status_waiting = status_waiting
         self._shedder = shedder
@@ -64,7 +70,7 @@ class GaugeSource:
         self._admission = admission
         self._groups = groups
         self._max_age_s = max_age_s
-        self._sizes = _Sizes()
+        self._sizes = _Sizes(stamp_us)
         self._lock = threading.Lock()
         self._read_at = float("-inf")
         self._last: BrokerGauges | None = None
@@ -77,7 +83,10 @@ class GaugeSource:
                     self._store, self._status, self._admission, self._groups, self._sizes, self._shedder
                 )
                 self._last = replace(
-                    gauges, subscriptions=self._subscriptions(), status_waiting=self._status_waiting()
+                    gauges,
+                    subscriptions=self._subscriptions(),
+                    status_waiting=self._status_waiting(),
+                    clock_ahead_s=max(0, self._stamp_us() - _wall_us()) / 1_000_000,
                 )
                 self._read_at = now
             return self._last
@@ -164,7 +173,8 @@ def _of_topics(store: Store, sizes: Callable[[Reader], TopicsMoment]) -> tuple[i
 class _Sizes:
     """The sizes of topics. Those of many are read anew when partitions come or go, or each minute."""
 
-    def __init__(self) -> None:
+    def __init__(self, stamp_us: Callable[[], int]) -> None:
+        self._stamp_us = stamp_us
         self._last = TopicsMoment()
         self._count = -1
         self._read_at = 0.0
@@ -172,11 +182,11 @@ class _Sizes:
     def __call__(self, reader: Reader) -> TopicsMoment:
         count, now = reader.count(Table.PARTITIONS), time.monotonic()
         if count != self._count or count <= _FEW or now - self._read_at > _SIZES_S:
-            self._last, self._count, self._read_at = _read_sizes(reader), count, now
+            self._last, self._count, self._read_at = _read_sizes(reader, self._stamp_us), count, now
         return self._last
 
 
-def _read_sizes(reader: Reader) -> TopicsMoment:
+def _read_sizes(reader: Reader, stamp_us: Callable[[], int] = _wall_us) -> TopicsMoment:
     known: dict[int, int] = {}
     for topic_id, _, state in islice(partitions.scan_states(reader), MAX_PARTITIONS):
         known[topic_id] = known.get(topic_id, 0) + state.bytes
@@ -184,10 +194,10 @@ def _read_sizes(reader: Reader) -> TopicsMoment:
         known.popitem()  # not all of its partitions were read
     names = [(topic.id, topic.name) for topic in topics.scan(reader)]
     found = tuple(TopicSize(name, known[number]) for number, name in names if number in known)[:MAX_TOPICS]
-    return TopicsMoment(found, len(names) - len(found), tuple(_backlogs(reader)))
+    return TopicsMoment(found, len(names) - len(found), tuple(_backlogs(reader, stamp_us())))
 
 
-def _backlogs(reader: Reader) -> Iterator[BacklogUse]:
+def _backlogs(reader: Reader, now_us: int) -> Iterator[BacklogUse]:
     """Yield what is used of the topics' backlog limits, by groups that have members."""
     left = MAX_PARTITIONS
     for topic in topics.scan(reader):
@@ -196,6 +206,6 @@ def _backlogs(reader: Reader) -> Iterator[BacklogUse]:
         left -= topic.partitions * len(backlog_limits.from_stored(topic.backlog))
         if left < 0:
             return
-        for each in describe_backlogs(reader, topic, time.time_ns() // 1_000):
+        for each in describe_backlogs(reader, topic, now_us):
             if each.state == topics_pb2.BACKLOG_STATE_LIMITS:
                 yield BacklogUse(topic.name, each.group, each.used)

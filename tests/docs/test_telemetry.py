@@ -45,6 +45,8 @@ QUIET = {
     'holdfast_dead_letters_total{group="g"}': "0x480",
     'holdfast_dead_letters_waiting{topic="t.dead"}': "0x480",
     'holdfast_storage_damage_found_total{instance="n1",table="log"}': "0x480",
+    'holdfast_clock_jumps_total{instance="n1"}': "0x480",
+    'holdfast_clock_ahead_seconds{instance="n1"}': "0x480",
     'holdfast_open_files{instance="n1"}': "100x480",
     'holdfast_open_files_limit{instance="n1"}': "65536x480",
     'holdfast_rejections_total{call="publish",reason="OVERLOADED"}': "0x480",
@@ -66,6 +68,11 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     ),
     "the new leader is not scraped yet": ({'holdfast_leader{instance="n1"}': "1x478 0 0"}, set()),
     "a broker is cut off": ({'holdfast_has_leader{instance="n2"}': "0x480"}, {"HoldfastBrokerCutOff"}),
+    "a clock jumps": ({'holdfast_clock_jumps_total{instance="n1"}': "0x470 1x9"}, {"HoldfastClockJumped"}),
+    "the log's clock is a day ahead": (
+        {'holdfast_clock_ahead_seconds{instance="n1"}': "86400x480"},
+        {"HoldfastLogClockAhead"},
+    ),
     "no room": ({'holdfast_storage_writable{instance="n1"}': "0x480"}, {"HoldfastStorageFull"}),
     "a dead letter before the group's first scrape": (
         {'holdfast_dead_letters_total{group="g"}': "_x470 1x10"},

@@ -116,6 +116,7 @@ CALLS: dict[str, Call] = {
     "Cluster/RemoveBroker": Call(cluster_pb2.RemoveBrokerRequest(node_id="n9"), ADMINISTER),
     "Cluster/TransferLeadership": Call(cluster_pb2.TransferLeadershipRequest(node_id="n9"), ADMINISTER),
     "Cluster/RaiseLevel": Call(cluster_pb2.RaiseLevelRequest(), ADMINISTER),
+    "Cluster/RewindClock": Call(cluster_pb2.RewindClockRequest(), ADMINISTER),
     "Access/Allow": Call(access_pb2.AllowRequest(grants=[GRANT]), ADMINISTER),
     "Access/Disallow": Call(access_pb2.DisallowRequest(grants=[GRANT]), ADMINISTER),
     "Access/ListGrants": Call(access_pb2.ListGrantsRequest(), ADMINISTER),

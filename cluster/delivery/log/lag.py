@@ -142,7 +142,7 @@ class LagReader:
             found = partitions.index_at(reader, *key, open_at)
             if found is None:
                 raise partitions.missing_batch(reader, *key, open_at)
-            oldest = found.append_time_us
+            oldest = partitions.appended_by(reader, state, found)
         retrying = 0
         parked: set[int] = set()
         if row.retrying:
@@ -153,7 +153,7 @@ class LagReader:
                     parked.add(offset)
         live = oldest
         if parked:
-            live = 0 if records <= len(parked) else self._oldest_live(flow, key, first, parked)
+            live = 0 if records <= len(parked) else self._oldest_live(flow, key, state, first, parked)
         return FlowLag(
             topic.name,
             key,
@@ -168,7 +168,7 @@ class LagReader:
             live,
         )
 
-    def _oldest_live(self, flow: bytes, key: Key, first: int, parked: set[int]) -> int:
+    def _oldest_live(self, flow: bytes, key: Key, state: PartitionState, first: int, parked: set[int]) -> int:
         """Return the append time of the first record that is neither settled nor parked; one must exist."""
         open_at = _first_open(self._reader, flow, first)
         while open_at in parked:
@@ -176,7 +176,7 @@ class LagReader:
         found = partitions.index_at(self._reader, *key, open_at)
         if found is None:
             raise partitions.missing_batch(self._reader, *key, open_at)
-        return found.append_time_us
+        return partitions.appended_by(self._reader, state, found)
 
 
 @lru_cache(maxsize=4_096)

@@ -38,6 +38,7 @@ def register(app: typer.Typer) -> None:
         ("replace", replace),
         ("lead", lead),
         ("upgrade", upgrade),
+        ("rewind-clock", rewind_clock),
     ):
         app.command(name)(command)
 
@@ -127,6 +128,16 @@ def upgrade(
     with _connect(endpoints, timeout) as bus:
         bus.upgrade_cluster(without=without or ())
         print(f"the cluster is at feature level {bus.status().level}")
+
+
+def rewind_clock(endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 240.0) -> None:
+    """Stamp new records with the present time again, after a broker's clock was ahead.
+
+    Correct the clocks of all brokers first. Stored records keep their append times.
+    """
+    with _connect(endpoints, timeout) as bus:
+        bus.rewind_clock()
+        print("new records are stamped with the leader's wall clock")
 
 
 def level_line(status: Any) -> str:

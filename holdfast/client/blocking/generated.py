@@ -610,6 +610,16 @@ class BlockingCalls:
         """
         self._inner.run(self._client.revoke_token(token_id, timeout=timeout))
 
+    def rewind_clock(self, *, timeout: float | None = None) -> None:
+        """Stamp new records with the present time again, after a leader's clock was ahead.
+
+        Stored records keep their append times. Retries that were timed by the wrong clock are due at once.
+
+        Raises:
+            FailedPreconditionError: the leader's clock and this machine's differ by five minutes or more.
+        """
+        self._inner.run(self._client.rewind_clock(timeout=timeout))
+
     def seek_group(
         self,
         name: str,

@@ -25,9 +25,14 @@ _TRANSFER: Method[cluster_pb2.TransferLeadershipRequest, cluster_pb2.ChangeClust
 _RAISE: Method[cluster_pb2.RaiseLevelRequest, cluster_pb2.ChangeClusterResponse] = Method(
     "Cluster", "RaiseLevel", cluster_pb2.ChangeClusterResponse
 )
+_REWIND: Method[cluster_pb2.RewindClockRequest, cluster_pb2.ChangeClusterResponse] = Method(
+    "Cluster", "RewindClock", cluster_pb2.ChangeClusterResponse
+)
 
 #: A change waits for other brokers.
 _TRY_SECONDS = 30.0
+#: Rewinding the clock may rewrite millions of idempotency keys.
+_REWIND_SECONDS = 120.0
 
 
 class ClusterCalls(Calls):
@@ -106,6 +111,18 @@ class ClusterCalls(Calls):
             FailedPreconditionError: a member runs an older release, or is away.
         """
         await self._change(_RAISE, cluster_pb2.RaiseLevelRequest(without=list(without)), timeout)
+
+    async def rewind_clock(self, *, timeout: float | None = None) -> None:
+        """Stamp new records with the present time again, after a leader's clock was ahead.
+
+        Stored records keep their append times. Retries that were timed by the wrong clock are due at once.
+
+        Raises:
+            FailedPreconditionError: the leader's clock and this machine's differ by five minutes or more.
+        """
+        connection = self._connected
+        request = cluster_pb2.RewindClockRequest(now_us=connection.effects.wall_us())
+        await connection.call(_REWIND, request, timeout, try_seconds=_REWIND_SECONDS)
 
     async def _change(
         self, method: Method[Any, Any], request: Any, timeout: float | None, tries: Tries | None = None

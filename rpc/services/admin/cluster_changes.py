@@ -4,30 +4,37 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
+from datetime import timedelta
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
 import grpc
 from google.protobuf.message import Message
 
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST
+from holdfast.cluster.ports import Clock
 from holdfast.cluster.raft.changes import Change
+from holdfast.cluster.raft.log_clock import LARGE_JUMP_US
+from holdfast.cluster.results import Role
 from holdfast.errors import (
     BrokerExistsError,
     DeadlineExceededError,
     FailedPreconditionError,
     HoldfastError,
+    NoLeaderError,
     UnknownBrokerError,
 )
 from holdfast.rpc.access.audit import AuditEvent, Auditor
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel, open_channel
 from holdfast.rpc.forwarding.leader_call import LeaderCall
 from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.settings import Address, is_node_id
-from holdfast.v1 import cluster_pb2
+from holdfast.v1 import cluster_pb2, log_pb2
 
 _SERVICE = cluster_pb2.DESCRIPTOR.services_by_name["Cluster"].full_name
 _STATUS = f"/{_SERVICE}/GetStatus"
@@ -45,6 +52,7 @@ _WORDS = {
     "RemoveBroker": "remove broker",
     "TransferLeadership": "transfer leadership",
     "RaiseLevel": "raise feature level",
+    "RewindClock": "rewind clock",
 }
 
 _Request = TypeVar("_Request", bound=Message)
@@ -59,6 +67,8 @@ class ChangeableEngine(Protocol):
     def raise_level(self, without: Collection[str], token: object, deadline: float) -> None: ...
 
     def hand_over(self, node_id: str, timeout: float) -> None: ...
+
+    def rewind_clock(self) -> None: ...
 
 
 class MembershipService:
@@ -76,6 +86,8 @@ class MembershipService:
         topology: Topology,
         leader: LeaderCall,
         status: Members,
+        clock: Clock,
+        level: FeatureLevel,
         connect: ChannelFactory = insecure_channel,
         auditor: Auditor | None = None,
     ) -> None:
@@ -85,6 +97,8 @@ class MembershipService:
         self._topology = topology
         self._leader = leader
         self._status = status
+        self._clock = clock
+        self._level = level
         self._connect = connect
 
     def methods(self, default_timeout: float) -> dict[str, grpc.RpcMethodHandler[bytes, bytes]]:
@@ -94,6 +108,7 @@ class MembershipService:
             "RemoveBroker": (cluster_pb2.RemoveBrokerRequest, self.remove),
             "TransferLeadership": (cluster_pb2.TransferLeadershipRequest, self.transfer),
             "RaiseLevel": (cluster_pb2.RaiseLevelRequest, self.raise_level),
+            "RewindClock": (cluster_pb2.RewindClockRequest, self.rewind_clock),
         }
         return {name: self._handler(name, *call, default_timeout) for name, call in calls.items()}
 
@@ -207,6 +222,32 @@ class MembershipService:
             FailedPreconditionError: a member cannot follow.
         """
         await self._bridge.ask(partial(self._engine.raise_level, frozenset(request.without)), timeout)
+
+    async def rewind_clock(self, request: cluster_pb2.RewindClockRequest, timeout: float) -> None:
+        """Set the log's clock, and the stored times that are ahead, back to this leader's wall clock.
+
+        Raises:
+            FailedPreconditionError: the caller's clock disagrees, or the feature level is too low.
+            NoLeaderError: another broker has taken over meanwhile; repeat the call.
+        """
+        differs_us = self._clock.wall_us() - request.now_us
+        if abs(differs_us) >= LARGE_JUMP_US:
+            raise FailedPreconditionError(
+                f"the clock of the leader, {self._topology.node_id}, is "
+                f"{timedelta(seconds=abs(differs_us) // 1_000_000)} "
+                f"{'ahead of' if differs_us > 0 else 'behind'} the caller's; correct the wrong clock first"
+            )
+        step = log_pb2.Op(rewind_clock=log_pb2.RewindClockOp())
+        await self._level.require(step)
+        progress = self._bridge.progress
+        self._engine.rewind_clock()
+        while True:
+            result, _ = await self._bridge.submit(encode_op(step), timeout)
+            if progress.role is not Role.LEADER or self._bridge.progress.term != progress.term:
+                raise NoLeaderError("the leader has changed while the clock was rewound; repeat the call")
+            if not result.more:
+                return
+            step = log_pb2.Op(rewind_clock=result.next_rewind)
 
     async def _change(self, change: Change, timeout: float) -> None:
         await self._bridge.ask(partial(self._engine.reconfigure, change), timeout)

@@ -115,7 +115,7 @@ class FindRecordService:
             raise unknown_topic(request.topic)
         if request.idempotency_key:
             digest = digest_of(topic.id, request.idempotency_key)
-            mark = marks.read(reader, topic.id, digest, self._clock.wall_us())
+            mark = marks.read(reader, topic.id, digest, self._bridge.stamp_us())
             if mark is None:
                 why = "remembers no record of this key" if topic.idempotency_ttl_ms else "takes no such keys"
                 raise invalid("idempotency_key", f"{request.topic} {why}")

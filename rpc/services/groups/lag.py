@@ -101,18 +101,18 @@ class GroupLagService:
                         continue
                     for lag in lags.group(name, cursor.key if name == cursor.group else None):
                         if page.partitions and self._full(page):
-                            return page.end(self._clock.wall_us(), _Cursor(page.group, page.key))
+                            return page.end(self._bridge.stamp_us(), _Cursor(page.group, page.key))
                         page.add(name, lag)
                     shown += 1
                     if shown == limit:
                         more = not only and bool(groups.list_groups(reader, name, 1))
-                        return page.end(self._clock.wall_us(), _Cursor(name, None) if more else None)
+                        return page.end(self._bridge.stamp_us(), _Cursor(name, None) if more else None)
                 if only:
                     break
                 names = groups.list_groups(reader, name, _NAMES)
                 if not names:
                     break
-        return page.end(self._clock.wall_us(), None)
+        return page.end(self._bridge.stamp_us(), None)
 
     def _full(self, page: _Page) -> bool:
         return page.partitions >= self._max_partitions or page.looked >= self._max_rows
@@ -177,7 +177,7 @@ class _Page:
         self._newest = max(self._newest, lag.last_append_us)
 
     def end(self, now_us: int, following: _Cursor | None) -> groups_pb2.GetLagResponse:
-        """Ages are as of this node's time, or of the newest record counted if that is later."""
+        """Ages are as of the time along the log, or of the newest record counted if that is later."""
         answer = self.answer
         answer.as_of_us = max(now_us, self._newest)
         for lag in answer.lags:

@@ -128,6 +128,7 @@ def test_what_a_client_can_do() -> None:
         "revoke_token",
         "run",
         "seek_group",
+        "rewind_clock",
         "send",
         "set_quota",
         "start",

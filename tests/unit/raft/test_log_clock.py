@@ -47,14 +47,27 @@ def test_behind_it_time_goes_on_until_the_wall_clock_is_there() -> None:
     assert stamp(clock, clocks) == clocks.wall_us()
 
 
-def test_of_another_leader_only_what_is_later_counts() -> None:
+def test_it_goes_on_from_the_newest_stamp_of_another_leader() -> None:
     clocks = Clocks()
     clock = LogClock(clocks)
     clock.met(clocks.wall_us() + HOUR, clocks.seconds)
     ahead = clock.now_us()
     assert ahead == clocks.wall_us() + HOUR
-    clock.met(ahead - 5, clocks.seconds)
-    assert clock.now_us() == ahead
+    clocks.seconds += 10
+    clock.met(ahead, clocks.seconds)
+    assert clock.now_us() == ahead + 9_000_000, "the same entry, met again, does not set it back"
+    clock.met(clocks.wall_us(), clocks.seconds)
+    assert clock.now_us() == clocks.wall_us(), "that leader has rewound it"
+
+
+def test_a_rewind_is_void_once_another_leader_has_stamped() -> None:
+    clocks = Clocks()
+    clock = LogClock(clocks)
+    clock.rewind()
+    clock.met(clocks.wall_us() + HOUR, clocks.seconds)
+    assert stamp(clock, clocks) == clocks.wall_us() + HOUR
+    clock.rewind()
+    assert stamp(clock, clocks) == clocks.wall_us()
 
 
 @given(

@@ -73,6 +73,9 @@ class FakeEngine:
             (Completed(token, None, self.fail, 0 if self.fail else self.index),), self.progress()
         )
 
+    def last_stamp_us(self) -> int:
+        return self.time_us
+
     def stamp_us(self) -> int:
         return self.time_us
 

@@ -19,6 +19,8 @@ from holdfast.chaos.sim.workloads import Workloads
 from holdfast.chaos.sim.world import TICKS, World
 from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.types import Ack
+from holdfast.cluster.levels import FIRST
+from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import DeadlineExceededError, UnavailableError
 
@@ -28,9 +30,9 @@ OPTIONS = ClientOptions(trace_context=False, delivery_timeout=5.0, timeout=3.0, 
 class Stage:
     """A cluster with services; ``run`` runs a client program to its end."""
 
-    def __init__(self, seed: int = 1) -> None:
-        self.sim = SimCluster(3, seed=seed, machine=StateMachine)
-        self.front = Front(self.sim)
+    def __init__(self, seed: int = 1, level: int = FIRST, **front: Any) -> None:
+        self.sim = SimCluster(3, seed=seed, machine=StateMachine, settings=EngineSettings(max_level=level))
+        self.front = Front(self.sim, **front)
         self.sim.elect()
 
     def program(self, name: str = "c") -> ClientProcess:

@@ -95,11 +95,13 @@ async def test_seconds_are_counted_from_the_oldest_and_never_below_nothing() -> 
         await topic(served, "t", records=2)
         await put(served, "g", "t")
         appended = served.engine.time_us - 1
-        clock = Fixed(appended + 2_500_000)
+        served.engine.time_us = appended + 2_500_000
+        clock = Fixed(0)  # The wall clock does not count, but the log's clock.
         answer = await service(served, clock).get_lag(groups_pb2.GetLagRequest(group="g"), 5)
-        assert (answer.as_of_us, answer.lags[0].seconds) == (clock.wall_us(), 2.5)
+        assert (answer.as_of_us, answer.lags[0].seconds) == (appended + 2_500_000, 2.5)
         assert answer.lags[0].oldest_append_us == appended
-        behind = await service(served, Fixed(0)).get_lag(groups_pb2.GetLagRequest(group="g"), 5)
+        served.engine.time_us = 0
+        behind = await service(served, clock).get_lag(groups_pb2.GetLagRequest(group="g"), 5)
         assert (behind.as_of_us, behind.lags[0].seconds) == (appended, 0.0)
         groups.commit_offset(served.engine.store.writer(), "g", 1, 0, 2)
         served.engine.store.commit()

@@ -1,0 +1,97 @@
+"""Applies RewindClockOp: brings stored times that a wrong clock put into the future back to the present.
+
+The leader has set its log clock back to the wall clock, so the entry's stamp is the present. Each step looks
+at a bounded number of rows of one table. A step changes only times that lie in the future, so it can be
+repeated. Stored records keep their append times, because digests and inboxes depend on them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import islice
+
+import msgspec
+
+from holdfast.cluster.group_definition import DAY_MS
+from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.transact import LONGEST_KEEP_MS
+from holdfast.errors import InvalidArgumentError
+from holdfast.storage import flow_keys, marks, partitions, producers, retries, topics
+from holdfast.storage.port import Table
+from holdfast.v1 import log_pb2
+
+#: No retry or park is delayed for longer.
+_LONGEST_DELAY_US = 7 * DAY_MS * 1_000
+#: No table has longer keys.
+_LONGEST_KEY = 511
+
+
+def rewind_clock(context: EntryContext, op: log_pb2.RewindClockOp) -> log_pb2.OpResult:
+    """Rewind the next rows; with ``more`` the result names the step that follows.
+
+    Raises:
+        InvalidArgumentError: no result has named this step.
+    """
+    if op.table >= len(_TABLES) or len(op.start) > _LONGEST_KEY:
+        raise InvalidArgumentError("no such step of rewinding the clock")
+    table, rewind = _TABLES[op.table]
+    limits = context.limits
+    keys = list(islice(context.w.scan_keys(table, op.start), limits.scan_rows + 1))
+    changed = 0
+    for looked, key in enumerate(keys):
+        if looked == limits.scan_rows or changed == limits.step_rows:
+            return log_pb2.OpResult(more=True, next_rewind=log_pb2.RewindClockOp(table=op.table, start=key))
+        changed += rewind(context, key)
+    if op.table + 1 == len(_TABLES):
+        return log_pb2.OpResult()
+    return log_pb2.OpResult(more=True, next_rewind=log_pb2.RewindClockOp(table=op.table + 1))
+
+
+def _partition(context: EntryContext, key: bytes) -> bool:
+    return partitions.rewind(context.w, key, context.time_us)
+
+
+def _producer(context: EntryContext, key: bytes) -> bool:
+    return producers.rewind(context.w, key, context.time_us)
+
+
+def _retry(context: EntryContext, key: bytes) -> bool:
+    """Make a record due now if its pause was counted from a time in the future."""
+    now_us = context.time_us
+    group, topic_id, partition, rest = flow_keys.split(key)
+    flow, offset = flow_keys.flow_key(group, topic_id, partition), int.from_bytes(rest, "big")
+    row = retries.read(context.w, flow, offset)
+    assert row is not None, "its key was just read"
+    timed = row.due_us != retries.NEVER_US
+    failed_us = max([row.first_failed_us, *(at for at, _ in row.errors)])
+    if failed_us <= now_us and not (timed and row.due_us > now_us + _LONGEST_DELAY_US):
+        return False
+    rewound = msgspec.structs.replace(
+        row,
+        due_us=min(row.due_us, now_us) if timed else row.due_us,
+        first_failed_us=min(row.first_failed_us, now_us),
+        errors=tuple((min(at, now_us), text) for at, text in row.errors),
+    )
+    retries.write(context.w, flow, offset, rewound)
+    context.groups_changed.add(group)
+    return True
+
+
+def _mark(context: EntryContext, key: bytes) -> bool:
+    """Keep an idempotency key, or a transaction's answer, no longer than one that is stored now."""
+    topic_id = marks.topic_of(key)
+    if topic_id == marks.TRANSACTIONS:
+        keep_ms = LONGEST_KEEP_MS
+    else:
+        topic = topics.read(context.w, topic_id)
+        keep_ms = 0 if topic is None else topic.idempotency_ttl_ms
+    return marks.shorten(context.w, key, context.time_us + keep_ms * 1_000)
+
+
+#: The tables in the order of the steps, and what rewinds one row; it tells whether the row was changed.
+_TABLES: tuple[tuple[Table, Callable[[EntryContext, bytes], bool]], ...] = (
+    (Table.PARTITIONS, _partition),
+    (Table.RETRIES, _retry),
+    (Table.PRODUCERS, _producer),
+    (Table.MARKS, _mark),
+)
