@@ -126,6 +126,13 @@ class UnknownGroupError(HoldfastError):
     code = "NOT_FOUND"
 
 
+class UnknownScheduleError(HoldfastError):
+    """No schedule of this name."""
+
+    reason = "UNKNOWN_SCHEDULE"
+    code = "NOT_FOUND"
+
+
 class TopicExistsError(HoldfastError):
     """A topic of this name exists already."""
 

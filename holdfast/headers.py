@@ -30,6 +30,9 @@ REDRIVE_OFFSET = REDRIVE + "offset"
 REDRIVE_APPEND_US = REDRIVE + "append-us"
 REDRIVE_COUNT = REDRIVE + "count"
 
+#: Of the records of a schedule: its name.
+SCHEDULE = "holdfast-schedule"
+
 #: W3C trace context.
 TRACEPARENT = "traceparent"
 TRACESTATE = "tracestate"

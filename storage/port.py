@@ -44,6 +44,9 @@ class Table(Enum):
     TOKEN_AGES = "token_ages"  # access.py: expiry, id
     QUOTAS = "quotas"  # quotas.py: how much each identity may publish; empty below feature level 3
     DEFINITIONS = "definitions"  # definitions.py: kind, name -> definition; empty below feature level 4
+    DELAYED = "delayed"  # delayed.py: topic, due time, number -> record
+    DELAYED_NAMES = "delayed_names"  # delayed.py: topic, name -> due time, number
+    TICKS = "ticks"  # ticks.py: topic, next tick, schedule
 
     # Enum hashes by name in Python code; members are singletons, and every
     # store operation looks a table up in a dict.

@@ -64,6 +64,9 @@ TABLE_NUMBERS: dict[Table, int] = {
     Table.QUOTAS: 19,
     Table.TOKEN_AGES: 20,
     Table.DEFINITIONS: 21,
+    Table.DELAYED: 22,
+    Table.DELAYED_NAMES: 23,
+    Table.TICKS: 24,
 }
 _TABLE = {number: table for table, number in TABLE_NUMBERS.items()}
 

@@ -14,7 +14,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from holdfast.cluster.levels import LATEST, Feature
-from holdfast.cluster.state.operations import OPERATIONS
+from holdfast.cluster.state.operations import DELAYS, OPERATIONS
 from holdfast.v1 import log_pb2
 from holdfast.v1.records_pb2 import PRIORITY_NORMAL
 
@@ -34,6 +34,7 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.GroupDefinition.tenant_rate": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_rate_seconds": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_concurrency": TENANTS,
+    "holdfast.v1.TransactOp.delays": DELAYS,
 }
 
 

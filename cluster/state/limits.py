@@ -42,6 +42,10 @@ class StateLimits:
         max_quotas: quotas of all identities and topics.
         max_backlog_limits: groups that one topic limits the backlog of.
         max_audit_bytes: the batch of one AuditedOp.
+        max_delayed: delayed records of all topics.
+        max_delayed_bytes: their keys, values and headers together.
+        max_delay_changes: records that one TransactOp delays or cancels.
+        max_schedules: schedules of all topics.
         step_rows: rows one operation may delete per table (trimming, deletion,
             expiry), so that one entry never takes long.
         scan_rows: rows one operation may look at to find those to delete.
@@ -72,6 +76,10 @@ class StateLimits:
     max_quotas: int = 10_000
     max_backlog_limits: int = 8
     max_audit_bytes: int = 64 << 10
+    max_delayed: int = 1_000_000
+    max_delayed_bytes: int = 1 << 30
+    max_delay_changes: int = 4_096
+    max_schedules: int = 10_000
     step_rows: int = 256
     scan_rows: int = 1000
 

@@ -11,6 +11,7 @@ from holdfast.cluster.state.access import change_access
 from holdfast.cluster.state.append import apply_append
 from holdfast.cluster.state.audited import audited
 from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.fire import fire
 from holdfast.cluster.state.group_ops import delete_group, put_group
 from holdfast.cluster.state.maintenance import expire_producers, trim
 from holdfast.cluster.state.marks import expire_marks
@@ -19,6 +20,7 @@ from holdfast.cluster.state.quotas import change_quota
 from holdfast.cluster.state.reshape import reshape
 from holdfast.cluster.state.restore import restore
 from holdfast.cluster.state.rewind import rewind_clock
+from holdfast.cluster.state.schedules import delete_schedule, set_schedule
 from holdfast.cluster.state.seek import seek_group
 from holdfast.cluster.state.settle import settle
 from holdfast.cluster.state.sweep import sweep
@@ -80,6 +82,8 @@ def apply_op(context: EntryContext, op: log_pb2.Op, blob_start: int, blob_length
 
 #: Audited operations: secure brokers write no audit records below this level.
 AUDIT = Feature(3, "the audit topic needs")
+DELAYS = Feature(4, "delayed records need")
+SCHEDULES = Feature(4, "schedules need")
 
 #: Every operation, by its name in log.proto.
 OPERATIONS: Mapping[str, Operation] = {
@@ -106,4 +110,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "sweep": Operation(sweep),
     "change_access": Operation(change_access, Feature(3, "grants and tokens need")),
     "change_quota": Operation(change_quota, Feature(3, "quotas need")),
+    "fire": Operation(fire, DELAYS, has_blob=True),
+    "set_schedule": Operation(set_schedule, SCHEDULES),
+    "delete_schedule": Operation(delete_schedule, SCHEDULES),
 }

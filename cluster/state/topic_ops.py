@@ -6,13 +6,15 @@ from google.protobuf.field_mask_pb2 import FieldMask
 
 from holdfast.cluster.state import backlog_limits
 from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.delays import TIMERS_CHANGED
 from holdfast.cluster.state.events import TopicCreated, TopicDeleted, TopicUpdated
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.maintenance import purge_topic
 from holdfast.cluster.state.names import HIDDEN_PREFIX, check_name
 from holdfast.cluster.state.results import topic_message
+from holdfast.cluster.state.schedules import check_unscheduled
 from holdfast.errors import InvalidArgumentError, LimitExceededError, TopicExistsError, UnknownTopicError
-from holdfast.storage import groups, partitions, topics
+from holdfast.storage import delayed, groups, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, records_pb2, topics_pb2
@@ -106,7 +108,10 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
         HoldfastError: refused, nothing was written.
     """
     row = _find(context.w, op.name)
+    check_unscheduled(context.w, row)
     topics.remove(context.w, row.id)
+    if delayed.totals(context.w, row.id).records:
+        context.touched.add(TIMERS_CHANGED)  # The leader's job drops them.
     context.catalog.forget(row.id)
     # Nobody redrives from it any more. What the group held goes by sweeps.
     groups.forget(context.w, HIDDEN_PREFIX + row.name)

@@ -14,6 +14,7 @@ from holdfast.cluster.state import flow_rules
 from holdfast.cluster.state import marks as mark_rules
 from holdfast.cluster.state.append import Checked, check_append, store_append
 from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.delays import check_delays, store_delays
 from holdfast.cluster.state.events import GroupCreated
 from holdfast.cluster.state.flow_rules import FlowEdit, open_flow, ranges_of
 from holdfast.cluster.state.group_view import unknown_group
@@ -41,7 +42,7 @@ _Append = tuple[log_pb2.AppendOp, Checked]
 def transact(
     context: EntryContext, op: log_pb2.TransactOp, blob_start: int, blob_length: int
 ) -> log_pb2.OpResult:
-    """Store the batches and settle the records, or do nothing.
+    """Store the batches, settle the records and change the delayed ones, or do nothing.
 
     A repeat, by the transaction's id, is given the first answer for ``keep_ms``.
     The hidden group of a dead-letter topic comes into being with the first record
@@ -61,15 +62,18 @@ def transact(
         result.transact.repeated_call = True
         return result
     _check_bounds(context, op, blob_length)
-    appends = _check_appends(context, op, blob_start, blob_length)
+    batches_length = blob_length - sum(change.length for change in op.delays)
+    appends = _check_appends(context, op, blob_start, batches_length)
     edits = _check_consumption(context, op)
+    if op.delays:
+        check_delays(context, op.delays)
     mark_rules.check_room(context, marks.TRANSACTIONS, 1)
-    return _store(context, op, appends, edits)
+    return _store(context, op, appends, edits, blob_start + batches_length)
 
 
 def _check_bounds(context: EntryContext, op: log_pb2.TransactOp, blob_length: int) -> None:
     limits = context.limits
-    if not op.appends and not op.consume:
+    if not op.appends and not op.consume and not op.delays:
         raise _invalid("appends", "of a transaction are none, and it consumes nothing")
     if not _SHORTEST_KEEP_MS <= op.keep_ms <= LONGEST_KEEP_MS:
         raise _invalid("keep_ms", f"is {op.keep_ms}: {_SHORTEST_KEEP_MS} to {LONGEST_KEEP_MS} are allowed")
@@ -186,7 +190,11 @@ def _check_flow(context: EntryContext, group: str, flow: log_pb2.FlowSettle) -> 
 
 
 def _store(
-    context: EntryContext, op: log_pb2.TransactOp, appends: Iterable[_Append], edits: Iterable[FlowEdit]
+    context: EntryContext,
+    op: log_pb2.TransactOp,
+    appends: Iterable[_Append],
+    edits: Iterable[FlowEdit],
+    delayed_start: int,
 ) -> log_pb2.OpResult:
     w = context.w
     result = log_pb2.OpResult()
@@ -203,6 +211,7 @@ def _store(
         if op.unleased and _is_defined(context, edit.group):
             # Others have no leases that would have to be read anew.
             context.groups_changed.add(edit.group)
+    store_delays(context, op.delays, delayed_start, result.transact)
     mark_rules.make_room(context, 1)
     answer = result.transact.SerializeToString(deterministic=True)
     expires_us = context.time_us + op.keep_ms * 1_000

@@ -725,14 +725,42 @@ class RefusedToken(_message.Message):
     def __init__(self, token: _Optional[str] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ...) -> None: ...
 
 class TransactRequest(_message.Message):
-    __slots__ = ("transaction_id", "appends", "consume")
+    __slots__ = ("transaction_id", "appends", "consume", "delays")
     TRANSACTION_ID_FIELD_NUMBER: _ClassVar[int]
     APPENDS_FIELD_NUMBER: _ClassVar[int]
     CONSUME_FIELD_NUMBER: _ClassVar[int]
+    DELAYS_FIELD_NUMBER: _ClassVar[int]
     transaction_id: bytes
     appends: _containers.RepeatedCompositeFieldContainer[TopicRecords]
     consume: _containers.RepeatedCompositeFieldContainer[Consumed]
-    def __init__(self, transaction_id: _Optional[bytes] = ..., appends: _Optional[_Iterable[_Union[TopicRecords, _Mapping]]] = ..., consume: _Optional[_Iterable[_Union[Consumed, _Mapping]]] = ...) -> None: ...
+    delays: _containers.RepeatedCompositeFieldContainer[DelayChange]
+    def __init__(self, transaction_id: _Optional[bytes] = ..., appends: _Optional[_Iterable[_Union[TopicRecords, _Mapping]]] = ..., consume: _Optional[_Iterable[_Union[Consumed, _Mapping]]] = ..., delays: _Optional[_Iterable[_Union[DelayChange, _Mapping]]] = ...) -> None: ...
+
+class DelayChange(_message.Message):
+    __slots__ = ("topic", "name", "record", "delay_us", "at_us", "cancel")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    RECORD_FIELD_NUMBER: _ClassVar[int]
+    DELAY_US_FIELD_NUMBER: _ClassVar[int]
+    AT_US_FIELD_NUMBER: _ClassVar[int]
+    CANCEL_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    name: str
+    record: _records_pb2.Record
+    delay_us: int
+    at_us: int
+    cancel: bool
+    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., delay_us: _Optional[int] = ..., at_us: _Optional[int] = ..., cancel: _Optional[bool] = ...) -> None: ...
+
+class DelayOutcome(_message.Message):
+    __slots__ = ("name", "due_at_us", "was_waiting")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    DUE_AT_US_FIELD_NUMBER: _ClassVar[int]
+    WAS_WAITING_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    due_at_us: int
+    was_waiting: bool
+    def __init__(self, name: _Optional[str] = ..., due_at_us: _Optional[int] = ..., was_waiting: _Optional[bool] = ...) -> None: ...
 
 class TopicRecords(_message.Message):
     __slots__ = ("topic", "records", "batches", "idempotency_keys")
@@ -773,12 +801,14 @@ class PlaceRuns(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., fence: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TransactResponse(_message.Message):
-    __slots__ = ("appends", "repeated_call")
+    __slots__ = ("appends", "repeated_call", "delays")
     APPENDS_FIELD_NUMBER: _ClassVar[int]
     REPEATED_CALL_FIELD_NUMBER: _ClassVar[int]
+    DELAYS_FIELD_NUMBER: _ClassVar[int]
     appends: _containers.RepeatedCompositeFieldContainer[TopicAcks]
     repeated_call: bool
-    def __init__(self, appends: _Optional[_Iterable[_Union[TopicAcks, _Mapping]]] = ..., repeated_call: _Optional[bool] = ...) -> None: ...
+    delays: _containers.RepeatedCompositeFieldContainer[DelayOutcome]
+    def __init__(self, appends: _Optional[_Iterable[_Union[TopicAcks, _Mapping]]] = ..., repeated_call: _Optional[bool] = ..., delays: _Optional[_Iterable[_Union[DelayOutcome, _Mapping]]] = ...) -> None: ...
 
 class TopicAcks(_message.Message):
     __slots__ = ("topic", "acks", "positions")

@@ -3,6 +3,7 @@ from holdfast.v1 import errors_pb2 as _errors_pb2
 from holdfast.v1 import bus_pb2 as _bus_pb2
 from holdfast.v1 import groups_pb2 as _groups_pb2
 from holdfast.v1 import quotas_pb2 as _quotas_pb2
+from holdfast.v1 import timers_pb2 as _timers_pb2
 from holdfast.v1 import topics_pb2 as _topics_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
@@ -62,7 +63,7 @@ ADDRESS_KIND_CLIENT: AddressKind
 ADDRESS_KIND_PEER: AddressKind
 
 class Op(_message.Message):
-    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "principal")
+    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "principal")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     UPDATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -83,6 +84,9 @@ class Op(_message.Message):
     AUDITED_FIELD_NUMBER: _ClassVar[int]
     CHANGE_QUOTA_FIELD_NUMBER: _ClassVar[int]
     REWIND_CLOCK_FIELD_NUMBER: _ClassVar[int]
+    FIRE_FIELD_NUMBER: _ClassVar[int]
+    SET_SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    DELETE_SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     append: AppendOp
     create_topic: CreateTopicOp
@@ -104,8 +108,11 @@ class Op(_message.Message):
     audited: AuditedOp
     change_quota: ChangeQuotaOp
     rewind_clock: RewindClockOp
+    fire: FireOp
+    set_schedule: SetScheduleOp
+    delete_schedule: DeleteScheduleOp
     principal: str
-    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class AppendOp(_message.Message):
     __slots__ = ("topic_id", "producer_id", "producer_epoch", "batches")
@@ -352,18 +359,100 @@ class RetryItem(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., cause: _Optional[_Union[RetryCause, str]] = ..., delay_ms: _Optional[int] = ..., lane: _Optional[int] = ..., error: _Optional[str] = ..., dead: _Optional[bool] = ...) -> None: ...
 
 class TransactOp(_message.Message):
-    __slots__ = ("transaction_id", "appends", "consume", "keep_ms", "unleased")
+    __slots__ = ("transaction_id", "appends", "consume", "keep_ms", "unleased", "delays")
     TRANSACTION_ID_FIELD_NUMBER: _ClassVar[int]
     APPENDS_FIELD_NUMBER: _ClassVar[int]
     CONSUME_FIELD_NUMBER: _ClassVar[int]
     KEEP_MS_FIELD_NUMBER: _ClassVar[int]
     UNLEASED_FIELD_NUMBER: _ClassVar[int]
+    DELAYS_FIELD_NUMBER: _ClassVar[int]
     transaction_id: bytes
     appends: _containers.RepeatedCompositeFieldContainer[AppendOp]
     consume: _containers.RepeatedCompositeFieldContainer[SettleOp]
     keep_ms: int
     unleased: bool
-    def __init__(self, transaction_id: _Optional[bytes] = ..., appends: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., consume: _Optional[_Iterable[_Union[SettleOp, _Mapping]]] = ..., keep_ms: _Optional[int] = ..., unleased: _Optional[bool] = ...) -> None: ...
+    delays: _containers.RepeatedCompositeFieldContainer[DelayItem]
+    def __init__(self, transaction_id: _Optional[bytes] = ..., appends: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., consume: _Optional[_Iterable[_Union[SettleOp, _Mapping]]] = ..., keep_ms: _Optional[int] = ..., unleased: _Optional[bool] = ..., delays: _Optional[_Iterable[_Union[DelayItem, _Mapping]]] = ...) -> None: ...
+
+class DelayItem(_message.Message):
+    __slots__ = ("topic_id", "name", "due_us", "length")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    DUE_US_FIELD_NUMBER: _ClassVar[int]
+    LENGTH_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    name: str
+    due_us: int
+    length: int
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., due_us: _Optional[int] = ..., length: _Optional[int] = ...) -> None: ...
+
+class FireOp(_message.Message):
+    __slots__ = ("append", "delayed", "ticks")
+    APPEND_FIELD_NUMBER: _ClassVar[int]
+    DELAYED_FIELD_NUMBER: _ClassVar[int]
+    TICKS_FIELD_NUMBER: _ClassVar[int]
+    append: AppendOp
+    delayed: _containers.RepeatedCompositeFieldContainer[DueRecord]
+    ticks: _containers.RepeatedCompositeFieldContainer[DueTick]
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., delayed: _Optional[_Iterable[_Union[DueRecord, _Mapping]]] = ..., ticks: _Optional[_Iterable[_Union[DueTick, _Mapping]]] = ...) -> None: ...
+
+class DueRecord(_message.Message):
+    __slots__ = ("name", "number")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    number: int
+    def __init__(self, name: _Optional[str] = ..., number: _Optional[int] = ...) -> None: ...
+
+class DueTick(_message.Message):
+    __slots__ = ("name", "revision", "last_us", "next_us")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    LAST_US_FIELD_NUMBER: _ClassVar[int]
+    NEXT_US_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    revision: int
+    last_us: int
+    next_us: int
+    def __init__(self, name: _Optional[str] = ..., revision: _Optional[int] = ..., last_us: _Optional[int] = ..., next_us: _Optional[int] = ...) -> None: ...
+
+class SetScheduleOp(_message.Message):
+    __slots__ = ("schedule", "topic_id", "next_us", "defined_by", "old_topic_id")
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    NEXT_US_FIELD_NUMBER: _ClassVar[int]
+    DEFINED_BY_FIELD_NUMBER: _ClassVar[int]
+    OLD_TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    schedule: _timers_pb2.Schedule
+    topic_id: int
+    next_us: int
+    defined_by: str
+    old_topic_id: int
+    def __init__(self, schedule: _Optional[_Union[_timers_pb2.Schedule, _Mapping]] = ..., topic_id: _Optional[int] = ..., next_us: _Optional[int] = ..., defined_by: _Optional[str] = ..., old_topic_id: _Optional[int] = ...) -> None: ...
+
+class DeleteScheduleOp(_message.Message):
+    __slots__ = ("name", "topic_id")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    topic_id: int
+    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ...) -> None: ...
+
+class ScheduleRow(_message.Message):
+    __slots__ = ("schedule", "topic_id", "defined_by", "next_us", "last_us", "revision")
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    DEFINED_BY_FIELD_NUMBER: _ClassVar[int]
+    NEXT_US_FIELD_NUMBER: _ClassVar[int]
+    LAST_US_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    schedule: _timers_pb2.Schedule
+    topic_id: int
+    defined_by: str
+    next_us: int
+    last_us: int
+    revision: int
+    def __init__(self, schedule: _Optional[_Union[_timers_pb2.Schedule, _Mapping]] = ..., topic_id: _Optional[int] = ..., defined_by: _Optional[str] = ..., next_us: _Optional[int] = ..., last_us: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class SeekGroupOp(_message.Message):
     __slots__ = ("group", "flows")
@@ -482,12 +571,14 @@ class RetryState(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., attempts: _Optional[int] = ..., due_us: _Optional[int] = ..., state: _Optional[_Union[RecordState, str]] = ...) -> None: ...
 
 class TransactResult(_message.Message):
-    __slots__ = ("appends", "repeated_call")
+    __slots__ = ("appends", "repeated_call", "delays")
     APPENDS_FIELD_NUMBER: _ClassVar[int]
     REPEATED_CALL_FIELD_NUMBER: _ClassVar[int]
+    DELAYS_FIELD_NUMBER: _ClassVar[int]
     appends: _containers.RepeatedCompositeFieldContainer[_bus_pb2.TopicAcks]
     repeated_call: bool
-    def __init__(self, appends: _Optional[_Iterable[_Union[_bus_pb2.TopicAcks, _Mapping]]] = ..., repeated_call: _Optional[bool] = ...) -> None: ...
+    delays: _containers.RepeatedCompositeFieldContainer[_bus_pb2.DelayOutcome]
+    def __init__(self, appends: _Optional[_Iterable[_Union[_bus_pb2.TopicAcks, _Mapping]]] = ..., repeated_call: _Optional[bool] = ..., delays: _Optional[_Iterable[_Union[_bus_pb2.DelayOutcome, _Mapping]]] = ...) -> None: ...
 
 class MarkedRecord(_message.Message):
     __slots__ = ("batch", "index", "partition", "offset")

@@ -30,6 +30,10 @@ ROWS = {
     "grants": "max_grants",
     "tokens": "max_tokens",
     "quotas": "max_quotas",
+    "delayed records of all topics": "max_delayed",
+    "size of all delayed records": "max_delayed_bytes",
+    "records that one transaction delays or cancels": "max_delay_changes",
+    "schedules": "max_schedules",
 }
 
 

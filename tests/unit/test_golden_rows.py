@@ -25,6 +25,7 @@ from holdfast.storage import (
     configuration,
     cursors,
     definitions,
+    delayed,
     flow_keys,
     flows,
     groups,
@@ -34,6 +35,7 @@ from holdfast.storage import (
     quotas,
     retries,
     snapshot,
+    ticks,
     topics,
 )
 from holdfast.storage.memory_store import MemoryStore
@@ -48,6 +50,9 @@ SINCE = {
     Table.TOKEN_AGES: 3,
     Table.QUOTAS: 3,
     Table.DEFINITIONS: 4,
+    Table.DELAYED: 4,
+    Table.DELAYED_NAMES: 4,
+    Table.TICKS: 4,
 }
 
 GOLDEN = Path(__file__).parent.parent / "golden"
@@ -102,6 +107,8 @@ def history(level: int) -> MemoryStore:
         _backlog(writer)
     if level >= SINCE[Table.DEFINITIONS]:
         definitions.write(writer, definitions.Kind.ROUTE, "big", b"definition")
+        delayed.add(writer, 1, "cart-17", START_US + 9, b"record")
+        ticks.add(writer, 1, START_US + 60, "nightly")
     journal.append(writer, 5, 3, journal.EntryKind.NO_OP, b"")
     journal.trim_to(writer, 3, 3, 100)
     store.commit()

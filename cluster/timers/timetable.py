@@ -1,0 +1,141 @@
+"""Works out the ticks of a schedule. Times are microseconds since the Unix epoch."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from datetime import datetime
+from functools import cache
+from importlib.resources import files
+from itertools import count, islice
+from typing import NamedTuple
+from zoneinfo import ZoneInfo
+
+from cronsim import CronSim, CronSimError
+
+from holdfast.errors import InvalidArgumentError
+from holdfast.v1 import timers_pb2
+
+SECOND_US = 1_000_000
+#: The longest delay and the longest interval: ten years, with their leap days.
+MAX_DELAY_US = 3_653 * 86_400 * SECOND_US
+#: Missed ticks that ``missed="all"`` makes up for.
+MAX_MISSED = 1_000
+#: With ``missed="skip"``, a tick that is this late does not fire.
+SKIP_AFTER_US = 60 * SECOND_US
+_CRON_FIELDS = 5
+_MAX_CRON_LENGTH = 512
+
+
+class DueTicks(NamedTuple):
+    """Holds the ticks to fire now, oldest first, and the tick that follows them.
+
+    Attributes:
+        skipped: the rule for missed ticks has left some out.
+    """
+
+    ticks: list[int]
+    next_us: int
+    skipped: bool
+
+
+def normalise(schedule: timers_pb2.Schedule) -> None:
+    """Check the timing of a schedule, and rewrite it so that different spellings compare as equal.
+
+    Raises:
+        InvalidArgumentError: a field is missing, unknown or out of range.
+    """
+    schedule.cron = " ".join(schedule.cron.upper().split())
+    schedule.timezone = _zone(schedule.timezone or "UTC").key
+    schedule.missed = schedule.missed or timers_pb2.MISSED_TICKS_ONCE
+    if schedule.missed not in timers_pb2.MissedTicks.values():
+        raise _invalid("missed", "missed must be once, all or skip")
+    if bool(schedule.cron) == bool(schedule.every_us):
+        raise _invalid("cron", "a schedule needs either cron or every")
+    if not schedule.cron and not SECOND_US <= schedule.every_us <= MAX_DELAY_US:
+        raise _invalid("every", "every must be at least one second and at most ten years")
+    if len(schedule.cron) > _MAX_CRON_LENGTH or len(schedule.cron.split()) not in (0, _CRON_FIELDS):
+        raise _invalid(
+            "cron",
+            f"cron {schedule.cron[:64]!r} needs five fields (minute, hour, day of the month, month, day of "
+            f"the week) in at most {_MAX_CRON_LENGTH} characters, such as '30 2 * * *'",
+        )
+
+
+def next_tick(schedule: timers_pb2.Schedule, after_us: int) -> int:
+    """Return the first tick after a time. An interval counts from that time.
+
+    Raises:
+        InvalidArgumentError: the cron expression or the time zone is not valid, or there is no such tick.
+    """
+    return next(_ticks_after(schedule, after_us))
+
+
+def due_ticks(schedule: timers_pb2.Schedule, next_us: int, now_us: int) -> DueTicks:
+    """Apply the rule for missed ticks to a schedule whose tick ``next_us`` is due.
+
+    The work depends on the number of ticks that fire, and not on how many were missed.
+
+    Raises:
+        InvalidArgumentError: as ``next_tick``.
+    """
+    kept = MAX_MISSED if schedule.missed == timers_pb2.MISSED_TICKS_ALL else 1
+    ticks, following = deque([next_us], kept), next_tick(schedule, next_us)
+    if following <= now_us:
+        for following in _ticks_after(schedule, _before_newest(schedule, kept, next_us, now_us)):
+            if following > now_us:
+                break
+            ticks.append(following)
+    if schedule.missed == timers_pb2.MISSED_TICKS_SKIP and now_us - ticks[0] >= SKIP_AFTER_US:
+        ticks.clear()
+    return DueTicks(list(ticks), following, skipped=not ticks or ticks[0] != next_us)
+
+
+def _before_newest(schedule: timers_pb2.Schedule, wanted: int, next_us: int, now_us: int) -> int:
+    """Return a tick that the newest ``wanted`` ticks follow closely, or ``next_us`` if there are fewer."""
+    if not schedule.cron:
+        return next_us + max(0, (now_us - next_us) // schedule.every_us - wanted) * schedule.every_us
+    earlier = next_us
+    # Iterating backwards only finds a starting point, with a margin for changes of daylight saving time.
+    for earlier in islice(_cron(schedule, now_us, reverse=True), wanted + 2):
+        if earlier <= next_us:
+            return next_us
+    return earlier
+
+
+def _ticks_after(schedule: timers_pb2.Schedule, after_us: int) -> Iterator[int]:
+    if not schedule.cron:
+        yield from count(after_us + schedule.every_us, schedule.every_us)
+    for tick in _cron(schedule, after_us):
+        # In a repeated hour the library may return a time of the first pass, and after a skipped hour it
+        # returns the end of the gap once for each time within the gap.
+        if tick > after_us:
+            yield tick
+            after_us = tick
+    raise _invalid("cron", f"cron {schedule.cron!r} never fires")
+
+
+def _cron(schedule: timers_pb2.Schedule, start_us: int, *, reverse: bool = False) -> Iterator[int]:
+    start = datetime.fromtimestamp(start_us // SECOND_US, _zone(schedule.timezone))
+    try:
+        times = CronSim(schedule.cron, start, reverse)
+    except CronSimError as error:
+        raise _invalid("cron", f"cron {schedule.cron!r} is not valid, or never fires: {error}") from error
+    return (int(time.timestamp()) * SECOND_US for time in times)
+
+
+def _zone(name: str) -> ZoneInfo:
+    known = _zone_names().get(name.lower())
+    if known is None:
+        raise _invalid("timezone", f"unknown time zone {name[:64]!r}; use an IANA name such as Europe/Berlin")
+    return ZoneInfo(known)
+
+
+@cache
+def _zone_names() -> dict[str, str]:
+    """Map lower-case names to IANA names. The package has the same list on every operating system."""
+    return {name.lower(): name for name in files("tzdata").joinpath("zones").read_text().split()}
+
+
+def _invalid(field: str, message: str) -> InvalidArgumentError:
+    return InvalidArgumentError(message, metadata={"field": field})

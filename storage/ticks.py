@@ -1,0 +1,38 @@
+"""Indexes schedules by topic and next tick. The schedules themselves are rows of ``definitions.py``."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+
+from holdfast.storage import delayed
+from holdfast.storage.port import Reader, Table, Writer
+
+# Key: topic id, time of the next tick, name of the schedule. The value is empty.
+_HEAD = struct.Struct(">IQ")
+
+
+def add(w: Writer, topic_id: int, next_us: int, name: str) -> None:
+    """Index the next tick of a schedule."""
+    w.put(Table.TICKS, _HEAD.pack(topic_id, next_us) + name.encode(), b"")
+
+
+def remove(w: Writer, topic_id: int, next_us: int, name: str) -> None:
+    """Delete what ``add`` wrote."""
+    w.delete(Table.TICKS, _HEAD.pack(topic_id, next_us) + name.encode())
+
+
+def scan(r: Reader, topic_id: int) -> Iterator[tuple[int, str]]:
+    """Yield the next tick and the name of each schedule of a topic, the earliest first."""
+    for key in r.scan_keys(Table.TICKS, _HEAD.pack(topic_id, 0), _HEAD.pack(topic_id + 1, 0)):
+        yield _HEAD.unpack_from(key)[1], key[_HEAD.size :].decode()
+
+
+def earliest(r: Reader) -> Iterator[tuple[int, int]]:
+    """Yield the id of each topic that has schedules, with its earliest next tick."""
+    return delayed.earliest(r, Table.TICKS)
+
+
+def count(r: Reader) -> int:
+    """Count the schedules."""
+    return r.count(Table.TICKS)
