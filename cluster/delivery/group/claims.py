@@ -45,7 +45,7 @@ class Claim:
     def give_back(self) -> None:
         """Give the records of a failed transaction back to their member, if it is still there."""
         for partition in self.partitions:
-            self._take_back(partition)
+            self._take_back(partition, refused=True)
 
     def decide(self, settled: SettledInLog) -> None:
         """Resolve an unknown outcome: settle the records that the log has settled, and give back the rest.
@@ -59,13 +59,13 @@ class Claim:
                 offset for it in held for offset in range(it.first, it.end) if settled(partition.key, offset)
             ]
             partition.flow.settled_in_log(ranges_from(offsets))
-            self._take_back(partition)
+            self._take_back(partition, refused=False)
 
-    def _take_back(self, partition: GroupPartition) -> None:
+    def _take_back(self, partition: GroupPartition, *, refused: bool) -> None:
         """End the claim in a partition; the records return to the member if it still has and wants them."""
         holder = self.session.holder
         stays = not (holder.gone or self.renounced) and partition.slot == self.partitions[partition]
-        partition.flow.take_back(self.holder, holder if stays else None)
+        partition.flow.take_back(self.holder, holder if stays else None, refused=refused)
 
 
 def take_claim(handler: SettleHandler, group: str, consumed: bus_pb2.Consumed) -> Claim:

@@ -221,15 +221,20 @@ class Flow(FlowRows):
         self._advance()
         return settled
 
-    def take_back(self, to: Holder, holder: Holder | None) -> None:
+    def take_back(self, to: Holder, holder: Holder | None, *, refused: bool = False) -> None:
         """Return the leases of a failed transaction to ``holder``, or release them if it is None.
 
         Settled records are not returned. Nor are those that the member has acked or nacked meanwhile, because
         it no longer works on them.
+
+        Args:
+            refused: the transaction is known not to be committed, so the member will give up its records by
+                itself. Until then it also keeps the leases from before a seek, which hold their keys.
         """
         again: list[Lease] = []
         for it, renounced in self._end_transaction(to):
-            if holder is not None and not (renounced or self._is_ghost(it)) and self._may_resume(it):
+            held = not self._is_ghost(it) or (refused and self._predates_seek(it))
+            if holder is not None and held and not renounced and self._may_resume(it):
                 self.leases.restore(it._replace(holder=holder))
             else:
                 self._forget_extension(it)
@@ -296,6 +301,10 @@ class Flow(FlowRows):
     def _may_resume(self, lease: Lease) -> bool:
         """Tell whether a member may have a record back from its failed transaction."""
         return True
+
+    def _predates_seek(self, it: Lease) -> bool:
+        """Tell whether a seek has voided a lease and left it in place, to hold its key."""
+        return False
 
     def _is_ghost(self, it: Lease) -> bool:
         """Tell whether a lease only holds its queue: its records are settled, or it predates a seek."""

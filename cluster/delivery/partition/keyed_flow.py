@@ -308,6 +308,9 @@ class KeyedFlow(Flow):
             self._claimed.add(queue_id)
         return True
 
+    def _predates_seek(self, it: Lease) -> bool:
+        return it.first in self._ghosts
+
     def _is_ghost(self, it: Lease) -> bool:
         return it.first in self._ghosts or super()._is_ghost(it)
 

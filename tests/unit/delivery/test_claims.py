@@ -205,6 +205,25 @@ def test_a_committed_transaction_holds_nothing_once_the_group_is_sought(ordering
     assert a.seen[:4] == [A, B, C, A]
 
 
+@pytest.mark.parametrize("refused_first", [False, True])
+def test_a_seek_that_fails_a_transaction_leaves_its_key_with_the_member(refused_first: bool) -> None:
+    world, a = one(KEY, b"k1")
+    (b,) = joined(world, "b")
+    claim = world.leader.claim(consumed(a, A))
+    world.show_at_once = not refused_first
+    world.seek("t", 0, 0)
+    error = commit(world, claim)
+    assert isinstance(error, FencedError)
+    decide(world, claim, error)
+    world.show_at_once = True
+    world.show()
+    world.run()
+    assert (a.seen, b.seen) == ([A], []), "the handler that began the transaction is still running"
+    a.nack(A, bus_pb2.NACK_KIND_RELEASE)
+    world.run()
+    assert a.seen + b.seen == [A, A]
+
+
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 def test_until_it_is_decided_nothing_else_ends_the_leases(ordering: int) -> None:
     world = World({"t": 1})
