@@ -51,7 +51,8 @@ class Progress:
     ``touched`` names the partitions that changed and became visible since the
     last report, ``groups`` those whose definition or positions somebody else than their
     coordinator has changed since; ``topics_index`` is the last applied entry that may have
-    changed a topic's definition, and ``access_index`` the last that changed grants or tokens.
+    changed a topic's definition or the feature level, and ``access_index`` the last that changed grants or
+    tokens.
     ``history`` is the id of the log's history. It is empty until this node knows it, and then never changes.
     """
 

@@ -107,8 +107,12 @@ class Applying(RaftState):
         before = configuration.read_applied(writer)
         entry = self.journal.configuration_applied(index)
         former = Configuration.decode(before.content) if before else None
-        if not self.roster.may_apply(Configuration.decode(entry.content), former, index):
+        present = Configuration.decode(entry.content)
+        if not self.roster.may_apply(present, former, index):
             return False
+        if former is None or former.level != present.level:
+            # Groups look at their topics again, and those that the first level kept in memory are stored.
+            self.topics_index = index
         configuration.write_applied(writer, entry)
         self.machine.reset()  # it reads its feature level anew
         # That it is committed has to be known after a restart: the last one of two relies on it.

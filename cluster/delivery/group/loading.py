@@ -20,7 +20,7 @@ from holdfast.cluster.delivery.log.group_rows import (
 )
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settling.settling import Settling
-from holdfast.cluster.state.backlog_limits import from_stored
+from holdfast.cluster.levels import FIRST
 from holdfast.errors import (
     FencedError,
     HoldfastError,
@@ -77,8 +77,10 @@ class Loading:
         return visible and self._doubts.all_decided
 
     def concerned(self) -> bool:
-        """Tell whether the group's stored topics differ from those in memory."""
+        """Tell whether the group's stored topics differ from those in memory, or it can be stored by now."""
         state = self.state
+        if self._can_be_stored:
+            return True
         with state.context.read() as reader:
             if missing_topics(reader, state.definition) != state.missing:
                 return True
@@ -102,7 +104,7 @@ class Loading:
                     found = error
         self.wanted_at = None
         topics = {} if isinstance(found, HoldfastError) else found
-        state.outdated = self._rebuild_reason(rows, topics)
+        state.outdated = self._rebuild_reason(rows)
         if state.outdated:
             return
         state.defined = rows is not None and rows.definition is not None
@@ -125,14 +127,16 @@ class Loading:
             self._admission.close(state.broken)
         state.rebalance_due = True
 
-    def _rebuild_reason(self, rows: GroupRows | None, topics: dict[int, TopicRow]) -> str:
+    @property
+    def _can_be_stored(self) -> bool:
+        """Tell whether the group is in memory only, although no broker of release 0.1 can lead any more."""
+        return self.state.unstored is not None and self.state.context.level() > FIRST
+
+    def _rebuild_reason(self, rows: GroupRows | None) -> str:
         """Return the change for which the group has to be rebuilt; empty: there is none."""
         state = self.state
-        # Brokers apply a backlog limit only to groups whose members they find in the rows.
-        if state.unstored is not None and any(
-            limit.group == state.name for topic in topics.values() for limit in from_stored(topic.backlog)
-        ):
-            return "has a backlog limit now"
+        if self._can_be_stored:
+            return "is stored from now on, because the feature level has risen"
         known = state.defined and len(state.partitions.by_key) > 0
         wanted = None if rows is None else rows.definition
         if known and wanted is not None and wanted.fair_by != state.definition.fair_by:
