@@ -6,15 +6,16 @@ from collections import Counter
 
 from holdfast.cluster.delivery.events import GroupRebalanced, OffsetsCommitted, RecordsCharged, RecordsDied
 from holdfast.cluster.delivery.group.admission import Admission
+from holdfast.cluster.delivery.group.backoff import Backoff
 from holdfast.cluster.delivery.group.context import Kind
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
-from holdfast.cluster.delivery.group.doubts import Backoff, Doubts
 from holdfast.cluster.delivery.group.loading import Loading
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.proposing import Proposing
 from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.results import Completed
@@ -58,7 +59,7 @@ class Answers:
         admission: Admission,
         loading: Loading,
         proposing: Proposing,
-        doubts: Doubts,
+        outcomes: UnknownOutcomes,
         backoff: Backoff,
     ) -> None:
         self.refusals = 0
@@ -71,7 +72,7 @@ class Answers:
         self._admission = admission
         self._loading = loading
         self._proposing = proposing
-        self._doubts = doubts
+        self._outcomes = outcomes
         self._backoff = backoff
 
     def take(self, kind: Kind, done: Completed, now: float) -> None:
@@ -85,7 +86,7 @@ class Answers:
         elif isinstance(error, _CERTAIN):
             self._not_done(kind, now, no_room=isinstance(error, StorageFullError))
         elif kind in (Kind.SETTLE, Kind.RESHAPE):
-            self._doubts.add(kind)
+            self._outcomes.add(kind)
         else:
             self._failed(kind, now)  # these may be done twice
         if self.diverged is not None:
@@ -111,7 +112,7 @@ class Answers:
         if kind is Kind.DEFINE:
             self._proposing.defining = False
         elif kind is Kind.FENCE:
-            self._doubts.fence_answered()
+            self._outcomes.fence_answered()
         self._loading.want(index)
 
     # -- what was not done --------------------------------------------------
@@ -169,7 +170,7 @@ class Answers:
         if kind is Kind.DEFINE:
             self._proposing.defining = False
         elif kind is Kind.FENCE:
-            self._doubts.fence_failed()
+            self._outcomes.fence_failed()
         self._backoff.begin(now)
 
     # -- what is settled ----------------------------------------------------

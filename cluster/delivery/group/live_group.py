@@ -34,10 +34,10 @@ from collections.abc import Iterable, Sequence
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.admission import Admission
 from holdfast.cluster.delivery.group.answers import Answers
+from holdfast.cluster.delivery.group.backoff import Backoff
 from holdfast.cluster.delivery.group.claims import Claim
 from holdfast.cluster.delivery.group.context import GroupContext, Kind
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
-from holdfast.cluster.delivery.group.doubts import Backoff, Doubts
 from holdfast.cluster.delivery.group.late_acks import Handled, settle_late
 from holdfast.cluster.delivery.group.loading import Loading
 from holdfast.cluster.delivery.group.look_ahead import LookAhead
@@ -48,6 +48,7 @@ from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.group.settle_handler import Acks
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.group.transactions import Transactions
+from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
 from holdfast.cluster.delivery.group.workload import Workload
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settling.pending import Receipt
@@ -81,13 +82,13 @@ class LiveGroup:
         self.acks = Acks(state, settling, progress, sending)
         self.look_ahead = LookAhead(state, progress, notifications)
         self.admission = admission = Admission(state, progress, notifications, sending, since)
-        self._doubts, self._backoff = doubts, backoff = Doubts(), Backoff()
-        self.transactions = transactions = Transactions(state, settling, progress, notifications, doubts)
+        self._outcomes, self._backoff = outcomes, backoff = UnknownOutcomes(), Backoff()
+        self.transactions = transactions = Transactions(state, settling, progress, notifications, outcomes)
         self.loading = loading = Loading(
-            state, settling, notifications, progress, letters, admission, transactions, doubts, since
+            state, settling, notifications, progress, letters, admission, transactions, outcomes, since
         )
         self.proposing = proposing = Proposing(
-            state, settling, notifications, letters, admission, loading, doubts, backoff
+            state, settling, notifications, letters, admission, loading, outcomes, backoff
         )
         self.answers = Answers(
             state,
@@ -98,7 +99,7 @@ class LiveGroup:
             admission,
             loading,
             proposing,
-            doubts,
+            outcomes,
             backoff,
         )
 
@@ -107,7 +108,7 @@ class LiveGroup:
         """Tell whether the group has no members and no work under way, so that it may be dropped."""
         state = self.state
         settled = self.settling.idle and state.rebalance.in_flight is None
-        under_way = self.proposing.defining or self._doubts.fencing or self.waits_for_rows
+        under_way = self.proposing.defining or self._outcomes.fencing or self.waits_for_rows
         return (
             state.members.empty
             and not self.admission.queue.waiting
@@ -139,9 +140,9 @@ class LiveGroup:
         self.loading.want(index)
         self.proposing.propose_due(now)
 
-    def doubt(self, index: int, now: float) -> None:
+    def await_outcomes(self, index: int, now: float) -> None:
         """Block proposals until those of an earlier copy of the group are decided and the rows reloaded."""
-        self._doubts.add(Kind.TRANSACT)
+        self._outcomes.add(Kind.TRANSACT)
         self.changed(index, now)
 
     def topics_changed(self, index: int, now: float) -> None:

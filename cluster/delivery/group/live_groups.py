@@ -203,7 +203,7 @@ class LiveGroups:
         if current is group:
             group.decided(claim, error, index, now)
         elif current is not None:
-            current.doubt(index, now)  # the group was rebuilt, and knows nothing of the transaction
+            current.await_outcomes(index, now)  # the group was rebuilt, and knows nothing of the transaction
         else:
             return
         self._after(current, now)
@@ -320,7 +320,7 @@ class LiveGroups:
             session.end(cut)
         group.forget()
         new = self.groups[group.name] = LiveGroup(group.name, self._context, now)
-        new.doubt(0, now)
+        new.await_outcomes(0, now)
         return new
 
     @property

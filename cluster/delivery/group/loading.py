@@ -5,12 +5,12 @@ from __future__ import annotations
 from holdfast.cluster.delivery.group.admission import Admission
 from holdfast.cluster.delivery.group.context import Kind
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
-from holdfast.cluster.delivery.group.doubts import Doubts
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.group.transactions import Transactions
+from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
 from holdfast.cluster.delivery.log.group_rows import (
     FlowRows,
     GroupRows,
@@ -52,7 +52,7 @@ class Loading:
         dead_lettering: DeadLettering,
         admission: Admission,
         transactions: Transactions,
-        doubts: Doubts,
+        outcomes: UnknownOutcomes,
         since: float,
     ) -> None:
         self.wanted_at: int | None = None
@@ -63,7 +63,7 @@ class Loading:
         self._dead_lettering = dead_lettering
         self._admission = admission
         self._transactions = transactions
-        self._doubts = doubts
+        self._outcomes = outcomes
         self._since = since
 
     def want(self, index: int) -> None:
@@ -74,7 +74,7 @@ class Loading:
     def possible(self) -> bool:
         """Tell whether a reload is pending and can run: the rows show the outcome of each operation."""
         visible = self.wanted_at is not None and self.state.context.visible >= self.wanted_at
-        return visible and self._doubts.all_decided
+        return visible and self._outcomes.all_decided
 
     def concerned(self) -> bool:
         """Tell whether the group's stored topics differ from those in memory, or it can be stored by now."""
@@ -210,12 +210,12 @@ class Loading:
             )
             return fenced or settled(key, offset)
 
-        if Kind.SETTLE in self._doubts and self._settling.in_flight is not None:
+        if Kind.SETTLE in self._outcomes and self._settling.in_flight is not None:
             self._settling.reconcile(stored)
-        if Kind.RESHAPE in self._doubts and state.rebalance.in_flight is not None:
+        if Kind.RESHAPE in self._outcomes and state.rebalance.in_flight is not None:
             state.rebalance.ended()
         self._transactions.decide(over, now)
-        self._doubts.clear()
+        self._outcomes.clear()
         state.rebalance.reset()
 
     def _take_flows(self, topics: dict[int, TopicRow], rows: GroupRows, now: float) -> None:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.group.admission import Admission
+from holdfast.cluster.delivery.group.backoff import Backoff
 from holdfast.cluster.delivery.group.context import Kind, Token
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
-from holdfast.cluster.delivery.group.doubts import Backoff, Doubts
 from holdfast.cluster.delivery.group.loading import Loading
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
 from holdfast.cluster.delivery.log.group_rows import missing_topics, no_topic, read_topics, start_of
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.unstored_rows import UnstoredRows
@@ -44,7 +45,7 @@ class Proposing:
         dead_lettering: DeadLettering,
         admission: Admission,
         loading: Loading,
-        doubts: Doubts,
+        outcomes: UnknownOutcomes,
         backoff: Backoff,
     ) -> None:
         self.defining = False
@@ -54,13 +55,13 @@ class Proposing:
         self._dead_lettering = dead_lettering
         self._admission = admission
         self._loading = loading
-        self._doubts = doubts
+        self._outcomes = outcomes
         self._backoff = backoff
 
     @property
     def blocked(self) -> bool:
         """Tell whether the rows have to be reloaded before anything else is proposed."""
-        return self._loading.wanted_at is not None or bool(self._doubts)
+        return self._loading.wanted_at is not None or bool(self._outcomes)
 
     def propose_due(self, now: float) -> None:
         """Run a pending reload, admit waiting streams, and propose the operations that are due.
@@ -76,8 +77,8 @@ class Proposing:
                 self._loading.load(now)
             # Admit even while blocked: the records of a returning member are kept for a short time only.
             self._answer_newcomers(now)
-            if self._doubts.wants_fence and backoff.until is None:
-                self._doubts.fence_proposed()
+            if self._outcomes.wants_fence and backoff.until is None:
+                self._outcomes.fence_proposed()
                 self._propose(Kind.FENCE, encode_op(log_pb2.Op(settle=log_pb2.SettleOp(group=state.name))))
             if self.blocked:
                 return

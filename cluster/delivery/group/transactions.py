@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from holdfast.cluster.delivery.events import RecordsHeard
 from holdfast.cluster.delivery.group.claims import Claim, SettledInLog, take_claim
-from holdfast.cluster.delivery.group.doubts import Doubts
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.settle_handler import SettleHandler
 from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.errors import (
     AlreadySettledError,
@@ -37,15 +37,15 @@ class Transactions:
         settling: Settling,
         progress: Progress,
         notifications: Notifications,
-        doubts: Doubts,
+        outcomes: UnknownOutcomes,
     ) -> None:
         self._state = state
         self._settling = settling
         self._progress = progress
         self._notifications = notifications
-        self._doubts = doubts
+        self._outcomes = outcomes
         self._claims: dict[Claim, None] = {}
-        #: Those of unknown outcome, with the numbers of their doubts.
+        #: Those of unknown outcome, with their numbers in ``UnknownOutcomes``.
         self._unknown: dict[Claim, int] = {}
 
     def __bool__(self) -> bool:
@@ -76,7 +76,7 @@ class Transactions:
         if claim not in self._claims or claim in self._unknown:
             return False
         if isinstance(error, UNKNOWN):
-            self._unknown[claim] = self._doubts.add()
+            self._unknown[claim] = self._outcomes.add()
             return False
         if error is None:
             if claim.holder.in_flight:
@@ -94,7 +94,7 @@ class Transactions:
         Args:
             settled: whether the log has a record settled.
         """
-        for claim in [claim for claim, doubt in self._unknown.items() if self._doubts.is_decided(doubt)]:
+        for claim in [claim for claim, number in self._unknown.items() if self._outcomes.is_decided(number)]:
             del self._unknown[claim]
             claim.decide(settled)
             self._over(claim, now)

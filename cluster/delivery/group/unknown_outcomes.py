@@ -1,12 +1,11 @@
-"""Tracks operations of unknown outcome, and the backoff after a failed one."""
+"""Tracks a group's operations of unknown outcome, until a fence in the log has decided them."""
 
 from __future__ import annotations
 
 from holdfast.cluster.delivery.group.context import Kind
-from holdfast.cluster.delivery.settling.settling import FIRST_PAUSE, LONGEST_PAUSE
 
 
-class Doubts:
+class UnknownOutcomes:
     """Numbers the operations of unknown outcome, and knows which of them are decided.
 
     A fence decides them: an operation that does nothing. Once the log has answered it, everything that was
@@ -69,28 +68,3 @@ class Doubts:
 
     def fence_failed(self) -> None:
         self._fencing = 0
-
-
-class Backoff:
-    """Times the pause after a failed operation, which doubles with each further failure.
-
-    Attributes:
-        until: when it is over; None: there is none.
-    """
-
-    def __init__(self) -> None:
-        self.until: float | None = None
-        self._next = FIRST_PAUSE
-
-    def begin(self, now: float) -> None:
-        self.until = now + self._next
-        self._next = min(2 * self._next, LONGEST_PAUSE)
-
-    def tick(self, now: float) -> None:
-        """End the pause if its time is over."""
-        if self.until is not None and now >= self.until:
-            self.until = None
-
-    def reset(self) -> None:
-        """End the pause after a success, and make the next one short again."""
-        self.until, self._next = None, FIRST_PAUSE

@@ -1,0 +1,30 @@
+"""Times the pause of a group after a failed operation."""
+
+from __future__ import annotations
+
+from holdfast.cluster.delivery.settling.settling import FIRST_PAUSE, LONGEST_PAUSE
+
+
+class Backoff:
+    """Times the pause after a failed operation, which doubles with each further failure.
+
+    Attributes:
+        until: when it is over; None: there is none.
+    """
+
+    def __init__(self) -> None:
+        self.until: float | None = None
+        self._next = FIRST_PAUSE
+
+    def begin(self, now: float) -> None:
+        self.until = now + self._next
+        self._next = min(2 * self._next, LONGEST_PAUSE)
+
+    def tick(self, now: float) -> None:
+        """End the pause if its time is over."""
+        if self.until is not None and now >= self.until:
+            self.until = None
+
+    def reset(self) -> None:
+        """End the pause after a success, and make the next one short again."""
+        self.until, self._next = None, FIRST_PAUSE
