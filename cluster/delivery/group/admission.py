@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.delivery.group import messages, returning
+from holdfast.cluster.delivery.group import lease_recovery, messages
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.sending import Sending
@@ -91,14 +91,14 @@ class Admission:
         state = self.state
         try:
             # While a new leader waits for returning members, none of their records may go to others.
-            kept = returning.resume(state.context, state.partitions, session, insists=state.gathering)
+            kept = lease_recovery.resume(state.context, state.partitions, session, insists=state.gathering)
         except DamagedRowError as damage:
             state.context.damaged(damage)
             session.end(UnavailableError("a batch is being repaired; join again, with what you work on"))
             return
         earlier, session.earlier = session.earlier, None
         if earlier is not None:
-            if returning.died(session, earlier):
+            if lease_recovery.died(session, earlier):
                 self.lose(earlier, now)
             else:
                 self.take_back(earlier, now)
@@ -174,7 +174,7 @@ class Admission:
             keep: leases that were extended beyond this time stay; None: all end.
             through: only leases up to this one; None: all.
         """
-        charged = returning.give_up(
+        charged = lease_recovery.give_up(
             self.state.partitions, session.holder, charge=bool(cause), now=keep, through=through
         )
         for partition, each in charged:

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.group import returning
+from holdfast.cluster.delivery.group import lease_recovery
 from holdfast.cluster.delivery.group.settle_handler import MAX_ITEMS
 from holdfast.cluster.delivery.partition.retrying import Retrying
 from holdfast.cluster.delivery.settling.settling import GONE
@@ -728,7 +728,7 @@ def test_nothing_a_member_works_on_is_given_away_while_its_batch_is_repaired(
     world.lead()
     with monkeypatch.context() as patched:
         damage = DamagedRowError(Table.JOURNAL, b"17", "its checksum is wrong")
-        patched.setattr(returning, "take_up", Mock(side_effect=damage))
+        patched.setattr(lease_recovery, "take_up", Mock(side_effect=damage))
         if first == "b":
             b.connect()
         a.connect(holding=[A])
