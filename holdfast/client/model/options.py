@@ -33,8 +33,10 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     # A broker comes back within milliseconds or not for long; gRPC's own
     # pace (a second at first, two minutes in the end) is for the internet.
     ("grpc.initial_reconnect_backoff_ms", 50),
-    ("grpc.min_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 500),
+    # Despite its name this is the timeout of one attempt to connect. TCP, TLS and HTTP/2 need up to four
+    # round trips. A longer one would hold up the first call to a broker whose host is down.
+    ("grpc.min_reconnect_backoff_ms", 2_000),
     ("grpc.enable_retries", 0),
     ("grpc.enable_http_proxy", 0),
     # A broker that comes back under another address is found within a second, not within gRPC's thirty.

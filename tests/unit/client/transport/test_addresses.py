@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from contextlib import closing, suppress
 
 import grpc
 import pytest
@@ -67,3 +68,22 @@ async def test_proxies_are_ignored(connect: Open, port: int, monkeypatch: pytest
     channel = connect(f"127.0.0.1:{port}")
     assert await call(channel, 10) == b"hello"
     await channel.close()
+
+
+async def test_a_distant_broker_is_reached(connect: Open, port: int) -> None:
+    """TCP, TLS and HTTP/2 take three round trips. With 250 ms each, the first answer comes this late."""
+
+    async def carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            while data := await reader.read(1 << 16):
+                writer.write(data)
+
+    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer):
+            await asyncio.sleep(0.75)
+            far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
+            await asyncio.gather(carry(reader, far_writer), carry(far_reader, writer))
+
+    server = await asyncio.start_server(relay, "127.0.0.1", 0)
+    async with server, connect(f"127.0.0.1:{server.sockets[0].getsockname()[1]}") as channel:
+        assert await call(channel, 10) == b"hello"
