@@ -17,6 +17,10 @@ from holdfast.storage.incarnation import Incarnation
 from holdfast.storage.membership import Membership
 from holdfast.storage.port import Reader, Writer
 
+#: Released clients ignore a leader whose term is below one that they have seen. So a new history begins far
+#: above the terms that the old one can have reached since.
+_SKIPPED_TERMS = 10_000
+
 
 @dataclass(frozen=True, slots=True)
 class Survivor:
@@ -100,3 +104,6 @@ def _begin(w: Writer, own: Member, number: int) -> None:
     # No older release has run on this directory under its new name.
     incarnation.write(w, Incarnation(own.directory, 0, LATEST))
     mark_store(w, number)
+    term = journal.read_meta(w).term + _SKIPPED_TERMS
+    journal.set_term_and_vote(w, term, None)
+    incarnation.write_first_term(w, term + 1)

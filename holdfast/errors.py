@@ -257,6 +257,13 @@ class DuplicateKeysError(HoldfastError):
     code = "ALREADY_EXISTS"
 
 
+class HistoryChangedError(HoldfastError):
+    """The cluster was restored, recovered or replaced, so offsets from before mean other records now."""
+
+    reason = "HISTORY_CHANGED"
+    code = "FAILED_PRECONDITION"
+
+
 class FailedPreconditionError(HoldfastError):
     """The state does not allow this call; the message says what would."""
 

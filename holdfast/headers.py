@@ -1,4 +1,4 @@
-"""Names of the record headers that Holdfast writes itself; a leaf module."""
+"""Names of the record headers that Holdfast writes itself, and of its gRPC metadata; a leaf module."""
 
 from __future__ import annotations
 
@@ -36,3 +36,6 @@ SCHEDULE = "holdfast-schedule"
 #: W3C trace context.
 TRACEPARENT = "traceparent"
 TRACESTATE = "tracestate"
+
+#: Not a header of records, but gRPC metadata: the history that a call is meant for, in hexadecimal digits.
+HISTORY_METADATA = "holdfast-history"

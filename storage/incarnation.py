@@ -17,6 +17,7 @@ from holdfast.storage.port import Reader, Table, Writer
 
 _OWN = b"incarnation"
 _SEEN = b"incarnations"
+_FIRST_TERM = b"history.first_term"
 _ABLE = b"levels.able"
 _ROW = struct.Struct(">16sQI")
 
@@ -63,6 +64,16 @@ def read_seen(r: Reader) -> dict[str, Incarnation]:
 def write_seen(w: Writer, seen: dict[str, Incarnation]) -> None:
     """Remember what other brokers came with."""
     w.put(Table.META, _SEEN, msgspec.msgpack.encode(seen))
+
+
+def read_first_term(r: Reader) -> int:
+    """Return the term of the first leader after this directory was restored or recovered; 0: it never was."""
+    return int.from_bytes(r.get(Table.META, _FIRST_TERM) or b"", "big")
+
+
+def write_first_term(w: Writer, term: int) -> None:
+    """Note the term in which the broker of a restored or recovered directory will lead first."""
+    w.put(Table.META, _FIRST_TERM, term.to_bytes(8, "big"))
 
 
 def read_able_since(r: Reader) -> int:

@@ -55,6 +55,9 @@ class _Leased:
     def lease(self, record: Record) -> tuple[int, int] | None:
         return self._lease
 
+    def is_outdated(self, record: Record) -> bool:
+        return False
+
     def consumed(self, records: Iterable[Record]) -> None:
         """Nobody is to be told."""
 
@@ -71,6 +74,9 @@ class _Placed:
 
     def fence(self, topic: str, partition: int) -> int:
         return self._fence
+
+    def is_outdated(self, record: Record) -> bool:
+        return False
 
     def consumed(self, records: Iterable[Record]) -> None:
         """Nobody is to be told."""

@@ -167,6 +167,8 @@ class Taking:
                 status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), _ASK_S)
             except (grpc.aio.AioRpcError, grpc.aio.UsageError):
                 return (0, 0)
+            if not self._connection.belongs(endpoint, status):
+                return (-1, 0)
             follows = status.role == cluster_pb2.ROLE_FOLLOWER and not status.joining
             return (2 if follows else 1, status.applied_index)
 

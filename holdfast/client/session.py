@@ -59,6 +59,7 @@ class Session:
             paused_seconds=sum(each.seconds for each in pauses),
             circuit_openings=self.connection.circuit_openings,
             left_alone=self.connection.left_alone,
+            history_changes=self.connection.history.changes,
         )
 
     @property

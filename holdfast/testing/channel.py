@@ -66,7 +66,7 @@ class LocalChannel:
     ) -> Callable[..., Awaitable[Any]]:
         """See ``grpc.aio.Channel.unary_unary``."""
 
-        async def call(request: Any, *, timeout: float | None = None) -> Any:
+        async def call(request: Any, *, timeout: float | None = None, metadata: object = ()) -> Any:
             behaviour = self._method(path).unary_unary
             context = _Context(timeout)
             try:
@@ -83,7 +83,7 @@ class LocalChannel:
     ) -> Callable[..., LocalStream]:
         """See ``grpc.aio.Channel.unary_stream``."""
 
-        def call(request: Any) -> LocalStream:
+        def call(request: Any, *, metadata: object = ()) -> LocalStream:
             behaviour = self._method(path).unary_stream
             raw = request_serializer(request)
             return self._begin(LocalStream(lambda _, context: behaviour(raw, context), response_deserializer))
@@ -95,7 +95,7 @@ class LocalChannel:
     ) -> Callable[..., LocalStream]:
         """See ``grpc.aio.Channel.stream_stream``."""
 
-        def call() -> LocalStream:
+        def call(*, metadata: object = ()) -> LocalStream:
             behaviour = self._method(path).stream_stream
             return self._begin(LocalStream(behaviour, response_deserializer, request_serializer))
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
-from typing import Any, cast
+from typing import Any
 
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.model.events import Disconnected, SubscriptionEvent
+from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.types import Record
 from holdfast.client.transport.connection import Connection
 from holdfast.cluster.delivery.membership.hello import check_start
@@ -46,7 +47,7 @@ class LocalMember(Membership):
         self._notified = False
         self._spoke = 0.0
         super().__init__(
-            cast(Connection, None),  # there is none, and nothing here asks for it
+            Connection("unused:1", ClientOptions()),  # It is never started.
             hello,
             max_in_flight=max_in_flight,
             give_up_after=None,

@@ -275,7 +275,7 @@ class SubscribeRequest(_message.Message):
     def __init__(self, start: _Optional[_Union[SubscribeStart, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., pause: _Optional[_Union[PauseRequest, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., let_go: _Optional[_Union[LetGo, _Mapping]] = ...) -> None: ...
 
 class SubscribeStart(_message.Message):
-    __slots__ = ("group", "topics", "initial", "format", "credits", "consumer_name", "protocol", "member_id", "static_grace_ms", "definition", "concurrency", "holding", "lets_go", "welcomed", "prefetch_bytes", "plain")
+    __slots__ = ("group", "topics", "initial", "format", "credits", "consumer_name", "protocol", "member_id", "static_grace_ms", "definition", "concurrency", "holding", "lets_go", "welcomed", "prefetch_bytes", "plain", "history")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     INITIAL_FIELD_NUMBER: _ClassVar[int]
@@ -292,6 +292,7 @@ class SubscribeStart(_message.Message):
     WELCOMED_FIELD_NUMBER: _ClassVar[int]
     PREFETCH_BYTES_FIELD_NUMBER: _ClassVar[int]
     PLAIN_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     group: str
     topics: _containers.RepeatedScalarFieldContainer[str]
     initial: Position
@@ -308,7 +309,8 @@ class SubscribeStart(_message.Message):
     welcomed: bool
     prefetch_bytes: int
     plain: bool
-    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: _Optional[bool] = ..., welcomed: _Optional[bool] = ..., prefetch_bytes: _Optional[int] = ..., plain: _Optional[bool] = ...) -> None: ...
+    history: bytes
+    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: _Optional[bool] = ..., welcomed: _Optional[bool] = ..., prefetch_bytes: _Optional[int] = ..., plain: _Optional[bool] = ..., history: _Optional[bytes] = ...) -> None: ...
 
 class Holding(_message.Message):
     __slots__ = ("topic", "partition", "base", "runs")

@@ -17,6 +17,7 @@ from holdfast.rpc.jobs.leader_jobs import LeaderJobs
 from holdfast.rpc.jobs.scrubbing import Scrubbing
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.feature_level import FeatureLevel
+from holdfast.rpc.node.history_check import HistoryCheck
 from holdfast.rpc.node.leader_waits import LeaderWaits
 from holdfast.rpc.node.topic_cache import TopicCache
 from holdfast.rpc.node.topology import Topology
@@ -172,8 +173,7 @@ class NodeServices:
         info.changes = MembershipService(
             engine, bridge, topology, self.leader, info.status, clock, level, connect, auditor
         ).methods(timeout)
-        #: What a server registers.
-        self.handlers: tuple[grpc.GenericRpcHandler[bytes, bytes], ...] = (
+        services = (
             bus.handlers(self.publish, self.replay, self.subscribe, self.transact, receive),
             DeadLetterService(
                 store, bridge, cache, egress, logged, permissions=permissions, auditor=auditor
@@ -192,6 +192,10 @@ class NodeServices:
             access.AccessService(store, bridge, self.policy, auditor, level).handlers(timeout),
             quotas.QuotaService(store, bridge, auditor, level, publish_quotas).handlers(timeout),
             BackupService(store, bridge, topology, egress, version, clock, events).handlers(),
+        )
+        #: What a server registers.
+        self.handlers: tuple[grpc.GenericRpcHandler[bytes, bytes], ...] = tuple(
+            HistoryCheck(service, lambda: bridge.progress.history) for service in services
         )
 
 

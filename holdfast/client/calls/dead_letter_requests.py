@@ -16,7 +16,7 @@ from holdfast.client.model.times import moment, to_us
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.failures import from_result, is_uncertain
-from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError
+from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError, UnavailableError
 from holdfast.records import Headers
 from holdfast.v1 import groups_pb2
 
@@ -234,10 +234,14 @@ async def _stream(
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
     backoff = connection.backoff()
+    changes = connection.history.changes
     while True:
+        connection.check_history(method, changes)
         endpoint = connection.any()
         answered = False
         try:
+            if not endpoint.verified:
+                await connection.verify(endpoint)
             async for response in endpoint.stream(method, request):
                 answered = True
                 connection.answered(endpoint)
@@ -249,6 +253,8 @@ async def _stream(
             raise ClosedError("the client has been closed") from failure
         except asyncio.CancelledError as cancelled:
             error = connection.cut_short(cancelled)
+        except UnavailableError as foreign:
+            error = foreign
         connection.failed(endpoint, error)
         delay = backoff.delay(error)
         if answered or not error.retriable or is_uncertain(error) or loop.time() + delay >= deadline:

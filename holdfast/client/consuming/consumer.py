@@ -98,6 +98,10 @@ class Subscription(Membership):
         slot = self._handed.by_place.get((topic, partition))
         return 0 if slot is None else slot.fence
 
+    def _start_afresh(self) -> None:
+        self._first_protocol.partitions.clear()
+        super()._start_afresh()
+
     def _open(self, call: Stream, *, first_protocol: bool) -> Stream:
         self._first_protocol.speaks = first_protocol
         return self._first_protocol.over(call) if first_protocol else call

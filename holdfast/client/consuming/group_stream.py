@@ -54,6 +54,9 @@ class GroupStream:
         #: When the event loop was last known to turn, and the term of the leader that the stream leads to.
         self._turned = 0.0
         self._term = 0
+        #: The value of ``KnownHistory.changes`` for the history that the member's offsets belong to.
+        self._history_changes = connection.history.changes
+        self._history_id = b""
         self._server = ""
         #: The call that has been answered.
         self._stream: Stream | None = None
@@ -61,6 +64,10 @@ class GroupStream:
         self._closing = False
 
     # -- for subclasses -----------------------------------------------------------
+
+    def _start_afresh(self) -> None:
+        """Drop all offsets, because the cluster has another history."""
+        raise NotImplementedError
 
     def _open(self, call: Stream, *, first_protocol: bool) -> Stream:
         """Return the call to read and write, which a subclass may wrap in a translator.
@@ -132,6 +139,11 @@ class GroupStream:
         Raises:
             HoldfastError: the call failed.
         """
+        history = self._connection.history
+        if self._history_changes != history.changes:
+            self._history_changes = history.changes
+            self._start_afresh()
+        self._history_id = history.id
         self._term = self._connection.term
         self._server = endpoint.address
         stream = endpoint.subscribe()

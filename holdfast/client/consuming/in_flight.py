@@ -259,6 +259,22 @@ class InFlightRecords:
             claims.append(bus_pb2.Holding(topic=topic, partition=partition, base=base, runs=runs))
         return claims
 
+    def forget(self) -> dict[Place, list[int]]:
+        """Drop all records and outcomes, and return the ascending offsets of the unconfirmed outcomes.
+
+        Records that the application still works on are added to ``lost``.
+        """
+        self.disconnect()
+        held, self._held = self._held, {}
+        self._late.clear()
+        self._unclaimed.clear()
+        dropped = {}
+        for place, outcomes in held.items():
+            self.lost += [(*place, offset) for offset, outcome in outcomes.items() if outcome is True]
+            if told := sorted(offset for offset, outcome in outcomes.items() if outcome is not True):
+                dropped[place] = told
+        return dropped
+
     def welcome(self, kept: Iterable[bus_pb2.Holding]) -> None:
         """Note the claims that the broker granted; they take effect with the next assignment."""
         self._kept = {

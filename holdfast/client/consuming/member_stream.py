@@ -12,6 +12,7 @@ from holdfast.client.consuming.delivered import Delivered, from_sparse, from_sto
 from holdfast.client.consuming.fetch_ahead import FetchAhead
 from holdfast.client.consuming.group_stream import GroupStream, Stream
 from holdfast.client.consuming.in_flight import InFlightRecords, Nack, Slot
+from holdfast.client.consuming.reused_offsets import ReusedOffsets
 from holdfast.client.model.events import (
     AckRefused,
     Assigned,
@@ -28,7 +29,7 @@ from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.failures import from_result
-from holdfast.errors import LeaseExpiredError, UnavailableError
+from holdfast.errors import HistoryChangedError, LeaseExpiredError, UnavailableError
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.member_stream")
@@ -81,6 +82,10 @@ class MemberStream(GroupStream):
         #: Deliveries: partition, lease and records.
         self._queue: deque[tuple[Slot, int, Delivered]] = deque()
         self._at = 0  # records of the first list that have been taken
+        self._reused = ReusedOffsets()
+        #: Says that a new history dropped acks or nacks. The next ``settled()`` raises it.
+        self._dropped: HistoryChangedError | None = None
+        self._joined_us = connection.effects.wall_us()
         self._committed: dict[tuple[str, int], int] = {}
         #: Where delivery of each partition began, as the last assignment had it.
         self._starts: dict[tuple[str, int], int] = {}
@@ -181,6 +186,7 @@ class MemberStream(GroupStream):
         hello = bus_pb2.SubscribeStart()
         hello.CopyFrom(self._hello)
         hello.welcomed = self.definition is not None
+        hello.history = self._history_id
         hello.holding.extend(self._handed.disconnect())
         self._granted = 0
         hello.credits = self._grant()
@@ -276,6 +282,29 @@ class MemberStream(GroupStream):
             self._queue.clear()
             self._at = 0
 
+    def _start_afresh(self) -> None:
+        if self.definition is None:
+            return  # No broker has welcomed it, so it has no offsets.
+        dropped = self._handed.forget()
+        self._reused.history_changed()
+        self._committed, self._starts = {}, {}
+        for start in (self._hello.initial, self._hello.definition.start):
+            if start.WhichOneof("position") == "latest":
+                # The backup may lack the group. From the latest it would skip what was published since.
+                start.time_us = self._joined_us
+        self._tell_lost()
+        for place, offsets in dropped.items():
+            self._refuse_outdated(*place, offsets[0], offsets[-1])
+        self._tell(Assigned(0, {}))
+        self._progress.set()
+
+    def _refuse_outdated(self, topic: str, partition: int, first: int, last: int) -> None:
+        """Report that outcomes of an earlier history's records do not count."""
+        self._dropped = self._connection.history.error(
+            "acks and nacks of earlier records do not count; the group goes on from its restored position"
+        )
+        self._tell(AckRefused(topic, partition, first, last, self._dropped))
+
     def _is_idle(self) -> bool:
         return not self._handed.open and not self._hello.lets_go
 
@@ -351,6 +380,8 @@ class MemberStream(GroupStream):
         if slot is None:
             self._soon()
             return
+        if not self._handed.settled_before:
+            self._reused.delivered(slot.place, delivered)
         if self._handed.lost:
             self._tell_lost()
         if slot.acked:
@@ -388,6 +419,7 @@ class MemberStream(GroupStream):
     def _commit(self, committed: bus_pb2.Committed) -> None:
         offsets = {(part.topic, part.partition): part.offset for part in committed.offsets}
         self._committed.update(offsets)
+        self._reused.committed(offsets)
         self._progress.set()
         self._tell(Committed(offsets))
 

@@ -233,6 +233,8 @@ class Membership(MemberStream):
         # Called for each record there is.
         if self._by_transaction:
             self.check_ack()
+        if self._reused.earlier_ends and self._refuses(record):
+            return NOTHING
         self._acks.append(record)
         if not self._flush_planned:
             self._soon()
@@ -241,7 +243,9 @@ class Membership(MemberStream):
     def ack_through(self, record: Record) -> Awaitable[None]:
         """Acknowledge this record and all earlier ones of its partition. Raises the errors of ``ack``."""
         self.check_ack()
-        if self._handed.ack_through(record.topic, record.partition, record.offset):
+        if not self._refuses(record) and self._handed.ack_through(
+            record.topic, record.partition, record.offset
+        ):
             self._soon()
         return NOTHING
 
@@ -280,7 +284,9 @@ class Membership(MemberStream):
         """Extend a record's lease to ``seconds`` from now. See ``Record.extend``."""
         check_said(seconds, field="seconds")
         by_ms = _milliseconds(seconds) or 0
-        if self._handed.extend(record.topic, record.partition, record.offset, by_ms):
+        if not self.is_outdated(record) and self._handed.extend(
+            record.topic, record.partition, record.offset, by_ms
+        ):
             self._soon()
         return NOTHING
 
@@ -288,10 +294,23 @@ class Membership(MemberStream):
         if self._handed.settled_before:
             error = FailedPreconditionError("records of an at-most-once group are settled before they come")
             self._tell(AckRefused(record.topic, record.partition, record.offset, record.offset, error))
-        elif self._handed.nack(record.topic, record.partition, record.offset, nack):
+        elif not self._refuses(record) and self._handed.nack(
+            record.topic, record.partition, record.offset, nack
+        ):
             self._soon()
             self._tell_lost()
         return NOTHING
+
+    def is_outdated(self, record: Record) -> bool:
+        """Tell whether a record was delivered before the cluster was restored, and not again since."""
+        return self._history_changes != self._connection.history.changes or self._reused.is_outdated(record)
+
+    def _refuses(self, record: Record) -> bool:
+        """Refuse the outcome of a record of an earlier history, and return whether it is one."""
+        if not self._reused.is_outdated(record):
+            return False
+        self._refuse_outdated(record.topic, record.partition, record.offset, record.offset)
+        return True
 
     def lease(self, record: Record) -> tuple[int, int] | None:
         """Return a record's slot and lease for a transaction, or None if this member does not hold it."""
@@ -300,7 +319,8 @@ class Membership(MemberStream):
     def consumed(self, records: Iterable[Record]) -> None:
         """Note that a transaction has settled these records."""
         for record in records:
-            self._handed.consumed(record.topic, record.partition, record.offset)
+            if not self._reused.is_outdated(record):
+                self._handed.consumed(record.topic, record.partition, record.offset)
         self._soon()
 
     def pause(self) -> None:
@@ -350,8 +370,15 @@ class Membership(MemberStream):
 
         Raises:
             DeadlineExceededError: not within ``timeout`` seconds.
+            HistoryChangedError: the cluster was restored, and some of them do not count. The member goes on.
             HoldfastError: the membership failed.
         """
+        await self._until_confirmed(timeout)
+        dropped, self._dropped = self._dropped, None
+        if dropped is not None:
+            raise dropped.copy()
+
+    async def _until_confirmed(self, timeout: float | None = None) -> None:
         self._flush_now.set()
         self._awaiting += 1
         try:
@@ -392,7 +419,7 @@ class Membership(MemberStream):
                 self.pause()
                 self._ending = True
                 self._give_back()
-                await self.settled()
+                await self._until_confirmed()
                 if self.by_place:
                     return
                 await self._leave(in_turn=idle)

@@ -72,11 +72,14 @@ class Replay:
         #: Where the log ended at the time of the call, unless the replay follows.
         self._stops: dict[int, int] = {}
         self._caught_up = False
+        #: The replay belongs to the history of this moment, because its bounds may be offsets.
+        self._history_changes = connection.history.changes
 
     async def batches(self) -> AsyncGenerator[Batch | CaughtUp, None]:
         """The batches, and once ``CaughtUp``.
 
         Raises:
+            HistoryChangedError: the cluster was restored, and the replay had begun or names offsets.
             HoldfastError: refused, or no broker could be read from for ``timeout`` seconds.
         """
         loop = asyncio.get_running_loop()
@@ -86,8 +89,12 @@ class Replay:
         # What a broker said tells more than that another one is down.
         said: HoldfastError | None = None
         while True:
-            call = endpoint.replay(self._resumed())
+            call = None
             try:
+                self._check_history()
+                if self._next or not endpoint.verified:
+                    await self._connection.verify(endpoint)
+                call = endpoint.replay(self._resumed())
                 while True:
                     response = await self._read(call)
                     if response is None:
@@ -97,6 +104,9 @@ class Replay:
                     backoff.reset()
                     self._connection.answered(endpoint)
                     if not self._next:
+                        if not self._connection.history.id:
+                            # The client connected before the cluster was founded.
+                            await self._connection.verify(endpoint)
                         self._begin(response, endpoint.address)
                     for batch in self._take(response):
                         yield batch
@@ -115,7 +125,8 @@ class Replay:
             except HoldfastError as failed:
                 error = failed
             finally:
-                call.cancel()
+                if call is not None:
+                    call.cancel()
                 del call  # it would keep gRPC alive while this waits
             if not error.retriable and not self._lags(error):
                 raise error
@@ -127,6 +138,20 @@ class Replay:
             self._connection.failed(endpoint, error)
             await asyncio.sleep(delay)
             endpoint = self._connection.after(endpoint)
+
+    def _check_history(self) -> None:
+        """Check that the replay's offsets belong to the client's present history.
+
+        Raises:
+            HistoryChangedError: they do not.
+        """
+        history, request = self._connection.history, self._request
+        if self._history_changes == history.changes:
+            return
+        kinds = {request.start.WhichOneof("position"), request.end.WhichOneof("position")}
+        if self._next or kinds & {"offset", "offsets"}:
+            raise history.error(f"the replay of {request.topic} cannot go on; start a new one by time")
+        self._history_changes = history.changes
 
     async def _read(self, call: Any) -> ReplayMessage | None:
         if self._follow:

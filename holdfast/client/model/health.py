@@ -17,6 +17,7 @@ class ClientHealth:
         paused_seconds: for how long brokers have asked for a pause, added up over topics.
         circuit_openings: how often a broker was left alone for a while, because it failed.
         left_alone: addresses of brokers that are left alone now.
+        history_changes: how often the client found its cluster restored, recovered or replaced.
     """
 
     buffered_bytes: int = 0
@@ -26,3 +27,4 @@ class ClientHealth:
     paused_seconds: float = 0.0
     circuit_openings: int = 0
     left_alone: tuple[str, ...] = ()
+    history_changes: int = 0

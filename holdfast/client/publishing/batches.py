@@ -86,6 +86,7 @@ class PublishBatch:
         "headers",
         "keys",
         "opened",
+        "outlived_history",
         "queue",
         "restarts",
         "settled",
@@ -123,6 +124,8 @@ class PublishBatch:
         self.base_sequence = -1
         self.epoch = 0
         self.uncertain = False
+        #: It waited when the cluster's history changed, so a gap before it is expected.
+        self.outlived_history = False
         self.settled = False
         #: Travels without batches of other partitions, to find which one is refused.
         self.alone = False

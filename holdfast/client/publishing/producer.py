@@ -124,6 +124,7 @@ class Producer:
         self._ticker: asyncio.TimerHandle | None = None
         self._closed = False
         self._runner: asyncio.Task[None] | None = None
+        self._history_changes = connection.history.changes
 
     @property
     def buffered(self) -> int:
@@ -515,6 +516,8 @@ class Producer:
             try:
                 if endpoint not in self._connection.endpoints:
                     endpoint = await self._connection.leader(self._timeout)
+                while self._history_changes != self._connection.history.changes:
+                    await self._start_afresh()
                 await self._serve(endpoint, backoff)
             except HoldfastError as error:
                 self._last_error = error.copy()  # which keeps no call alive
@@ -537,6 +540,25 @@ class Producer:
                 else:
                     endpoint = None
                     await asyncio.sleep(backoff.after(error))
+
+    async def _start_afresh(self) -> None:
+        """Check the topics in use against a new history, in which they may have other partitions."""
+        history = self._connection.history
+        changes = history.changes
+        for topic in [topic for topic in self._batcher.topics.values() if topic.partitions]:
+            if not topic.pending:
+                self._batcher.drop(topic)
+                continue
+            request = topics_pb2.GetTopicRequest(name=topic.name, to_publish=True)
+            try:
+                if (await self._connection.call(GET_TOPIC, request)).partitions != topic.partitions:
+                    raise history.error(f"topic {topic.name} has other partitions there; publish again")
+            except HoldfastError as error:
+                if error.retriable:
+                    raise
+                self._batcher.forget(topic, error)
+        self._batcher.history_changed()
+        self._history_changes = changes
 
     def _note_refusal(self, error: OverloadedError, backoff: Backoff) -> float:
         """Send nothing of what a broker has refused before the time that it has named.

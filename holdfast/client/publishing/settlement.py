@@ -18,6 +18,8 @@ partition an epoch and a sequence.
    is too large is halved, under the same sequences, until the one record at fault stands alone.
 6. A broker that has forgotten the producer refuses the sequence: then a new epoch begins, unless the batch
    is uncertain.
+7. A restored cluster refuses a sequence that its backup had not reached. That proves that it lacks the batch,
+   so a new epoch begins also for an uncertain one.
 """
 
 from __future__ import annotations
@@ -172,6 +174,9 @@ class Settlement:
         """
         queue = batch.queue
         batch.restarts += 1
+        if batch.outlived_history:
+            for unstored in (batch, *queue.behind(batch)):
+                unstored.uncertain = unstored.outlived_history = False
         if batch.uncertain or batch.restarts > _MAX_RESTARTS:
             self._give_up(batch, error)
         else:
@@ -235,6 +240,11 @@ class Settlement:
             for batch in queue.batches()
             if not batch.settled
         ]
+
+    def history_changed(self) -> None:
+        """Prepare the waiting batches for a cluster that may lack their predecessors."""
+        for batch in self.outstanding():
+            batch.outlived_history = True
 
     def rest(self) -> None:
         """Nothing is held any more: the next record finds idle topics.

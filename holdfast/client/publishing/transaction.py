@@ -21,6 +21,7 @@ from holdfast.errors import (
     DeadlineExceededError,
     FailedPreconditionError,
     FencedError,
+    HistoryChangedError,
     HoldfastError,
     InvalidArgumentError,
     LeaseExpiredError,
@@ -59,6 +60,10 @@ class Consumer(Protocol):
 
     def consumed(self, records: Iterable[Record]) -> None:
         """A transaction has settled these records."""
+        ...
+
+    def is_outdated(self, record: Record) -> bool:
+        """Tell whether the record belongs to an earlier history of the cluster."""
         ...
 
 
@@ -221,6 +226,8 @@ class Transaction:
                 unless you say at once what is to become of them: ``record.nack()``, say.
             OutcomeUnknownError, DeadlineExceededError: it may have been done. What was consumed stays with
                 its member: ``record.release()`` has it come again if it was not.
+            HistoryChangedError: the cluster was restored since a consumed record was delivered. The restored
+                cluster has all of the transaction or nothing, and delivers again what is not settled there.
             HoldfastError: what a publish may be refused with; nothing was done.
         """
         self._check_open()
@@ -287,6 +294,7 @@ class Transaction:
         tries = Tries()
         unknown_since: float | None = None
         while True:
+            self._check_history()
             sessions = self._sessions()
             try:
                 self._name_consumed(again=tries.uncertain)
@@ -303,6 +311,8 @@ class Transaction:
                 if not patient and sessions == self._sessions() and all(sessions):
                     raise _refused(error) from error
                 failed: HoldfastError = error
+            except HistoryChangedError as error:
+                failed = error  # The next round checks whether it names offsets of the old history.
             except HoldfastError as error:
                 if not error.retriable:
                     raise
@@ -313,6 +323,16 @@ class Transaction:
                     raise _refused(failed) from failed
                 raise _late(failed, self._timeout) if tries.uncertain else failed
             await asyncio.sleep(delay)
+
+    def _check_history(self) -> None:
+        """Check that the consumed records belong to the cluster's present history.
+
+        Raises:
+            HistoryChangedError: they do not.
+        """
+        for source, records in self._consumed.values():
+            if any(map(source.is_outdated, records.values())):
+                raise self._connection.history.error("a transaction cannot consume records from before")
 
     def _sessions(self) -> list[str]:
         """Of each member that consumes by lease."""

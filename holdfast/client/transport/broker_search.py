@@ -41,6 +41,7 @@ class BrokerSearch:
     Args:
         learn: is given each status, and returns further brokers to ask.
         fallback: tells which brokers will do when none is as wanted.
+        belongs: tells whether the broker that gave a status belongs to the client's cluster.
         starts: the client does not run yet: it need not wait for certificates to be renewed.
     """
 
@@ -52,8 +53,10 @@ class BrokerSearch:
         jitter: Callable[[], float],
         *,
         fallback: Condition = lambda _: False,
+        belongs: Callable[[Endpoint, ClusterStatus], bool] = lambda *_: True,
         starts: bool = False,
     ) -> None:
+        self._belongs = belongs
         self._wanted = wanted
         self._learn = learn
         self._jitter = jitter
@@ -138,10 +141,14 @@ class BrokerSearch:
                     known_of.pop(endpoint, None)
                 return  # it has left the cluster
             else:
-                self._answered(endpoint, status)
-                # The term that the broker is in may yet get its leader.
-                known = status.term if status.leader_id else max(0, status.term - 1)
-                request = GetStatusRequest(after_term=known, wait_ms=round(_WAIT_SECONDS * 1000))
+                if self._belongs(endpoint, status):
+                    self._answered(endpoint, status)
+                    # The term that the broker is in may yet get its leader.
+                    known = status.term if status.leader_id else max(0, status.term - 1)
+                    request = GetStatusRequest(after_term=known, wait_ms=round(_WAIT_SECONDS * 1000))
+                else:
+                    self._failed(endpoint, endpoint.foreign())
+                    request = GetStatusRequest()
             pause = min(pause, most_pause) * (0.5 + self._jitter() / 2)
             await asyncio.sleep(asked + pause - self._loop.time() if request.wait_ms else pause)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeVar
@@ -20,6 +21,8 @@ from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.election_watch import ElectionWatch
 from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
 from holdfast.client.transport.failures import is_uncertain, said_by_broker
+from holdfast.client.transport.history import KnownHistory, describe
+from holdfast.client.transport.history_watch import HistoryWatch, Statuses
 from holdfast.client.transport.retry_budget import RetryBudget
 from holdfast.client.transport.single_flight import SharedLook
 from holdfast.client.transport.tasks import cancel
@@ -40,6 +43,8 @@ from holdfast.errors import (
 )
 from holdfast.v1 import cluster_pb2
 
+logger = logging.getLogger(__name__)
+
 #: Longest a single try of a call may take, so that one hung broker does not eat the deadline.
 _TRY_SECONDS = 4.0
 #: No other try begins with less time left: it would hide what was wrong behind the end of the time.
@@ -56,6 +61,10 @@ _FAREWELL_SECONDS = 5.0
 #: Members of one client that leave their groups together. A broker's gRPC has one queue for the messages of
 #: all streams: thousands of Leaves in it hold up status calls and heartbeats for seconds.
 _LEAVING_AT_ONCE = 4
+#: A discovered address of another cluster is asked again after this time: its broker may have been replaced.
+_FOREIGN_SECONDS = 30.0
+#: Calls whose names begin so go on in a new history. All others may name offsets, or remove something.
+_IN_ANY_HISTORY = ("Publish", "Get", "List", "Create", "Put", "Check")
 
 _Request = TypeVar("_Request", bound=Message)
 _Response = TypeVar("_Response", bound=Message)
@@ -115,6 +124,11 @@ class Connection:
         self._preferred: Endpoint | None = None
         self._following: list[asyncio.Task[None]] = []
         self._term = 0
+        self.history = KnownHistory()
+        self._history_watch = HistoryWatch(self.history, self._move_to)
+        #: Discovered addresses that lead to another cluster, and until when they are not used.
+        self._foreign: dict[str, float] = {}
+        self._dropping: set[asyncio.Task[None]] = set()
         self._closed = False
 
     @property
@@ -167,7 +181,12 @@ class Connection:
             self._endpoint(address)
         try:
             search = BrokerSearch(
-                self.endpoints, lambda _: True, self._learn, self.effects.jitter, starts=True
+                self.endpoints,
+                lambda _: True,
+                self._learn,
+                self.effects.jitter,
+                belongs=self.belongs,
+                starts=True,
             )
             await search.result(self._options.connect_timeout)
         except (TlsError, UnauthenticatedError, PermissionDeniedError):
@@ -195,8 +214,9 @@ class Connection:
         for search in list(self._searches.values()):
             await search.close()
         await self._looks.close()
+        await self._history_watch.close()
         endpoints, self._endpoints = self._endpoints, {}
-        await asyncio.gather(*[endpoint.close() for endpoint in endpoints.values()])
+        await asyncio.gather(*[endpoint.close() for endpoint in endpoints.values()], *self._dropping)
 
     # -- calls -----------------------------------------------------------------
 
@@ -215,13 +235,16 @@ class Connection:
         ``try_seconds``.
 
         Raises:
+            HistoryChangedError: the call was begun for an earlier history, and may name its offsets.
             HoldfastError: the broker's answer, or the last failure.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (self._options.timeout if timeout is None else timeout)
         backoff = self.backoff()
         no_leader: NoLeaderError | None = None
+        changes = self.history.changes
         while True:
+            self.check_history(method, changes)
             try:
                 return await self.attempt(
                     method, request, deadline - loop.time(), tries, try_seconds=try_seconds
@@ -254,8 +277,11 @@ class Connection:
             HoldfastError: the broker's answer, or what became of the connection.
         """
         endpoint = self.any()
+        timeout = max(min(timeout, try_seconds), 0.001)
         try:
-            response = await endpoint.unary(method, request, max(min(timeout, try_seconds), 0.001))
+            if not endpoint.verified:
+                timeout = await self.verify(endpoint, timeout)
+            response = await endpoint.unary(method, request, timeout)
             self.budget.answered()
             self.answered(endpoint)
             return response
@@ -269,6 +295,8 @@ class Connection:
             if tries is not None:
                 tries.uncertain = True
             error = self.cut_short(cancelled)
+        except UnavailableError as foreign:
+            error = foreign
         self.failed(endpoint, error)
         raise error
 
@@ -347,7 +375,10 @@ class Connection:
             leader = await self._search(self.endpoints, self._is_nearest_to_leader).result(timeout)
         except DeadlineExceededError as error:
             raise NoLeaderError(error.message) from None
-        return await self._or_follower(leader, min(_FOLLOWER_SECONDS, timeout))
+        found = await self._or_follower(leader, min(_FOLLOWER_SECONDS, timeout))
+        if not found.verified:  # It was dropped while the search ended.
+            raise NoLeaderError(found.foreign().message)
+        return found
 
     async def leader_to_subscribe(self, timeout: float) -> Endpoint:
         """Return the leader that serves other subscriptions, or else find it as ``leader`` does."""
@@ -376,7 +407,12 @@ class Connection:
         if search is None or search.over:
             # The leader may not be reachable from here, behind a proxy for instance.
             search = self._searches[instead_of] = BrokerSearch(
-                endpoints, wanted, self._learn, self.effects.jitter, fallback=self._knows_leader
+                endpoints,
+                wanted,
+                self._learn,
+                self.effects.jitter,
+                fallback=self._knows_leader,
+                belongs=self.belongs,
             )
         search.ask(endpoints)
         return search
@@ -403,6 +439,8 @@ class Connection:
             status = await endpoint.unary(GET_STATUS, request, wait + _PROBE_SECONDS)
         except (grpc.aio.AioRpcError, grpc.aio.UsageError):
             return False
+        if not self.belongs(endpoint, status):
+            return False
         self._learn(status)
         return status.role == cluster_pb2.ROLE_LEADER and status.term > than
 
@@ -426,8 +464,8 @@ class Connection:
         """Tell whether this broker leads, or follows a leader that is not to be looked for."""
         if status.role == cluster_pb2.ROLE_LEADER:
             return status.term >= self._term
-        hidden = not self._options.discover and status.leader_address not in self._endpoints
-        return hidden and self._knows_leader(status)
+        hidden = not self._options.discover or status.leader_address in self._foreign
+        return hidden and status.leader_address not in self._endpoints and self._knows_leader(status)
 
     def _learn(self, status: cluster_pb2.ClusterStatus) -> list[Endpoint]:
         """Note the term and its leader, and return the brokers that were not known yet."""
@@ -441,6 +479,9 @@ class Connection:
         if not self._options.discover or self._closed:
             return []
         addresses = [member.client_address for member in status.members] + [status.leader_address]
+        if self._foreign:
+            now = _loop_time()
+            addresses = [address for address in addresses if self._foreign.get(address, now) <= now]
         return [
             self._endpoint(address) for address in addresses if address and address not in self._endpoints
         ]
@@ -459,6 +500,9 @@ class Connection:
             except grpc.aio.AioRpcError as failure:
                 self.failed(endpoint, await endpoint.explain(failure))
                 continue
+            if not self.belongs(endpoint, status):
+                self.failed(endpoint, endpoint.foreign())
+                continue
             self._learn(status)
             if status.leader_id and status.term >= self._term:
                 informed = True
@@ -473,23 +517,117 @@ class Connection:
     async def _forget_others(self, status: cluster_pb2.ClusterStatus) -> None:
         """Let go of brokers that have left the cluster."""
         present = {member.client_address for member in status.members} | {status.leader_address, *self._seeds}
+        self._foreign = {address: until for address, until in self._foreign.items() if address in present}
         for address in self._endpoints.keys() - present:
-            endpoint = self._endpoints.pop(address)
-            self._breakers.pop(endpoint, None)
-            self._searches.pop(endpoint, None)
-            if self._preferred is endpoint:
-                self._preferred = None
-            await endpoint.close(_FAREWELL_SECONDS)
+            if (endpoint := self._endpoints.get(address)) is not None:
+                self._remove(endpoint)
+                await endpoint.close(_FAREWELL_SECONDS)
+
+    def _remove(self, endpoint: Endpoint) -> None:
+        del self._endpoints[endpoint.address]
+        self._breakers.pop(endpoint, None)
+        self._searches.pop(endpoint, None)
+        if self._preferred is endpoint:
+            self._preferred = None
 
     def _endpoint(self, address: str) -> Endpoint:
         endpoint = self._endpoints.get(address)
         if endpoint is None:
-            endpoint = Endpoint(address, self.effects.channel, self._credentials)
+            endpoint = Endpoint(address, self.effects.channel, self._credentials, self.history, self._reject)
+            endpoint.verified = address in self._seeds
             self._endpoints[address] = endpoint
             self._breakers[endpoint] = CircuitBreaker(
                 self._options.breaker_failures, _loop_time, self.effects.jitter
             )
         return endpoint
+
+    # -- the history -----------------------------------------------------------------
+
+    def belongs(self, endpoint: Endpoint, status: cluster_pb2.ClusterStatus) -> bool:
+        """Tell by its status whether a broker belongs to the client's history, and stop using it if not."""
+        if not self.history.matches(status):
+            self._reject(endpoint)
+            return False
+        self.history.learn(status)
+        endpoint.verified = endpoint in self._breakers
+        self._foreign.pop(endpoint.address, None)
+        return True
+
+    async def verify(self, endpoint: Endpoint, timeout: float = _TRY_SECONDS) -> float:
+        """Check a broker's status before a call, and return what is left of ``timeout``.
+
+        Brokers of releases before 0.4 do not check the history that a call names.
+
+        Raises:
+            UnavailableError: the broker belongs to another cluster or history.
+            grpc.aio.AioRpcError: it gave no status.
+        """
+        deadline, changes = _loop_time() + timeout, self.history.changes
+        status = await endpoint.unary(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout)
+        # After a change the caller has to decide again whether its request still holds.
+        if not self.belongs(endpoint, status) or not endpoint.verified or changes != self.history.changes:
+            raise endpoint.foreign()
+        return max(deadline - _loop_time(), 0.001)
+
+    def check_history(self, method: Method[_Request, _Response], changes: int) -> None:
+        """Check that a call may be retried, which was begun when ``history.changes`` had this value.
+
+        Raises:
+            HistoryChangedError: the history has changed since, and the request may name offsets.
+        """
+        if changes != self.history.changes:
+            name = method.path.rpartition("/")[2]
+            if not name.startswith(_IN_ANY_HISTORY):
+                raise self.history.error(f"the call {name} was not retried there; check it, and call again")
+
+    def _reject(self, endpoint: Endpoint) -> None:
+        """Drop a discovered broker of another history; for a given one, check all given addresses."""
+        endpoint.verified = False
+        if self._closed or endpoint not in self._breakers:
+            return
+        if endpoint.address in self._seeds:
+            self._history_watch.check([self._endpoints[address] for address in self._seeds])
+            return
+        if endpoint.address not in self._foreign:
+            text = "%s names a broker at %s, but another cluster answers there; the client does not use it"
+            logger.warning(text, self.history, endpoint.address)
+        self._foreign[endpoint.address] = _loop_time() + _FOREIGN_SECONDS
+        self._drop(endpoint)
+
+    def _drop(self, endpoint: Endpoint) -> None:
+        self._remove(endpoint)
+        endpoint.verified, endpoint.dropped = False, True
+        closing = self.loop.create_task(endpoint.close())
+        self._dropping.add(closing)
+        closing.add_done_callback(self._dropping.discard)
+
+    async def _move_to(self, new: cluster_pb2.ClusterStatus, statuses: Statuses) -> None:
+        """Move to the new history at the given addresses, and forget all that was learned of the old one."""
+        logger.warning(
+            "the brokers at %s were restored, recovered or replaced: they were %s, and are %s. "
+            "Records that were acknowledged before may be missing. "
+            "Publishers and group members start afresh, and running replays fail",
+            ", ".join(self._seeds),
+            self.history,
+            describe(new),
+        )
+        self.history.change(new)
+        self._term, self.subscribed_at = 0, None
+        self._elections.forget()
+        self._foreign.clear()
+        for endpoint in self.endpoints:
+            endpoint.leads = False
+            status = statuses.get(endpoint)
+            endpoint.verified = status is not None and self.history.matches(status)
+            if endpoint.address not in self._seeds:
+                self._drop(endpoint)
+            elif status is new:
+                self._preferred = endpoint
+                self.answered(endpoint)
+        others = [endpoint for endpoint in self.endpoints if not endpoint.verified]
+        self._learn(new)
+        # Brokers of the old history may still serve streams.
+        await asyncio.gather(*[endpoint.disconnect() for endpoint in others])
 
 
 def _loop_time() -> float:

@@ -39,6 +39,10 @@ class ElectionWatch:
             await asyncio.wait(calls, timeout=_ANSWER_SECONDS, return_when=asyncio.FIRST_COMPLETED)
         return self._is_known(endpoints, than)
 
+    def forget(self) -> None:
+        """Forget all elections, because a new history uses their terms again."""
+        self._elected_after.clear()
+
     @property
     def calls(self) -> list[asyncio.Task[None]]:
         """List the calls under way, for the client to end them."""

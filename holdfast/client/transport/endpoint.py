@@ -14,14 +14,16 @@ from google.protobuf.message import Message
 from holdfast.client.process.forking import FORKS
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.failures import from_rpc
+from holdfast.client.transport.history import KnownHistory
 from holdfast.client.transport.link import Channel, Link
 from holdfast.client.transport.stored import ReplayMessage, parse_replay
 from holdfast.client.transport.trust import TrustCheck, explain_refusal, is_about_trust
-from holdfast.errors import HoldfastError, UnauthenticatedError, UnavailableError
+from holdfast.errors import HistoryChangedError, HoldfastError, UnauthenticatedError, UnavailableError
 from holdfast.v1 import bus_pb2, cluster_pb2, topics_pb2
 
 #: Why a call failed by nobody's fault.
 _FORKS = "the connection was given up for a moment, for the process forks"
+_DROPPED = "the broker belongs to another cluster, or to another history of this one"
 _RENEWED = "the certificate or the token has been renewed"
 
 _Request = TypeVar("_Request", bound=Message)
@@ -63,15 +65,28 @@ DELETE_TOPIC: Method[topics_pb2.DeleteTopicRequest, topics_pb2.DeleteTopicRespon
 
 
 class Endpoint:
-    """One broker's client address and the way to it."""
+    """One broker's client address and the way to it.
+
+    Args:
+        history: is named in each call.
+        on_other_history: is told when the broker refuses a call because of that.
+    """
 
     def __init__(
         self,
         address: str,
         connect: Callable[[str, grpc.ChannelCredentials | None], grpc.aio.Channel],
         credentials: Credentials,
+        history: KnownHistory | None = None,
+        on_other_history: Callable[[Endpoint], None] = lambda _: None,
     ) -> None:
         self.address = address
+        self._history = history or KnownHistory()
+        self._on_other_history = on_other_history
+        #: The user gave its address, or its status has shown that it belongs to the client's cluster.
+        self.verified = False
+        #: It is closed because it belongs to another cluster, while the client goes on.
+        self.dropped = False
         self._credentials = credentials
         #: It leads to a leader that may be of release 0.1; see ``first_protocol.py``.
         self.first_protocol = False
@@ -113,12 +128,12 @@ class Endpoint:
         version = self._credentials.version
         channel.calls += 1
         try:
-            response: _Response = await call(request, timeout=timeout, **self._credentials.call_options)
+            response: _Response = await call(request, timeout=timeout, **self._call_options())
         except asyncio.CancelledError:
             task = asyncio.current_task()
-            if self._closed or task is None or task.cancelling():
+            if (self._closed and not self.dropped) or task is None or task.cancelling():
                 raise
-            raise _unavailable(_FORKS) from None
+            raise _unavailable(_DROPPED if self.dropped else _FORKS) from None
         except grpc.aio.AioRpcError as failure:
             if failure.code() is grpc.StatusCode.UNAUTHENTICATED and self._renewed_since(version):
                 raise _unavailable(_RENEWED) from None
@@ -176,6 +191,10 @@ class Endpoint:
             stream: the call, unless it was unary.
         """
         error = from_rpc(failure, self.address)
+        if isinstance(error, HistoryChangedError):
+            # Whether the client follows the broker there is decided for the whole connection.
+            self._on_other_history(self)
+            return self.foreign()
         version = self._credentials.version if stream is None else self._streams.get(stream, 0)
         if isinstance(error, UnauthenticatedError) and self._renewed_since(version):
             return UnavailableError(_RENEWED, metadata={"address": self.address})
@@ -185,6 +204,15 @@ class Endpoint:
                 text = f"broker {self.address}: {fault}"
                 return UnavailableError(text, metadata={"address": self.address, "fault": "tls"})
         return explain_refusal(error, self.address, self._credentials)
+
+    def foreign(self) -> UnavailableError:
+        """Make the error for a call that this broker must not serve, and another one may."""
+        text = f"broker {self.address} belongs to another cluster, or to another history of this one"
+        return UnavailableError(text, metadata={"address": self.address})
+
+    def _call_options(self) -> dict[str, Any]:
+        options, history = self._credentials.call_options, self._history.metadata
+        return {**options, "metadata": (*options.get("metadata", ()), *history)} if history else options
 
     def _channel(self) -> Channel:
         """
@@ -198,7 +226,7 @@ class Endpoint:
     def _begin(self, kind: str, path: str, write: Any, read: Any, *request: Any) -> Any:
         channel = self._channel()
         method = getattr(channel.grpc, kind)(path, request_serializer=write, response_deserializer=read)
-        call = method(*request, **self._credentials.call_options)
+        call = method(*request, **self._call_options())
         if self._credentials.follows_files:
             self._link.carry(channel, call)
             self._streams[call] = self._credentials.version

@@ -86,6 +86,11 @@ class GroupHost:
         bridge.inform(self)
         bridge.follow_groups(self._changed)
 
+    @property
+    def history(self) -> bytes:
+        """Return the id of the cluster's history; empty at the first feature level."""
+        return self._bridge.progress.history
+
     def end(self, error: HoldfastError) -> None:
         """End every stream and stop proposing, because leadership is lost or the broker stops."""
         self.ended = error

@@ -11,6 +11,8 @@ from holdfast.cluster.delivery.group.late_acks import Handled
 from holdfast.rpc.node.status import invalid
 
 _LONGEST = 1_024
+#: A token carries this many bytes of the history id.
+HISTORY_BYTES = 8
 _Small = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
 _Large = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
@@ -24,6 +26,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True, gc=False):
         lease: of the delivery.
         fence: of the partition, which any leader knows.
         created_us: when the group was made.
+        history: the first bytes of the cluster's history id; empty: it had none, or the broker was older.
     """
 
     group: str
@@ -35,6 +38,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True, gc=False):
     offset: _Large
     fence: _Large
     created_us: _Large
+    history: bytes = b""
 
     @property
     def handled(self) -> Handled:

@@ -19,15 +19,22 @@ from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.cluster.group_definition import Definition, Semantics, conflict
-from holdfast.errors import FailedPreconditionError, HoldfastError, LeaseExpiredError, OverloadedError
+from holdfast.errors import (
+    FailedPreconditionError,
+    HistoryChangedError,
+    HoldfastError,
+    LeaseExpiredError,
+    OverloadedError,
+)
 from holdfast.rpc.services.consume.delivery_wire import add_plain
 from holdfast.rpc.services.consume.group_host import GroupHost
-from holdfast.rpc.services.consume.receive_tokens import Token
+from holdfast.rpc.services.consume.receive_tokens import HISTORY_BYTES, Token
 from holdfast.rpc.services.consume.receiver import Item, Receiver, Repaired
 from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2
 
 #: How receivers are called among the members of a group, with a number.
+_OTHER_HISTORY = "the token is from before the cluster was restored or recovered, or from another cluster"
 _NAME = "_receiver-"
 #: How often receivers that calls wait for say that they live, in seconds: the shortest ack timeout is 5 s.
 _PULSE_S = 1.0
@@ -132,6 +139,7 @@ class Receivers:
                 offset=record.offset,
                 fence=state.fence_of(partition),
                 created_us=state.created_us,
+                history=self._host.history[:HISTORY_BYTES],
             )
             response.records.add(record=record, token=token.encode())
         return response
@@ -146,10 +154,14 @@ class Receivers:
         """
         with self._call():
             by_session: dict[str, list[Item]] = {}
-            for item in items:
-                by_session.setdefault(item.token.session, []).append(item)
-            known = {receiver.session.id: receiver for receiver in self._receivers.values()}
             refused: dict[str, HoldfastError] = {}
+            for item in items:
+                # A restored cluster uses offsets, fences and the names of sessions again.
+                if self._host.history.startswith(item.token.history):
+                    by_session.setdefault(item.token.session, []).append(item)
+                else:
+                    refused[item.text] = HistoryChangedError(_OTHER_HISTORY)
+            known = {receiver.session.id: receiver for receiver in self._receivers.values()}
             late: dict[Handled, str] = {}
             self._host.look()
             for session, those in by_session.items():

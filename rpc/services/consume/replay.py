@@ -27,6 +27,7 @@ from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import TopicCache
 from holdfast.rpc.overload.egress import Egress, EgressStream
+from holdfast.rpc.services.consume.after_restore import beyond_restored_end, is_first_term
 from holdfast.rpc.services.consume.decoding import BatchDecoder, add_records
 from holdfast.rpc.services.consume.delivery_wire import Parts, batches_field, replay_response
 from holdfast.storage import partitions, topics
@@ -129,7 +130,12 @@ class ReplayService:
                 try:
                     await self._bridge.read_repaired(lambda: self._start(reading), self._settings.repair_wait)
                 except OffsetOutOfRangeError as error:
-                    if confirmed or not _lies_ahead(error):
+                    if not _lies_ahead(error):
+                        raise
+                    if confirmed:
+                        resumes = request.start.WhichOneof("position") == "offsets"
+                        if resumes and is_first_term(self._store, self._bridge.progress):
+                            raise beyond_restored_end(error) from None
                         raise
                     raise NoLeaderError(
                         f"{error}; this broker may be behind, and no leader answers: try again",

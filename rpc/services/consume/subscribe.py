@@ -42,6 +42,7 @@ from holdfast.rpc.node.handlers import Context, parse
 from holdfast.rpc.node.status import abort, invalid
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.overload.egress import Egress, EgressStream
+from holdfast.rpc.services.consume.after_restore import ReturningMembers
 from holdfast.rpc.services.consume.group_host import GroupHost, SessionClaim
 from holdfast.rpc.services.consume.member_session import MemberSession, check_size
 from holdfast.rpc.services.consume.subscribe_pipe import LeaderPipe
@@ -98,6 +99,7 @@ class SubscribeService:
         self._limits = limits or StateLimits()
         self._host: GroupHost | None = None
         self._pipe = LeaderPipe(topology.node_id, connect)
+        self._returning = ReturningMembers(self._store)
         self._sessions = 0
         self._closed = False
         self._unlisten = bridge.listen(self._on_progress)
@@ -219,6 +221,7 @@ class SubscribeService:
             if (held := HELD.get()) is not None:
                 held.again = needs  # the group may be defined anew under its members
         host = self.coordinate()
+        self._returning.check(start, self._bridge.progress)
         host.look()
         wake = asyncio.Event()
         session = host.live.join(hello, wake.set, in_turn=True)

@@ -65,6 +65,10 @@ class FakeCluster:
         self.topics: dict[str, ModelBroker] = {}
         self.leader = 0
         self.term = 1
+        self.cluster_id = ""
+        self.history = b""
+        #: The addresses that the status names; empty: those of the nodes.
+        self.advertised: list[str] = []
         self.faults: deque[str] = deque()
         self.call_faults: deque[HoldfastError] = deque()
         self.replay_faults: deque[int | None] = deque()
@@ -216,15 +220,18 @@ class FakeNode:
         cluster = self._cluster
         cluster.note_caller(context)
         leads = cluster.leader == self._number
+        addresses = cluster.advertised or cluster.endpoints
         return cluster_pb2.ClusterStatus(
+            cluster_id=cluster.cluster_id,
+            history=cluster.history,
             node_id=f"n{self._number}",
             role=cluster_pb2.ROLE_LEADER if leads else cluster_pb2.ROLE_FOLLOWER,
             leader_id=f"n{cluster.leader}",
-            leader_address=cluster.nodes[cluster.leader].address,
+            leader_address=addresses[cluster.leader],
             term=cluster.term,
             members=[
-                cluster_pb2.Member(node_id=f"n{number}", client_address=node.address)
-                for number, node in enumerate(cluster.nodes)
+                cluster_pb2.Member(node_id=f"n{number}", client_address=address)
+                for number, address in enumerate(addresses)
             ],
         )
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import cast
 
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.delivered import Delivered
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.events import SubscriptionEvent
+from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.types import Record
 from holdfast.client.transport.connection import Connection
 from holdfast.v1 import bus_pb2
@@ -68,7 +68,7 @@ class Member(_TestIsBroker):
 
     def __init__(self, on_event: Callable[[SubscriptionEvent], object] | None = None) -> None:
         super().__init__(
-            cast(Connection, None),
+            Connection("unused:1", ClientOptions()),
             bus_pb2.SubscribeStart(group="billing"),
             max_in_flight=100,
             give_up_after=None,
@@ -83,7 +83,7 @@ class Plain(_TestIsBroker, Subscription):
 
     def __init__(self) -> None:
         super().__init__(
-            cast(Connection, None),
+            Connection("unused:1", ClientOptions()),
             ["orders"],
             "billing",
             max_in_flight=100,

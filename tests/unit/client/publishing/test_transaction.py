@@ -71,6 +71,9 @@ class Reader:
     def fence(self, topic: str, partition: int) -> int:
         return self.fences.get((topic, partition), 0)
 
+    def is_outdated(self, record: Record) -> bool:
+        return False
+
     def consumed(self, records: Iterable[Record]) -> None:
         self.settled += records
 
@@ -95,6 +98,9 @@ class Member:
     def lease(self, record: Record) -> tuple[int, int] | None:
         lease = self.leases.get(record.offset)
         return None if lease is None else (self.slot, lease)
+
+    def is_outdated(self, record: Record) -> bool:
+        return False
 
     def consumed(self, records: Iterable[Record]) -> None:
         self.settled += records

@@ -1,0 +1,76 @@
+"""Decides whether the cluster at a client's given addresses has a new history.
+
+One broker's word is not enough: a given address may lead to a broker that is left over from an earlier
+history, or to another cluster by mistake. A client that followed each answer would write to two clusters.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+import grpc
+
+from holdfast.client.transport.endpoint import GET_STATUS, Endpoint
+from holdfast.client.transport.history import KnownHistory
+from holdfast.client.transport.tasks import cancel
+from holdfast.v1.cluster_pb2 import ClusterStatus, GetStatusRequest
+
+#: A given broker that does not answer within this time counts as gone.
+_ANSWER_SECONDS = 2.0
+#: Brokers of the known history have this long to elect a leader, before the client leaves them.
+_ELECTION_SECONDS = 5.0
+#: The pause between two rounds of status calls.
+_PAUSE_SECONDS = 0.25
+
+Statuses = Mapping[Endpoint, ClusterStatus]
+
+
+class HistoryWatch:
+    """Asks all given brokers after one of them has named another history.
+
+    Args:
+        move: is called with the status of the new history's broker, and with all answers of that round.
+    """
+
+    def __init__(
+        self, history: KnownHistory, move: Callable[[ClusterStatus, Statuses], Awaitable[None]]
+    ) -> None:
+        self._history = history
+        self._move = move
+        self._task: asyncio.Task[None] | None = None
+
+    def check(self, given: Sequence[Endpoint]) -> None:
+        """Start a check in the background, unless one is running."""
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._check(given))
+
+    async def close(self) -> None:
+        """Cancel a running check."""
+        if self._task is not None:
+            await cancel([self._task])
+
+    async def _check(self, given: Sequence[Endpoint]) -> None:
+        now = asyncio.get_running_loop().time
+        began = now()
+        while True:
+            answers = zip(given, await asyncio.gather(*map(_status_of, given)), strict=True)
+            statuses = {endpoint: status for endpoint, status in answers if status is not None}
+            known = [status for status in statuses.values() if self._history.matches(status)]
+            new = [each for each in statuses.values() if each.leader_id and not self._history.matches(each)]
+            stays = not new or any(status.leader_id for status in known)
+            # An empty broker, which waits to be added to the restored cluster, elects nobody.
+            may_elect = any(status.history == self._history.id for status in known)
+            if not stays and (not may_elect or now() - began >= _ELECTION_SECONDS):
+                await self._move(new[0], statuses)
+                return
+            await asyncio.sleep(_PAUSE_SECONDS)  # This also limits the rate of checks.
+            if stays:
+                return
+
+
+async def _status_of(endpoint: Endpoint) -> ClusterStatus | None:
+    try:
+        return await endpoint.unary(GET_STATUS, GetStatusRequest(), _ANSWER_SECONDS)
+    except (grpc.aio.AioRpcError, grpc.aio.UsageError):
+        return None
