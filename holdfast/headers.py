@@ -2,6 +2,12 @@
 
 from __future__ import annotations
 
+#: Headers whose names begin so are Holdfast's own. Up to the following number and bytes they do not count
+#: against a record's limits.
+OWN = "holdfast-"
+MAX_OWN_HEADERS = 32
+MAX_OWN_BYTES = 16 << 10
+
 #: Of dead letters: which group gave the record up, where it had read it, and why. Text, in UTF-8.
 DEAD = "holdfast-dead-"
 DEAD_GROUP = DEAD + "group"
@@ -17,7 +23,7 @@ DEAD_FIRST_US = DEAD + "first-us"
 #: The group's generation when it gave the record up.
 DEAD_GENERATION = DEAD + "generation"
 DEAD_REDRIVES = DEAD + "redrives"
-#: A JSON object: how many `errors` and `headers` were left out for want of room.
+#: Written by releases up to 0.3 only. A JSON object: how many `errors` and `headers` they left out.
 DEAD_CUT = DEAD + "cut"
 
 #: Of redriven records: the group they are for, where they were published first, and how often
@@ -29,6 +35,8 @@ REDRIVE_PARTITION = REDRIVE + "partition"
 REDRIVE_OFFSET = REDRIVE + "offset"
 REDRIVE_APPEND_US = REDRIVE + "append-us"
 REDRIVE_COUNT = REDRIVE + "count"
+#: From the second redrive on: the copy that failed, as TOPIC/PARTITION/OFFSET/APPEND-US.
+REDRIVE_PREVIOUS = REDRIVE + "previous"
 
 #: Of the records of a schedule: its name.
 SCHEDULE = "holdfast-schedule"

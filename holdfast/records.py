@@ -25,6 +25,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from holdfast.errors import CorruptBatchError, MalformedBatchError, RecordTooLargeError
 from holdfast.header_column import HeaderColumn, encode_headers
 from holdfast.header_column import Headers as Headers  # noqa: PLC0414  (others import it from here)
+from holdfast.headers import MAX_OWN_BYTES, MAX_OWN_HEADERS, OWN
 from holdfast.v1 import records_pb2
 from holdfast.wire_format import OpenBatch, ValueColumn, find_values, join_values, open_batch, varint
 
@@ -54,7 +55,7 @@ class Compression(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class BatchLimits:
-    """What a broker accepts; all in bytes but ``max_headers``.
+    """What a broker accepts; all in bytes but ``max_headers``. Holdfast's own headers do not count.
 
     Attributes:
         max_record_bytes: key, value, header names and header values of one
@@ -347,7 +348,7 @@ def check_batch(
     if max_record_bytes is None:
         max_record_bytes = limits.max_record_bytes
     if size > max_record_bytes:
-        largest = _largest_record(records, column)
+        largest = _largest_record(records, column, max_record_bytes)
         if largest > max_record_bytes:
             raise _too_large("record", largest, max_record_bytes)
     return BatchFacts(count, *_time_span(records))
@@ -495,6 +496,8 @@ def _check_headers(records: records_pb2.Records, count: int, max_headers: int, m
 def _check_record_headers(entry: records_pb2.RecordHeaders, max_headers: int, max_header_bytes: int) -> None:
     count = len(entry.headers)
     if count > max_headers:
+        count -= min(sum(header.name.startswith(OWN) for header in entry.headers), MAX_OWN_HEADERS)
+    if count > max_headers:
         raise RecordTooLargeError(
             f"record {entry.index} of the batch has {count} headers; the limit is {max_headers}",
             metadata={"size": str(count), "limit": str(max_headers)},
@@ -503,7 +506,7 @@ def _check_record_headers(entry: records_pb2.RecordHeaders, max_headers: int, ma
     if longest > _MAX_HEADER_NAME_BYTES:
         raise _too_large("header name", longest, _MAX_HEADER_NAME_BYTES)
     size = _headers_size(entry)
-    if size > max_header_bytes:
+    if size > max_header_bytes and (size := size - _own_size(entry)) > max_header_bytes:
         raise _too_large("headers", size, max_header_bytes)
 
 
@@ -511,12 +514,24 @@ def _headers_size(entry: records_pb2.RecordHeaders) -> int:
     return sum([len(header.name.encode()) + len(header.value) for header in entry.headers])
 
 
-def _largest_record(records: records_pb2.Records, column: ValueColumn | None) -> int:
+def _own_size(entry: records_pb2.RecordHeaders) -> int:
+    """Return the bytes of Holdfast's own headers, as far as they do not count against a limit."""
+    own = [
+        len(header.name.encode()) + len(header.value)
+        for header in entry.headers
+        if header.name.startswith(OWN)
+    ]
+    return min(sum(own), MAX_OWN_BYTES)
+
+
+def _largest_record(records: records_pb2.Records, column: ValueColumn | None, limit: int) -> int:
     sizes = list(map(len, records.values)) if column is None else column.sizes()
     if records.keys:
         sizes = list(map(add, sizes, map(len, records.keys)))
     for entry in records.headers:
         sizes[entry.index] += _headers_size(entry)
+        if sizes[entry.index] > limit:
+            sizes[entry.index] -= _own_size(entry)
     return max(sizes)
 
 

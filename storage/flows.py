@@ -16,6 +16,8 @@ from holdfast.storage import flow_keys
 from holdfast.storage.port import Reader, Table, Writer
 
 _ROW = struct.Struct(">QIIqB")
+#: From feature level 4 on, this may follow the owner.
+_RESTART = struct.Struct(">Qq")
 
 
 class FlowRow(msgspec.Struct, frozen=True, gc=False):
@@ -26,6 +28,11 @@ class FlowRow(msgspec.Struct, frozen=True, gc=False):
     retrying: int = 0  # rows in ``retries``
     settled_at_us: int = 0  # stamped time of the last settling
     owner: str = ""  # member id
+    #: The log index of the last entry that made the group read stored records from an offset on: a seek, or
+    #: the first position of a group with a dead-letter topic. 0: there was none since feature level 4.
+    restart_index: int = 0
+    #: The offset that this entry named.
+    restart_offset: int = 0
 
 
 EMPTY = FlowRow()
@@ -45,7 +52,8 @@ def write(w: Writer, group: str, topic_id: int, partition: int, row: FlowRow) ->
         return
     owner = row.owner.encode()
     head = _ROW.pack(row.fence, row.settled_above, row.retrying, row.settled_at_us, len(owner))
-    w.put(Table.FLOWS, key, head + owner)
+    restart = _RESTART.pack(row.restart_index, row.restart_offset) if row.restart_index else b""
+    w.put(Table.FLOWS, key, head + owner + restart)
 
 
 def scan(r: Reader, group: str) -> Iterator[tuple[int, int, FlowRow]]:
@@ -62,6 +70,8 @@ def count(r: Reader) -> int:
 
 def _decode(value: bytes) -> FlowRow:
     fence, above, retrying, settled_at, length = _ROW.unpack_from(value)
-    if len(value) != _ROW.size + length:
+    end = _ROW.size + length
+    if len(value) not in (end, end + _RESTART.size):
         raise StorageError("a row of a group's partition does not have the length it says")
-    return FlowRow(fence, above, retrying, settled_at, value[_ROW.size :].decode())
+    restart = _RESTART.unpack_from(value, end) if len(value) > end else (0, 0)
+    return FlowRow(fence, above, retrying, settled_at, value[_ROW.size : end].decode(), *restart)

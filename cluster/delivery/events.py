@@ -67,6 +67,16 @@ class OffsetsTrimmed:
 
 
 @dataclass(frozen=True, slots=True)
+class CopiesSkipped:
+    """Reports redriven copies that were settled without delivery, because the group reads their originals."""
+
+    group: str
+    topic: str
+    partition: int
+    offsets: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class OffsetsCommitted:
     """Reports that acks became durable on a majority."""
 

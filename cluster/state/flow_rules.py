@@ -14,6 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from itertools import islice
 
+from msgspec.structs import replace
+
 from holdfast.cluster.state.catalog import partition_state
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_within, too_large
@@ -191,7 +193,7 @@ class FlowEdit:
         waiting = self.row.retrying + self._write_retries()
         settled = self.floor > before or self._added > 0
         at_us = self._context.time_us if settled else self.row.settled_at_us
-        row = _or_none(FlowRow(self.row.fence, self._above, waiting, at_us, self.row.owner))
+        row = _or_none(replace(self.row, settled_above=self._above, retrying=waiting, settled_at_us=at_us))
         if row != self.row:
             flows.write(w, group, topic_id, partition, row)
         if self.new_offsets or self.floor > before:
@@ -377,4 +379,8 @@ def check_room(context: EntryContext, edits: Iterable[FlowEdit]) -> None:
 
 def _or_none(row: FlowRow) -> FlowRow:
     """The row, or none when all it has to say is a time."""
-    return row if row.settled_above or row.retrying or row.fence or row.owner else flows.EMPTY
+    return (
+        row
+        if row.settled_above or row.retrying or row.fence or row.owner or row.restart_index
+        else flows.EMPTY
+    )

@@ -9,8 +9,9 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_flow_room, check_places, check_position, too_many
 from holdfast.cluster.state.group_view import group_message, stored, unknown_group
 from holdfast.cluster.state.names import check_group_name, check_member_id
+from holdfast.cluster.state.seek import note_restart
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, StaleGroupError
-from holdfast.storage import flows, groups, members, topics
+from holdfast.storage import flows, groups, members, partitions, topics
 from holdfast.storage.groups import CommittedOffset, GroupRow
 from holdfast.storage.members import MemberRow
 from holdfast.storage.port import Table
@@ -57,6 +58,8 @@ def reshape(context: EntryContext, op: log_pb2.ReshapeOp) -> log_pb2.OpResult:
         after = replace(flow, fence=generation, owner=change.member)
         flows.write(w, name, change.topic_id, change.partition, after)
     groups.commit_offsets(w, name, opened)
+    if about.definition.dead_letter_topic:
+        _note_restarts(context, name, opened)
     _see(context, about, op)
     held = row.held + len(opened)
     groups.write(w, name, GroupRow(held, generation, about.SerializeToString(deterministic=True)))
@@ -120,6 +123,15 @@ def _opened(context: EntryContext, op: log_pb2.ReshapeOp) -> list[CommittedOffse
     if opened and w.count(Table.OFFSETS) + len(opened) > most:
         raise too_many(f"groups have positions in {w.count(Table.OFFSETS)} partitions", most)
     return opened
+
+
+def _note_restarts(context: EntryContext, group: str, opened: list[CommittedOffset]) -> None:
+    """Note where a group begins with stored records: a deleted group of its name may have redriven some."""
+    for start in opened:
+        state = partitions.read_state(context.w, start.topic_id, start.partition)
+        has_records = state is not None and start.offset < state.next_offset
+        if has_records and flows.count(context.w) < context.limits.max_flows:
+            note_restart(context, group, start)
 
 
 def _see(context: EntryContext, about: log_pb2.GroupRow, op: log_pb2.ReshapeOp) -> None:

@@ -17,6 +17,8 @@ from holdfast.storage.groups import CommittedOffset
 from holdfast.storage.port import Writer
 from holdfast.v1 import groups_pb2, log_pb2
 
+_RESTARTS_SINCE_LEVEL = 4
+
 
 class _Goal(NamedTuple):
     topic: str
@@ -53,6 +55,7 @@ def seek_group(context: EntryContext, op: log_pb2.SeekGroupOp) -> log_pb2.OpResu
             break
         left -= deleted
         _fence(w, name, goal, generation, settled_above=0, retrying=0, settled_at_us=context.time_us)
+        note_restart(context, name, CommittedOffset(goal.topic_id, goal.partition, goal.offset))
         done.append(goal)
     groups.commit_offsets(w, name, [CommittedOffset(g.topic_id, g.partition, g.offset) for g in done])
     groups.set_generation(w, name, generation)
@@ -86,6 +89,14 @@ def _fence(w: Writer, group: str, goal: _Goal, generation: int, **changes: int) 
     """The owner keeps the partition, and what it says under its old fence is refused."""
     flow = flows.read(w, group, goal.topic_id, goal.partition)
     flows.write(w, group, goal.topic_id, goal.partition, replace(flow, fence=generation, **changes))
+
+
+def note_restart(context: EntryContext, group: str, start: CommittedOffset) -> None:
+    """Store that a group reads a partition from an offset on, so that it can skip redriven copies."""
+    if context.level >= _RESTARTS_SINCE_LEVEL:
+        flow = flows.read(context.w, group, start.topic_id, start.partition)
+        flow = replace(flow, restart_index=context.index, restart_offset=start.offset)
+        flows.write(context.w, group, start.topic_id, start.partition, flow)
 
 
 def clear_flow(w: Writer, group: str, topic_id: int, partition: int, limit: int) -> int:

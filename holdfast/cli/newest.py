@@ -53,10 +53,11 @@ async def print_newest(
     follow: bool,
     linearizable: bool,
     where: str | None = None,
+    skip_redriven: bool = False,
 ) -> None:
     """Write the newest ``count`` records of these partitions together; none are named: of all.
 
-    With a condition, the whole topic is read, because the newest matches can lie anywhere.
+    With a filter, the whole topic is read, because the newest matches can lie anywhere.
     """
     info = (await bus.topic(topic)).partition_info
     read = {part.partition for part in info} if not partitions else set(partitions)
@@ -69,11 +70,14 @@ async def print_newest(
     batches = bus.replay_batches(
         topic,
         start={
-            part.partition: max(part.start_offset, part.end_offset - count if where is None else 0)
+            part.partition: max(
+                part.start_offset, part.end_offset - count if where is None and not skip_redriven else 0
+            )
             for part in info
             if part.partition in read
         },
         where=where,
+        skip_redriven=skip_redriven,
         partitions=partitions,
         follow=follow,
         linearizable=linearizable,

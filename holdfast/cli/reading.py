@@ -28,6 +28,7 @@ class ReplayRequest:
     basis: Literal["record", "append"]
     linearizable: bool
     where: str | None = None
+    skip_redriven: bool = False
 
 
 def say_waiting(group: str = "") -> None:
@@ -60,6 +61,7 @@ def replay(bus: holdfast.Client, request: ReplayRequest) -> AsyncGenerator[holdf
         start=to_place(request.start),
         end=None if request.end is None else to_place(request.end),
         where=request.where,
+        skip_redriven=request.skip_redriven,
         partitions=request.partitions,
         follow=request.follow,
         linearizable=request.linearizable,

@@ -6,6 +6,7 @@ import asyncio
 import json
 import logging
 from collections import defaultdict
+from contextlib import aclosing
 
 import pytest
 
@@ -155,3 +156,30 @@ def test_an_import_that_keeps_partitions_never_stops_halfway_or_splits_keys_sile
     bus.create_topic("wide", partitions=6)
     assert command("import wide --file old").count("later records of its key go to another partition") == 1
     assert command(f"import {export} --file old") == command(f"import {export} --file new") == ""
+
+
+async def test_a_rebuild_and_a_replay_count_a_redriven_record_once(endpoint):
+    async with holdfast.connect(endpoint) as client, asyncio.timeout(30):
+        for topic in ("orders", "orders.dead"):
+            await client.create_topic(topic)
+        headers = {f"h{number}": "v" for number in range(64)}
+        await client.publish("orders", b"hard", headers=headers)
+        async with client.join(
+            "total", GroupDefinition(topics=["orders"], dead_letter="orders.dead")
+        ) as member:
+            records = aiter(member)
+            await (await anext(records)).reject()
+            async with aclosing(client.replay("orders.dead", follow=True)) as letters:
+                await anext(letters)
+            await client.redrive_dead_letters("orders.dead")
+            copy = await anext(records)
+            assert copy.redriven
+            assert all(copy.header(name) == b"v" for name in headers)
+            await copy.ack()
+        await client.publish("orders", b"last")
+        await client.seek_group("total", "orders", "earliest")
+        async with client.join("total") as member:
+            records = aiter(member)
+            assert [(await anext(records)).offset for _ in range(2)] == [0, 2]
+        assert [record.redriven async for record in client.replay("orders")] == [False, True, False]
+        assert [record.offset async for record in client.replay("orders", skip_redriven=True)] == [0, 2]

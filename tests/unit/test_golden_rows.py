@@ -106,6 +106,7 @@ def history(level: int) -> MemoryStore:
         _access(writer)
         _backlog(writer)
     if level >= SINCE[Table.DEFINITIONS]:
+        flows.write(writer, "g", 1, 0, flows.FlowRow(4, restart_index=4, restart_offset=1))
         definitions.write(writer, definitions.Kind.ROUTE, "big", b"definition")
         delayed.add(writer, 1, "cart-17", START_US + 9, b"record")
         ticks.add(writer, 1, START_US + 60, "nightly")

@@ -65,7 +65,7 @@ class DeadLetterMaker:
             generation=0 if about is None else about.generation,
             errors=(*errors, (stamp_us, charge.error)) if charge.error else errors,
         )
-        letter = dead_letters.make(record, death, max_record_bytes=topic.max_record_bytes)
+        letter = dead_letters.make(record, death)
         place = dead_letters.partition_of(letter, partition, topic.partitions)
         append, batches = dead_letters.append_op(topic.id, [(place, letter)])
         context = sampled_context(record.headers)

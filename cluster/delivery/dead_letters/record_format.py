@@ -8,20 +8,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from holdfast import headers as names
 from holdfast.cluster.state.names import HIDDEN_PREFIX
-from holdfast.records import DEFAULT_LIMITS, BatchLimits, DecodedBatch, encode_batch, partition_for
+from holdfast.records import DecodedBatch, encode_batch, partition_for
 from holdfast.storage.retries import MAX_ERRORS, cut
 from holdfast.v1 import log_pb2
 
-#: These headers are dropped last when a dead letter is too large.
-_KEPT = (names.TRACEPARENT, names.TRACESTATE)
-
 _MAX_NUMBER = (1 << 63) - 1
+_MAX_TOPIC_NAME = 249
 
 Header = tuple[str, bytes]
 
@@ -67,45 +65,24 @@ class Letter(msgspec.Struct, frozen=True):
     record: Plain  # as it was before it died
 
 
-def make(
-    record: Plain, death: Death, *, limits: BatchLimits = DEFAULT_LIMITS, max_record_bytes: int = 0
-) -> Plain:
-    """Build the dead letter of a record.
+class Place(NamedTuple):
+    """Identifies a stored record."""
 
-    Parts that do not fit are dropped, and a header counts them: first headers beyond the allowed number; then
-    errors, oldest first, and headers from the last one on, until the bytes fit. The value is never cut: a
-    record whose value alone is too large for the topic is stored all the same.
+    topic: str
+    partition: int
+    offset: int
+    append_time_us: int
 
-    Args:
-        limits: what readers may expect of any record.
-        max_record_bytes: of the dead-letter topic; 0: that of ``limits``.
+
+def make(record: Plain, death: Death) -> Plain:
+    """Build the dead letter of a record: the whole record, and headers that describe the failure.
+
+    These headers fit into ``headers.MAX_OWN_BYTES``, and count against no limit of the record.
     """
-    own = [pair for pair in record.headers if not pair[0].startswith(names.DEAD)]
+    kept = [pair for pair in record.headers if not pair[0].startswith(names.DEAD)]
     errors = [(at, cut(text)) for at, text in death.errors[-MAX_ERRORS:]]
-    fixed = _fixed(death, redrives_of(own))
-    room = (max_record_bytes or limits.max_record_bytes) - len(record.key) - len(record.value)
-    room = min(room, limits.max_header_bytes)
-    lost_errors = lost_headers = 0
-
-    def whole() -> list[Header]:
-        found = [*own, *fixed, (names.DEAD_ERRORS, _json(errors))]
-        lost = {"errors": lost_errors, "headers": lost_headers}
-        if lost_errors or lost_headers:
-            found.append((names.DEAD_CUT, _json({what: n for what, n in lost.items() if n})))
-        return found
-
-    while True:
-        found = whole()  # to say that something is left out takes a header, too
-        too_many = len(found) > limits.max_headers
-        if own and (too_many or (_size(found) > room and not errors)):
-            lost_headers += 1
-            _drop(own)
-        elif errors and _size(found) > room:
-            lost_errors += 1
-            del errors[0]
-        else:
-            break
-    return Plain(record.key, record.value, record.timestamp_us, tuple(whole()))
+    added = [*_fixed(death, redrives_of(kept)), (names.DEAD_ERRORS, _json(errors))]
+    return Plain(record.key, record.value, record.timestamp_us, (*kept, *added))
 
 
 def read(record: Plain) -> Letter:
@@ -154,7 +131,9 @@ def redriven(letter: Letter, *, for_group: bool) -> Plain:
         names.REDRIVE_OFFSET: str(death.offset),
         names.REDRIVE_APPEND_US: str(death.append_time_us),
     }
-    if not first.keys() <= known.keys():
+    if first.keys() <= known.keys():
+        known[names.REDRIVE_PREVIOUS] = "/".join(first.values()).encode()
+    else:
         known.update({name: value.encode() for name, value in first.items()})
     known[names.REDRIVE_COUNT] = str(letter.redrives + 1).encode()
     known.pop(names.REDRIVE_GROUP, None)
@@ -162,6 +141,16 @@ def redriven(letter: Letter, *, for_group: bool) -> Plain:
         known[names.REDRIVE_GROUP] = death.group.encode()
     own = [pair for pair in record.headers if not pair[0].startswith(names.REDRIVE)]
     return Plain(record.key, record.value, record.timestamp_us, (*own, *sorted(known.items())))
+
+
+def failed_place(headers: Sequence[Header]) -> Place | None:
+    """Return the place of the record whose dead letter a copy was made of; None if the headers do not say."""
+    previous = _last(headers, names.REDRIVE_PREVIOUS)
+    first = (names.REDRIVE_TOPIC, names.REDRIVE_PARTITION, names.REDRIVE_OFFSET, names.REDRIVE_APPEND_US)
+    parts = [_last(headers, name) or "" for name in first] if previous is None else previous.split("/")
+    if len(parts) != len(first) or not all(parts) or len(parts[0]) > _MAX_TOPIC_NAME:
+        return None
+    return Place(parts[0], _number(parts[1], (1 << 32) - 1), _number(parts[2]), _number(parts[3]))
 
 
 def partition_of(record: Plain, origin: int, partitions: int) -> int:
@@ -206,7 +195,7 @@ def append_op(topic_id: int, placed: Sequence[tuple[int, Plain]]) -> tuple[log_p
 
 
 def _fixed(death: Death, redrives: int) -> list[Header]:
-    """Return the headers that are never dropped: some 700 bytes at most, mostly names."""
+    """Return the headers that describe a failure, without its errors: some 700 bytes at most."""
     facts: tuple[tuple[str, Any], ...] = (
         (names.DEAD_GROUP, death.group),
         (names.DEAD_TOPIC, death.topic),
@@ -219,16 +208,6 @@ def _fixed(death: Death, redrives: int) -> list[Header]:
         (names.DEAD_REDRIVES, redrives),
     )
     return [(name, str(value).encode()) for name, value in facts]
-
-
-def _drop(own: list[Header]) -> None:
-    """Drop the last header that is neither a redrive nor a trace header; failing that, the very last."""
-    for at in range(len(own) - 1, -1, -1):
-        name = own[at][0]
-        if name not in _KEPT and not name.startswith(names.REDRIVE):
-            del own[at]
-            return
-    own.pop()
 
 
 def _size(headers: Iterable[Header]) -> int:

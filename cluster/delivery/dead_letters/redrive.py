@@ -5,7 +5,7 @@ discarding settle it, by transactions. No clock, no I/O but a reader.
 
 A redriven record is published to its topic again, and marked for the group that gave it up. To bring it
 back at its old offset would need rows below the group's floor. Other groups' members pass the marked
-record over; plain readers see it.
+record over; plain readers see it. After a seek the group itself may skip it, too (``superseded.py``).
 """
 
 from __future__ import annotations

@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.dead_letters.redrive import Found
 from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.group_view import definition_of, stored
-from holdfast.headers import REDRIVE_GROUP
+from holdfast.headers import REDRIVE_GROUP, REDRIVE_PREVIOUS
 from holdfast.records import decode_batch
 from holdfast.storage import acks, flow_keys, groups, partitions, retries, topics
 from holdfast.storage.bits import CHUNK_BITS
@@ -123,7 +125,15 @@ def copy_search(place: Place, dead: Found) -> Search:
     """Make the search for the copy that a redrive of a dead letter appends to the record's own topic."""
     copy = record_format.redriven(dead.letter, for_group=True)
     number = record_format.partition_of(copy, place.partition, place.topic.partitions)
-    return Search(place.topic.id, number, copy.__eq__, since_us=dead.dead_us, timestamp_us=copy.timestamp_us)
+    # Releases up to 0.3 wrote the same copy without this header.
+    older = replace(copy, headers=tuple(pair for pair in copy.headers if pair[0] != REDRIVE_PREVIOUS))
+    return Search(
+        place.topic.id,
+        number,
+        (copy, older).__contains__,
+        since_us=dead.dead_us,
+        timestamp_us=copy.timestamp_us,
+    )
 
 
 def _is_before_start(definition: Definition, created_us: int, record: StoredRecord) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from holdfast.cluster.delivery.events import RecordsHeard
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
+from holdfast.cluster.delivery.group.copy_filter import CopyFilter
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.state import GroupState
@@ -43,6 +44,7 @@ class Sending:
         self._progress = progress
         self._notifications = notifications
         self.turns = Turns(state)
+        self._copies = CopyFilter(state, settling, progress)
         self._by_holder: dict[Holder, Session] = {}
         #: Streams that take no turns, and are woken for all new records.
         self._always: dict[Session, None] = {}
@@ -130,6 +132,10 @@ class Sending:
         finally:
             self._state.partitions.rest()
             self._take_flow_events(now)
+        if fetched is not None and not fetched.spent:
+            leased, fetched = fetched, self._copies.apply(reader, session.holder, fetched, now)
+            if fetched is not leased:
+                self.call()  # The keys of the skipped records are free again.
         self._end_turn(session, fetched)
         if fetched is None or not fetched.spent:
             return fetched

@@ -35,6 +35,10 @@ def replay(
         str | None,
         typer.Option("--where", metavar="EXPR", help="Print only the records that match: \"key == 'ada'\"."),
     ] = None,
+    skip_redriven: Annotated[
+        bool,
+        typer.Option("--skip-redriven", metavar=FLAG, help="Leave out the copies that redrives published."),
+    ] = False,
     partitions: Annotated[
         list[int] | None,
         typer.Option("--partition", "-p", min=0, metavar="N", help="Only this one; may be repeated."),
@@ -96,6 +100,7 @@ def replay(
                 follow=follow,
                 linearizable=linearizable,
                 where=where,
+                skip_redriven=skip_redriven,
             ),
         )
         return
@@ -109,5 +114,6 @@ def replay(
         basis="append" if basis is Basis.APPEND else "record",
         linearizable=linearizable,
         where=where,
+        skip_redriven=skip_redriven,
     )
     with_client(endpoints, lambda bus: print_replay(bus, request, as_json=as_json))

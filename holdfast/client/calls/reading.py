@@ -12,7 +12,7 @@ from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.consuming.replay import CaughtUp, Replay
-from holdfast.client.consuming.replay_filter import ReplayFilter
+from holdfast.client.consuming.replay_filter import ReplayFilter, without_redriven
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.positions import Place, TimeBasis
 from holdfast.client.model.types import Batch, Record
@@ -31,6 +31,7 @@ class ReadingCalls(Calls):
         start: Place = "earliest",
         end: Place | None = None,
         where: str | Condition | None = None,
+        skip_redriven: bool = False,
         partitions: Collection[int] = (),
         follow: bool = False,
         linearizable: bool = False,
@@ -48,6 +49,7 @@ class ReadingCalls(Calls):
                 the call, or no end when following.
             where: a condition such as ``key == 'ada'``; only matching records are returned. The client
                 evaluates it, and logs a warning if it fails on a record.
+            skip_redriven: leave out the copies that redrives published; see ``Record.redriven``.
             partitions: numbers; empty: all.
             follow: go on with new records as they are committed.
             linearizable: fail when no leader answers. Else a broker without one gives what it has; with
@@ -70,6 +72,7 @@ class ReadingCalls(Calls):
                 start=start,
                 end=end,
                 where=where,
+                skip_redriven=skip_redriven,
                 partitions=partitions,
                 follow=follow,
                 linearizable=linearizable,
@@ -88,6 +91,7 @@ class ReadingCalls(Calls):
         start: Place = "earliest",
         end: Place | None = None,
         where: str | Condition | None = None,
+        skip_redriven: bool = False,
         partitions: Collection[int] = (),
         follow: bool = False,
         linearizable: bool = False,
@@ -121,10 +125,12 @@ class ReadingCalls(Calls):
                     if isinstance(item, CaughtUp):
                         if on_caught_up is not None:
                             on_caught_up()
-                    elif chosen is None:
-                        yield item
-                    elif matching := chosen.apply(item):
-                        yield matching
+                        continue
+                    batch = without_redriven(item) if skip_redriven else item
+                    if chosen is not None:
+                        batch = chosen.apply(batch)
+                    if batch:
+                        yield batch
         finally:
             if chosen is not None:
                 chosen.close()

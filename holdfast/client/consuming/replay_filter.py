@@ -1,4 +1,4 @@
-"""Applies the condition of ``replay(where=...)`` in the client."""
+"""Applies the options ``where`` and ``skip_redriven`` of a replay in the client."""
 
 from __future__ import annotations
 
@@ -36,3 +36,9 @@ class ReplayFilter:
         """Log the number of errors, of which only the first was logged so far."""
         if self._errors > 1:
             logger.warning("the replay skipped %d records on which its condition failed", self._errors)
+
+
+def without_redriven(batch: Batch) -> Batch:
+    """Return the records of a batch that are not copies from a redrive, which may be none."""
+    kept = [at for at, record in enumerate(batch) if not record.redriven]
+    return batch if len(kept) == len(batch) else batch.select(kept)

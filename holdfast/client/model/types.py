@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar, cast
 from holdfast.client.model import trace_headers as tracing
 from holdfast.client.model.times import from_us, moment
 from holdfast.errors import FailedPreconditionError
+from holdfast.headers import REDRIVE_COUNT
 from holdfast.records import DecodedBatch, Headers
 
 if TYPE_CHECKING:
@@ -112,6 +113,11 @@ class Record(NamedTuple):
     def append_time(self) -> datetime:
         """When the leader appended the record, in UTC."""
         return from_us(self.append_time_us)
+
+    @property
+    def redriven(self) -> bool:
+        """Tell whether this is a copy that a redrive published; the original may be in the topic too."""
+        return self.header(REDRIVE_COUNT) is not None
 
     def header(self, name: str) -> bytes | None:
         """The first header of this name."""

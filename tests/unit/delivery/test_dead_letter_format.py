@@ -1,17 +1,20 @@
-"""Dead letters as records: what is in them, what is left out for want of room, and reading them back."""
+"""Dead letters as records: what is in them, that nothing is left out, and reading them back."""
 
 from __future__ import annotations
 
 import json
 
 import msgspec
-from hypothesis import example, given
+import pytest
+from hypothesis import given
 from hypothesis import strategies as st
 
 from holdfast import headers as names
 from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
 from holdfast.cluster.delivery.dead_letters.record_format import Death, Plain, make, read, redriven
-from holdfast.records import BatchLimits, check_batch, decode_batch, partition_for
+from holdfast.errors import RecordTooLargeError
+from holdfast.records import check_batch, decode_batch, partition_for
+from holdfast.storage.retries import cut
 
 T0 = 1_700_000_000_000_000
 DEATH = Death(
@@ -26,10 +29,6 @@ DEATH = Death(
     errors=((T0 + 10, "db down"), (T0 + 20, "schlägt fehl")),
 )
 RECORD = Plain(b"k", b"value", 7, (("traceparent", b"00-ab-cd-01"), ("h", b"1"), ("h", b"2")))
-
-
-def size(record: Plain) -> int:
-    return sum(len(name.encode()) + len(value) for name, value in record.headers)
 
 
 def test_a_dead_letter_is_the_record_and_why_it_died() -> None:
@@ -55,42 +54,38 @@ def test_a_dead_letter_is_the_record_and_why_it_died() -> None:
     assert back.redrives == 0
 
 
-def test_errors_go_before_headers_and_the_oldest_first() -> None:
-    record = Plain(b"k", b"v", 7, (("traceparent", b"00"), ("h", b"1" * 100), ("h", b"2" * 100)))
-    errors = tuple((T0 + n, f"{n}" * 150) for n in range(5))
-    long = msgspec.structs.replace(DEATH, errors=errors)
-    whole = make(record, long)
-    assert read(whole).death.errors == errors
-    tight = make(record, long, limits=BatchLimits(max_header_bytes=size(whole) - 200))
-    assert read(tight).death.errors == errors[2:]
-    assert read(tight).record == record
-    assert json.loads(dict(tight.headers)[names.DEAD_CUT]) == {"errors": 2}
-    without = size(make(record, msgspec.structs.replace(DEATH, errors=())))
-    tighter = make(record, long, limits=BatchLimits(max_header_bytes=without))
-    assert read(tighter).death.errors == ()
-    assert read(tighter).record.headers == record.headers[:2], "then headers, from the end"
-    assert json.loads(dict(tighter.headers)[names.DEAD_CUT]) == {"errors": 5, "headers": 1}
+AT_THE_LIMITS = {
+    "headers": Plain(b"", b"v", 7, tuple((f"h{n}", b"x") for n in range(64))),
+    "header bytes": Plain(b"", b"v", 7, (("h", bytes((16 << 10) - 1)),)),
+    "record bytes": Plain(b"k", bytes((1 << 20) - 3), 7, (("h", b"x"),)),
+}
+LONGEST = msgspec.structs.replace(DEATH, group="g" * 249, topic="t" * 249, errors=((T0, "\x01" * 200),) * 5)
 
 
-def test_the_number_of_headers_is_kept_without_losing_errors() -> None:
-    many = Plain(b"", b"v", 7, (*((f"h{n}", b"x") for n in range(63)), ("traceparent", b"00")))
-    letter = make(many, DEATH)
-    assert len(letter.headers) <= 64
-    back = read(letter)
-    assert back.death == DEATH
-    kept = 64 - 10 - 1
-    assert back.record.headers == (*many.headers[: kept - 1], ("traceparent", b"00")), "the trace stays"
-    assert json.loads(dict(letter.headers)[names.DEAD_CUT]) == {"headers": 64 - kept}
+def check(record: Plain) -> None:
+    check_batch(dead_letters.append_op(1, [(0, record)])[1][0])
 
 
-def test_the_value_is_never_cut() -> None:
-    large = Plain(b"k", b"v" * 1000, 7, (("h", b"x" * 50),))
-    letter = make(large, DEATH, max_record_bytes=500)
-    assert letter.value == large.value
-    back = read(letter)
-    assert back.record.headers == ()
-    assert back.death.errors == ()
-    assert (back.death.group, back.death.offset) == ("billing", 41)
+@pytest.mark.parametrize("limit", AT_THE_LIMITS)
+def test_a_record_at_a_limit_stays_whole_and_within_it_through_redrives(limit: str) -> None:
+    record = original = AT_THE_LIMITS[limit]
+    for _ in range(3):
+        letter = make(record, LONGEST)
+        assert read(letter).death == LONGEST
+        check(letter)  # so that an export of dead letters can be imported
+        record = redriven(read(letter), for_group=True)
+        check(record)
+        assert tuple(pair for pair in record.headers if not pair[0].startswith(names.OWN)) == original.headers
+    with pytest.raises(RecordTooLargeError):
+        check(msgspec.structs.replace(record, headers=(*record.headers, ("x", b""))))
+
+
+@pytest.mark.parametrize("limit", AT_THE_LIMITS)
+def test_the_allowance_for_own_headers_is_bounded(limit: str) -> None:
+    record = AT_THE_LIMITS[limit]
+    more = (("holdfast-x", b""),) * 33 if limit == "headers" else (("holdfast-x", bytes(16 << 10)),)
+    with pytest.raises(RecordTooLargeError):
+        check(msgspec.structs.replace(record, headers=(*record.headers, *more)))
 
 
 def test_a_record_that_pretends_to_be_a_dead_letter() -> None:
@@ -154,6 +149,8 @@ def test_a_redriven_record_says_where_it_was_first_and_for_whom_it_is() -> None:
     held = dict(twice.headers[3:])
     assert held[names.REDRIVE_OFFSET] == b"41", "a redriven record which one it is at heart"
     assert held[names.REDRIVE_COUNT] == b"2"
+    assert dead_letters.failed_place(once.headers) == ("orders", 3, 41, T0)
+    assert dead_letters.failed_place(twice.headers) == ("orders", 3, 99, T0 + 1000)
     elsewhere = redriven(letter, for_group=False)
     assert names.REDRIVE_GROUP not in dict(elsewhere.headers)
     assert dead_letters.redrives_of(elsewhere.headers) == 2
@@ -203,48 +200,10 @@ DEATHS = st.builds(
 )
 
 
-@example(  # the header that says that errors are left out is one too many
-    Plain(b"", b"", 0, tuple((f"h{i}", b"") for i in range(4))),
-    Death(
-        group="g" * 9,
-        topic="t" * 40,
-        partition=0,
-        offset=100,
-        append_time_us=100,
-        attempts=100,
-        first_failed_us=10_000,
-        generation=100_000,
-        errors=((0, "e" * 200),),
-    ),
-    0,
-    400,
-    14,
-)
-@given(RECORDS, DEATHS, st.integers(0, 20_000), st.integers(0, 20_000), st.integers(0, 70))
-def test_whatever_dies_fits_and_is_told_truly(
-    record: Plain, death: Death, max_record: int, max_headers_bytes: int, max_headers: int
-) -> None:
-    limits = BatchLimits(max_header_bytes=max_headers_bytes, max_headers=max_headers)
-    letter = make(record, death, limits=limits, max_record_bytes=max_record)
-    assert (letter.key, letter.value, letter.timestamp_us) == (record.key, record.value, record.timestamp_us)
-    back = read(letter)
-    for field in (
-        "group",
-        "topic",
-        "partition",
-        "offset",
-        "append_time_us",
-        "attempts",
-        "first_failed_us",
-        "generation",
-    ):
-        assert getattr(back.death, field) == getattr(death, field)
-    lost = json.loads(dict(letter.headers).get(names.DEAD_CUT, b"{}"))
-    own = [pair for pair in record.headers if not pair[0].startswith(names.DEAD)]
-    assert len(own) - len(back.record.headers) == lost.get("headers", 0)
-    assert len(death.errors[-5:]) - len(back.death.errors) == lost.get("errors", 0)
-    if back.record.headers:
-        assert len(letter.headers) <= max_headers
-    if back.record.headers or back.death.errors:
-        assert size(letter) <= max_headers_bytes
-        assert letter.size <= (max_record or limits.max_record_bytes)
+@given(RECORDS, DEATHS)
+def test_whatever_dies_is_kept_whole(record: Plain, death: Death) -> None:
+    back = read(make(record, death))
+    assert back.record == record
+    assert back.death == msgspec.structs.replace(
+        death, errors=tuple((at, cut(e)) for at, e in death.errors[-5:])
+    )
