@@ -56,8 +56,20 @@ class DeliveryResumed:
 
 
 @dataclass(frozen=True, slots=True)
+class RecordsLost:
+    """Reports ``records`` that retention removed unsettled, between the offsets ``first`` and ``end``."""
+
+    group: str
+    topic: str
+    partition: int
+    first: int
+    end: int
+    records: int
+
+
+@dataclass(frozen=True, slots=True)
 class OffsetsTrimmed:
-    """Reports that retention removed unacknowledged records; the group goes on at the first one left."""
+    """Reports that a group with members moved past removed records; ``RecordsLost`` has counted them."""
 
     group: str
     topic: str

@@ -128,6 +128,18 @@ groups:
           summary: 'Records of group {{ $labels.group }} became dead letters'
           description: '"holdfast group describe {{ $labels.group }}" names its dead-letter topic. List them with: holdfast dead-letter list DEAD_TOPIC'
 
+      - alert: HoldfastRecordsLostToRetention
+        # The counter appears with the first loss, above 0, and then shows no increase.
+        expr: >-
+          sum by (group, topic) (increase(holdfast_retention_unhandled_total[15m])) > 0
+          or sum by (group, topic) (
+            holdfast_retention_unhandled_total unless max_over_time(holdfast_retention_unhandled_total[1h] offset 15m)
+          ) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'Retention removed records of {{ $labels.topic }} that group {{ $labels.group }} had not handled'
+          description: 'Raise the retention of the topic or add workers. Delete the group if nobody uses it.'
+
       - alert: HoldfastDeadLettersWait
         # A new leader shows them after a moment: that must not begin the day anew.
         expr: max by (topic) (max_over_time(holdfast_dead_letters_waiting[10m])) > 0

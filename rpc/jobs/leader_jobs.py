@@ -10,11 +10,12 @@ import asyncio
 import logging
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.ports import Clock
+from holdfast.cluster.delivery.log.retention_losses import AtRisk, at_risk, losses
+from holdfast.cluster.ports import Clock, EventSink
 from holdfast.cluster.results import Role
 from holdfast.cluster.state.retention import plan_expiry, plan_mark_expiry, plan_trims
 from holdfast.cluster.state.sweep import plan_sweep
-from holdfast.errors import HoldfastError
+from holdfast.errors import HoldfastError, StorageError
 from holdfast.rpc.jobs.retention_clock import RetentionClock, Times
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.storage.port import Store
@@ -38,6 +39,7 @@ class LeaderJobs:
     Args:
         interval_s: seconds between looks.
         producer_idle_s: idempotence state of producers idle this long is dropped.
+        emit: hears of the records that retention takes from groups.
         clock_jump_wait_s: how long a large jump of the clock has to last before retention counts it.
     """
 
@@ -50,7 +52,9 @@ class LeaderJobs:
         interval_s: float,
         producer_idle_s: float,
         clock_jump_wait_s: float = 0.0,
+        emit: EventSink | None = None,
     ) -> None:
+        self._emit = emit
         self._store = store
         self._bridge = bridge
         self._clock = clock
@@ -97,16 +101,37 @@ class LeaderJobs:
             ops = await asyncio.to_thread(self._plan_trims, self._times())
             if not ops:
                 break
-            for op in ops:
-                # One that fails is not to hold up those behind it.
-                self._after = (op.trim.topic_id, op.trim.partition)
-                await self._propose(op)
+            await self._trim(ops)
             proposed += len(ops)
         expiry = await asyncio.to_thread(self._plan_expiry, self._times())
         if expiry is not None and self._bridge.progress.role is Role.LEADER:
             await self._propose(expiry)
             proposed += 1
         return proposed + await self._expire_marks() + await self._sweep()
+
+    async def _trim(self, ops: list[log_pb2.Op]) -> None:
+        """Propose trims, and report the records that they take from groups."""
+        risks = await asyncio.to_thread(self._at_risk, ops)
+        try:
+            for op in ops:
+                # One that fails is not to hold up those behind it.
+                self._after = (op.trim.topic_id, op.trim.partition)
+                await self._propose(op)
+        finally:
+            if risks and self._emit is not None:
+                with self._store.read() as reader:
+                    for event in losses(reader, risks):
+                        self._emit(event)
+
+    def _at_risk(self, ops: list[log_pb2.Op]) -> list[AtRisk]:
+        trims = {(op.trim.topic_id, op.trim.partition): op.trim.before_offset for op in ops}
+        try:
+            with self._store.read() as reader:
+                return at_risk(reader, trims)
+        except StorageError as error:
+            # A damaged row of one group must not stop retention, or the disk fills up.
+            logger.warning("retention cannot tell whether it removes records that a group needs: %s", error)
+            return []
 
     async def _expire_marks(self) -> int:
         proposed = 0

@@ -162,6 +162,7 @@ class NodeServices:
             interval_s=maintenance.interval_ms / 1000,
             producer_idle_s=maintenance.producer_idle_ms / 1000,
             clock_jump_wait_s=maintenance.clock_jump_wait_ms / 1000,
+            emit=logged,
         )
         #: For whoever runs on a real disk: started on its own.
         self.scrubbing = Scrubbing(store, bridge, clock, rate=maintenance.scrub_mib_per_s * MIB, emit=events)

@@ -8,6 +8,8 @@ from typing import Any
 
 from holdfast.cluster import events as engine
 from holdfast.cluster.delivery import events as delivery
+from holdfast.cluster.state import events as state
+from holdfast.cluster.timers import events as timers
 from holdfast.rpc.node import events as rpc
 from holdfast.rpc.telemetry.prometheus import Instruments
 
@@ -39,6 +41,31 @@ _CAUSES = {
     "lost": "lost",
     "rejected": "rejected",
     "parked": "parked",
+}
+
+#: Events that are only counted, in ``holdfast.state.changes``, under these values of the label ``kind``.
+_STATE_CHANGES: dict[type, str] = {
+    engine.RoleChanged: "role",
+    engine.JoiningBegan: "joining_began",
+    engine.JoiningCounts: "joining_counts",
+    engine.Joined: "joined",
+    engine.ConfigurationChanged: "configuration",
+    engine.LinkRefused: "link_refused",
+    engine.FollowerPaused: "follower_paused",
+    engine.StorageFull: "storage_full_or_free",
+    engine.LogTrimmed: "log_trimmed",
+    engine.EngineFailed: "engine_failed",
+    state.TopicCreated: "topic_created",
+    state.TopicUpdated: "topic_updated",
+    state.TopicDeleted: "topic_deleted",
+    state.GroupCreated: "group_created",
+    state.GroupDeleted: "group_deleted",
+    state.PartitionTrimmed: "partition_trimmed",
+    timers.TimersFired: "timers_fired",
+    timers.TicksSkipped: "ticks_skipped",
+    timers.DelayedDropped: "delayed_dropped",
+    delivery.OffsetsTrimmed: "group_passed_trimmed",
+    delivery.DeliveryResumed: "delivery_resumed",
 }
 
 Handler = Callable[[Any], None]
@@ -209,6 +236,23 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         "holdfast.backup.bytes", "By", "Bytes of the complete backups that this broker has sent"
     )
 
+    lost = counter(
+        "holdfast.retention.unhandled",
+        "{record}",
+        "Records that retention removed before a group settled them",
+    )
+    skipped = counter(
+        "holdfast.redriven.skipped", "{record}", "Redriven copies that a group skipped after a seek"
+    )
+    ended = counter("holdfast.sessions.ended", "{session}", "Streams of consumers that ended, by reason")
+    expired = counter(
+        "holdfast.producers.expired", "{producer}", "Idle idempotent producers whose sequences were forgotten"
+    )
+    changes = counter("holdfast.state.changes", "{change}", "Changes of this broker's state, by kind")
+
+    def on_change(event: object) -> None:
+        changes.add(1, {"kind": _STATE_CHANGES[type(event)]})
+
     def on_backup(event: rpc.BackupSent) -> None:
         backups.add(1)
         backup_bytes.add(event.bytes)
@@ -281,6 +325,7 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
             instrument.add(0, {"topic": event.topic})
 
     return {
+        **dict.fromkeys(_STATE_CHANGES, on_change),
         GroupKnown: on_group,
         TopicKnown: on_topic,
         DeadLetterTopicKnown: on_dead_letter_topic,
@@ -299,12 +344,18 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         engine.FrameDropped: lambda e: frames.add(1, {"peer": e.peer_id, "reason": e.reason}),
         engine.LogTruncated: lambda e: truncated.add(1),
         engine.SnapshotSent: lambda e: snapshots.add(1, {"direction": "sent"}),
+        engine.SnapshotAborted: lambda e: snapshots.add(1, {"direction": "aborted"}),
         engine.SnapshotInstalled: lambda e: snapshots.add(1, {"direction": "installed"}),
         engine.DamageFound: lambda e: found.add(1, {"table": e.table, "repairable": e.repairable}),
         engine.RowRepaired: lambda e: repaired.add(1, {"table": e.table}),
         engine.RepairFailed: lambda e: failed.add(1, {"table": e.table}),
         engine.ScrubStepped: on_scrub,
         engine.ClockJumped: lambda e: clock.add(1),
+        state.ProducersExpired: lambda e: expired.add(e.count),
+        state.OperationRefused: lambda e: rejections.add(1, {"call": "apply", "reason": e.reason}),
+        delivery.RecordsLost: lambda e: lost.add(e.records, {"group": e.group, "topic": e.topic}),
+        delivery.CopiesSkipped: lambda e: skipped.add(len(e.offsets), {"group": e.group}),
+        delivery.SessionEnded: lambda e: ended.add(1, {"reason": e.reason}),
         delivery.RecordsDelivered: on_delivered,
         delivery.OffsetsCommitted: lambda e: acked.record(e.seconds, {"group": e.group}),
         delivery.GroupRebalanced: on_rebalance,

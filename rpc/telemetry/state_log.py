@@ -11,13 +11,14 @@ import contextlib
 import logging
 from collections.abc import Callable
 
-from holdfast.cluster.delivery.events import RecordsDied
+from holdfast.cluster.delivery.events import CopiesSkipped, OffsetsTrimmed, RecordsDied, RecordsLost
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.results import EngineStatus, Progress, Role
 from holdfast.pace import Pace
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.events import DeadLettersTaken, PublishShed
 from holdfast.rpc.settings import MIB, Log
+from holdfast.rpc.telemetry.loss_log import LossLog
 from holdfast.rpc.telemetry.overload_log import OverloadLog
 from holdfast.rpc.telemetry.record_log import RecordLog
 from holdfast.storage.port import Usage
@@ -63,6 +64,7 @@ class StateLog:
         self._dead_letters = DeadLetterLog()
         self._records = RecordLog(records_per_minute)
         self._overload = OverloadLog()
+        self._losses = LossLog()
         self._changed = asyncio.Event()
         self._unlisten = bridge.listen(lambda _: self._changed.set())
         self._task: asyncio.Task[None] | None = None
@@ -72,7 +74,7 @@ class StateLog:
         self._task = asyncio.create_task(self._run(), name="holdfast-state-log")
 
     def hear(self, event: object) -> None:
-        """Log an event if it is about dead letters or a refused publish."""
+        """Log an event if it is about dead letters, a refused publish, or records that a group never gets."""
         if isinstance(event, RecordsDied):
             self._dead_letters.hear(event, self._clock.monotonic())
             self._records.hear(event, self._clock.monotonic())
@@ -80,6 +82,8 @@ class StateLog:
             self._records.hear(event, self._clock.monotonic())
         elif isinstance(event, PublishShed):
             self._overload.hear(event, self._clock.monotonic())
+        elif isinstance(event, RecordsLost | OffsetsTrimmed | CopiesSkipped):
+            self._losses.hear(event, self._clock.monotonic())
 
     def look(self) -> None:
         """Say what has changed."""
@@ -102,6 +106,7 @@ class StateLog:
         self._dead_letters.look(now)
         self._records.look(now)
         self._overload.look(now)
+        self._losses.look(now)
 
     async def _run(self) -> None:
         try:

@@ -44,6 +44,7 @@ QUIET = {
     'holdfast_deliver_records_total{group="g",topic="t"}': "0+10x480",
     'holdfast_dead_letters_total{group="g"}': "0x480",
     'holdfast_dead_letters_waiting{topic="t.dead"}': "0x480",
+    'holdfast_retention_unhandled_total{group="g",topic="t"}': "6x480",
     'holdfast_storage_damage_found_total{instance="n1",table="log"}': "0x480",
     'holdfast_clock_jumps_total{instance="n1"}': "0x480",
     'holdfast_clock_ahead_seconds{instance="n1"}': "0x480",
@@ -97,6 +98,10 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     "consumers hold up producers": (
         {'holdfast_topic_backlog_used{group="g",topic="t"}': "1.02x480"},
         {"HoldfastBacklogFull"},
+    ),
+    "retention overtakes a group for the first time": (
+        {'holdfast_retention_unhandled_total{group="g",topic="t"}': "_x470 6x10"},
+        {"HoldfastRecordsLostToRetention"},
     ),
     "a disk rots": (
         {'holdfast_storage_damage_found_total{instance="n1",table="log"}': "_x470 1x10"},

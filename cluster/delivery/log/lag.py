@@ -70,7 +70,7 @@ class LagReader:
         row = groups.read(self._reader, name)
         if row is None:
             raise unknown_group(name)
-        definition, late = _about(row.definition)
+        definition, late = reading_rules(row.definition)
         floors: dict[Key, int | None] = {
             (each.topic_id, each.partition): each.offset
             for each in groups.offsets(self._reader, name, None if only is None else only.id)
@@ -180,7 +180,7 @@ class LagReader:
 
 
 @lru_cache(maxsize=4_096)
-def _about(stored_definition: bytes) -> tuple[Definition | None, bool]:
+def reading_rules(stored_definition: bytes) -> tuple[Definition | None, bool]:
     """Return a group's explicit definition or None, and whether it reads new topics from their start.
 
     Metrics ask for the lag of many groups again and again, whose definitions hardly ever change.
