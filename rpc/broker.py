@@ -432,7 +432,7 @@ class Broker:
         )
         settings, topology, bridge = self.settings, self.topology, self.bridge
         guard = None
-        if self._certificates is not None or settings.auth.required:
+        if self._certificates is not None or services.policy.required:
             auth = settings.auth
             issuer = Issuer(auth, self._clock) if auth.issuer else None
             tokens = TokenBook(self.store, bridge, self._clock, auth.offline_ms / 1000, issuer)

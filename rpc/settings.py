@@ -214,6 +214,8 @@ class Auth(Section, frozen=True):
 
     #: Nothing is allowed that was not granted.
     required: bool = False
+    #: Log the calls that `auth.required` would refuse, and serve them.
+    trial: bool = False
     #: Identities that may do everything, separated by commas.
     admins: str = ""
     #: Time without a word of the leader after which tokens are refused, in milliseconds.
@@ -608,6 +610,8 @@ def _check_tls(settings: Settings) -> None:
     for name in filter(None, map(str.strip, settings.auth.admins.split(","))):
         if fault := "stands for callers whom nobody knows" if name == ANONYMOUS else fault_of(name):
             raise _bad("auth.admins", f"{name!r} {fault}")
+    if settings.auth.trial and settings.auth.required:
+        raise _bad("auth.trial", "refuses nothing, which contradicts auth.required; set only one of them")
     if settings.auth.offline_ms < 1000:
         raise _bad("auth.offline_ms", "must be at least 1000")
 

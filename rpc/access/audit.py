@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
@@ -12,7 +13,8 @@ from typing import Any
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
-from holdfast.cluster.commands import encode_audited, encode_op
+from holdfast.cluster.commands import encode_audited, encode_entry, encode_op, entry_time_us
+from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.cluster.state.operations import AUDIT
@@ -21,7 +23,9 @@ from holdfast.records import encode_batch
 from holdfast.rpc.node.bridge import EngineBridge, Outcome
 from holdfast.rpc.node.caller import CALLER, Caller
 from holdfast.rpc.node.feature_level import FeatureLevel
-from holdfast.storage.port import Store
+from holdfast.storage import journal, topics
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.port import Reader, Store, Writer
 from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
@@ -29,6 +33,8 @@ logger = logging.getLogger(__name__)
 #: Of a record, well below what the log takes. Longer details are left out, but never those of grants.
 _MAX_BYTES = 32 << 10
 _NOTE_S = 5.0
+#: The number of log entries that are searched for the last time stamp; a new leader searches as many.
+_STAMP_SEARCH = 32
 #: Fields that are secrets or payload.
 _LEFT_OUT = frozenset(("secret_hash", "key"))
 
@@ -93,7 +99,7 @@ class Auditor:
         if trail is None:
             return encode_op(op, batches)
         now_us = trail.clock.wall_us()
-        return encode_audited(op, _record(event, trail, now_us), now_us, batches)
+        return encode_audited(op, _record(event, trail.node_id, now_us), now_us, batches)
 
     async def submit(self, event: AuditEvent, op: log_pb2.Op, timeout: float) -> Outcome:
         """Propose a change, and wait until it can be read here: see ``EngineBridge.submit``."""
@@ -111,7 +117,9 @@ class Auditor:
             return
         now_us = trail.clock.wall_us()
         try:
-            await self._bridge.submit(encode_audited(None, _record(event, trail, now_us), now_us), _NOTE_S)
+            await self._bridge.submit(
+                encode_audited(None, _record(event, trail.node_id, now_us), now_us), _NOTE_S
+            )
         except HoldfastError as error:
             who = CALLER.get().identity
             text = "%s %s by %s is missing in %s: %s; keep this line as its record"
@@ -124,7 +132,33 @@ class Auditor:
         return trail if trail is not None and trail.level.present >= AUDIT.level else None
 
 
-def _record(event: AuditEvent, trail: Trail, now_us: int) -> bytes:
+def append_offline(w: Writer, event: AuditEvent, node_id: str, now_us: int) -> None:
+    """Append an audit record to the log of a stopped cluster of one; do nothing if it keeps no trail.
+
+    The record enters the audit topic when the broker starts.
+    """
+    if topics.find(w, AUDIT_TOPIC) is None or applied_level(w) < AUDIT.level:
+        return
+    last = journal.read_meta(w).last_index
+    term = journal.verified_term(w, last)
+    assert term is not None
+    stamp_us = max(now_us, _last_stamp_us(w, last))
+    entry = encode_entry(stamp_us, [encode_audited(None, _record(event, node_id, now_us), now_us)])
+    journal.append(w, last + 1, term, journal.EntryKind.COMMAND, entry)
+    journal.set_commit(w, last + 1)
+
+
+def _last_stamp_us(r: Reader, last: int) -> int:
+    """Return the time of the newest readable entry of operations, because time never goes back in the log."""
+    for index in range(last, max(last - _STAMP_SEARCH, 0), -1):
+        with suppress(DamagedRowError):
+            row = journal.read(r, index)
+            if row is not None and row.kind == journal.EntryKind.COMMAND:
+                return entry_time_us(row.command)
+    return 0
+
+
+def _record(event: AuditEvent, node_id: str, now_us: int) -> bytes:
     caller = event.caller or CALLER.get()
     told: dict[str, Any] = {
         "time": datetime.fromtimestamp(now_us / 1_000_000, UTC).isoformat(timespec="microseconds"),
@@ -132,7 +166,7 @@ def _record(event: AuditEvent, trail: Trail, now_us: int) -> bytes:
         "known_by": caller.known_by or None,
         "action": event.action,
         "target": event.target,
-        "broker": trail.node_id,
+        "broker": node_id,
         "details": _plain(event.details),
     }
     if caller.token:

@@ -25,6 +25,9 @@ def to_consume(
     row = groups.read(reader, group)
     about = None if row is None else stored(row)
     if about is not None and about.HasField("definition") and not about.implicit:
+        # Earlier releases accepted such a definition without `auth.required`.
+        if about.definition.dead_letter_topic == WRITE_TRAIL.name:
+            needs.append(WRITE_TRAIL)
         return needs + _to_read(about.definition)
     if wanted is not None and wanted.dead_letter_topic:
         needs.append(Need("publish", "topic", wanted.dead_letter_topic))
@@ -39,10 +42,14 @@ def to_consume(
 def to_define(permissions: Permissions, group: str, definition: Definition) -> Iterator[Need]:
     """What it takes to define a group: others read by it, and it writes dead letters."""
     yield Need("manage", "group", group)
+    dead = definition.dead_letter_topic
+    # Dead letters are copies of records: who may read them must be allowed to read the originals.
+    reads_copies = bool(dead) and permissions.may(Need("consume", "topic", dead))
     for name in (*definition.topics, *definition.patterns):
-        yield _or_manage(permissions, Need("consume", "topic", name))
-    if definition.dead_letter_topic:
-        yield _or_manage(permissions, Need("publish", "topic", definition.dead_letter_topic))
+        need = Need("consume", "topic", name)
+        yield need if reads_copies else _or_manage(permissions, need)
+    if dead:
+        yield _or_manage(permissions, Need("publish", "topic", dead))
 
 
 def _to_read(definition: bus_pb2.GroupDefinition) -> list[Need]:

@@ -153,7 +153,7 @@ class OpenCalls:
                 return self._tokens.cut_off()
             if changed and self._tokens.is_revoked(caller):
                 return UnauthenticatedError(f"token {caller.token} was revoked during the call")
-        if self._policy.required and (changed or (defined_anew and call.held.again is not None)):
+        if self._policy.refuses and (changed or (defined_anew and call.held.again is not None)):
             if call.held.again is not None:
                 call.held.needs = set(call.held.again())
             allows = self._policy.allows

@@ -46,6 +46,8 @@ class Need(NamedTuple):
 ADMINISTER = Need("manage", "cluster", CLUSTER)
 #: Brokers alone write the trail of who changed what.
 WRITE_TRAIL = Need("publish", "topic", AUDIT_TOPIC)
+#: Only administrators may change or delete the trail, whichever patterns fit its name.
+_MANAGE_TRAIL = Need("manage", "topic", AUDIT_TOPIC)
 
 
 class Permissions(Protocol):
@@ -94,16 +96,17 @@ class Everything:
     knows_caller = True
 
     def may(self, need: Need) -> bool:
-        return True
+        return need != WRITE_TRAIL
 
     def may_publish(self, topic: str) -> bool:
-        return True
+        return topic != AUDIT_TOPIC
 
     async def catch_up(self) -> None:
         return
 
     async def demand(self, needs: Iterable[Need]) -> None:
-        return
+        if WRITE_TRAIL in needs:
+            raise refusal(CALLER.get().identity, WRITE_TRAIL)
 
 
 EVERYTHING: Permissions = Everything()
@@ -144,7 +147,10 @@ class Policy:
         auth: Auth,
         refusals: Refusals | None = None,
     ) -> None:
-        self.required = auth.required
+        #: Whether grants are checked. Writing to the audit trail is refused in any case.
+        self.required = auth.required or auth.trial
+        #: Whether a missing grant refuses the call. In a trial it is only logged.
+        self.refuses = auth.required
         self._store = store
         self._bridge = bridge
         self._confirmation = Confirmation(bridge)
@@ -180,45 +186,63 @@ class Policy:
     @property
     def knows_caller(self) -> bool:
         """See ``Permissions``."""
-        return not self.required or bool(CALLER.get().known_by) or self.rules.knows(ANONYMOUS)
+        return not self.refuses or bool(CALLER.get().known_by) or self.rules.knows(ANONYMOUS)
 
     def may(self, need: Need) -> bool:
         """See ``Permissions``."""
-        return not self.required or self.allows(CALLER.get().identity, need)
+        # Lists ask without an action, and a trial hides nothing from them.
+        if not (self.refuses if need.action is None else self.required):
+            return need != WRITE_TRAIL
+        return self.allows(CALLER.get().identity, need)
 
     def may_publish(self, topic: str) -> bool:
         """See ``Permissions``."""
         if not self.required:
-            return True
+            return topic != AUDIT_TOPIC
         allowed = self.rules.allows(CALLER.get().identity, "publish", "topic", topic) is not None
         return allowed and topic != AUDIT_TOPIC
 
     def allows(self, identity: str, need: Need) -> bool:
         """Whether somebody may do something."""
-        rules = self.rules
-        if need == WRITE_TRAIL:
-            return False
         if need.action is None:
-            return rules.allows_some(identity, need.kind, need.name)
-        return rules.allows(identity, need.action, need.kind, need.name) is not None
+            return self.rules.allows_some(identity, need.kind, need.name)
+        return self.grant_for(identity, need) is not None
+
+    def grant_for(self, identity: str, need: Need) -> Grant | None:
+        """Return the grant that allows an action, or None if there is none."""
+        if need == WRITE_TRAIL:
+            return None
+        if need == _MANAGE_TRAIL:
+            need = ADMINISTER
+        return self.rules.allows(identity, need.action or "manage", need.kind, need.name)
+
+    def refuse(self, need: Need) -> HoldfastError | None:
+        """Log that the caller lacks a grant, and return its error; in a trial, return None."""
+        error = refusal(CALLER.get().identity, need)
+        if need != WRITE_TRAIL and not self.rules.has_administrator:
+            error = type(error)(f"{error.message}. {_NO_ADMINISTRATOR}", metadata=error.metadata)
+        is_served = not self.refuses and need != WRITE_TRAIL
+        if self.refusals is not None:
+            self.refusals.hear(error, served=is_served)
+        return None if is_served else error
 
     async def demand(self, needs: Iterable[Need]) -> None:
         """See ``Permissions``."""
+        needs = tuple(needs)
+        if WRITE_TRAIL in needs and (error := self.refuse(WRITE_TRAIL)):
+            raise error
         if not self.required:
             return
-        needs = tuple(needs)
-        if not all(map(self.may, needs)):
-            # A grant that was given through another broker counts here at once.
-            await self._confirmation.wait()
-            await self.catch_up()
-            missing = next((need for need in needs if not self.may(need)), None)
-            if missing is not None:
-                error = refusal(CALLER.get().identity, missing)
-                if not self.rules.has_administrator:
-                    error = type(error)(f"{error.message}. {_NO_ADMINISTRATOR}", metadata=error.metadata)
-                if self.refusals is not None:
-                    self.refusals.hear(error)
-                raise error
+        identity = CALLER.get().identity
+        if not all(self.allows(identity, need) for need in needs):
+            # A grant that was given through another broker counts here at once. A trial must not slow down
+            # the calls that it serves.
+            if self.refuses:
+                await self._confirmation.wait()
+                await self.catch_up()
+            for need in needs:
+                if not self.allows(identity, need) and (error := self.refuse(need)):
+                    raise error
         held = HELD.get()
         if held is not None:
             held.needs.update(needs)
@@ -230,6 +254,11 @@ def refusal(identity: str, need: Need) -> HoldfastError:
         return PermissionDeniedError(
             f"only the brokers write to {AUDIT_TOPIC}",
             metadata={"identity": identity, "action": "publish", "resource": AUDIT_TOPIC},
+        )
+    if need == _MANAGE_TRAIL:
+        return (UnauthenticatedError if identity == ANONYMOUS else PermissionDeniedError)(
+            f"{identity} may not manage {AUDIT_TOPIC}: only an administrator may change or delete it",
+            metadata={"identity": identity, "action": "manage", "resource": AUDIT_TOPIC},
         )
     action = need.action or "consume"
     preposition = " to" if action == "publish" else ""

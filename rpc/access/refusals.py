@@ -13,8 +13,10 @@ logger = logging.getLogger(__name__)
 #: Seconds between two lines about the same cause.
 _SILENCE_S = 60.0
 #: Causes that are told apart at a time.
-_MOST = 100
-_OTHERS = "callers are refused for many different causes"
+_MAX_CAUSES = 100
+_OTHERS = "too many different causes to list"
+#: The reason under which the metric counts calls that only `auth.trial` let through.
+_TRIAL = "WOULD_BE_REFUSED"
 
 
 class Refusals:
@@ -27,24 +29,26 @@ class Refusals:
     def __init__(self, clock: Clock, emit: EventSink | None = None) -> None:
         self._clock = clock
         self._emit = emit
-        #: By cause: when it was said, and how often it has come since.
-        self._causes: dict[str, tuple[float, int]] = {}
+        #: By verb and cause: when it was said, and how often it has come since.
+        self._causes: dict[tuple[str, str], tuple[float, int]] = {}
 
-    def hear(self, error: HoldfastError, peer: str = "") -> None:
+    def hear(self, error: HoldfastError, peer: str = "", *, served: bool = False) -> None:
         """Take note of a refusal.
 
         Args:
             peer: address of a caller that has no name.
+            served: `auth.trial` is on, so the call would have been refused but was served.
         """
         if self._emit is not None:
-            self._emit(CallRefused(error.reason))
-        cause = f"{error.message} (from {_host(peer)})" if peer else error.message
-        if cause not in self._causes and len(self._causes) >= _MOST:
-            cause = _OTHERS
+            self._emit(CallRefused(_TRIAL if served else error.reason))
+        verb = "would be refused" if served else "refused"
+        cause = verb, f"{error.message} (from {_host(peer)})" if peer else error.message
+        if cause not in self._causes and len(self._causes) >= _MAX_CAUSES:
+            cause = verb, _OTHERS
         said = self._causes.get(cause)
         if said is None:
             self._causes[cause] = self._clock.monotonic(), 0
-            logger.warning("refused: %s", cause, extra={"reason": error.reason})
+            logger.warning("%s: %s", *cause, extra={"reason": error.reason})
         else:
             self._causes[cause] = said[0], said[1] + 1
 
@@ -56,7 +60,7 @@ class Refusals:
                 continue
             if more:
                 self._causes[cause] = now, 0
-                logger.warning("refused %d more times: %s", more, cause, extra={"times": more})
+                logger.warning("%s %d more times: %s", cause[0], more, cause[1], extra={"times": more})
             else:
                 del self._causes[cause]
 

@@ -102,7 +102,7 @@ class NodeServices:
         )
         #: Decides what callers may do.
         self.policy = Policy(store, bridge, settings.auth, Refusals(clock, events))
-        permissions: Permissions = self.policy if settings.auth.required else EVERYTHING
+        permissions: Permissions = self.policy if self.policy.required else EVERYTHING
         self.admission = Admission(limits.max_inflight_calls, limits.max_inflight_bytes)
         encoder = PublishEncoder(limits, clock)
         #: Refuses publishes when there are too many.

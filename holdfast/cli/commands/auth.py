@@ -61,6 +61,43 @@ def allow(
         say(f"{identity} may {action} {pattern}")
 
 
+@app.command("allow-worker")
+def allow_worker(
+    identity: Identity,
+    group: Annotated[str, typer.Argument(metavar="GROUP", help="The group that the worker joins.")],
+    topics: Annotated[
+        list[str] | None,
+        typer.Option("--topic", metavar="TOPIC", help="A topic that it reads; default: those of the group."),
+    ] = None,
+    dead_letter: Annotated[
+        str, typer.Option("--dead-letter", metavar="TOPIC", help="Its dead-letter topic, for a new group.")
+    ] = "",
+    publishes: Annotated[
+        list[str] | None,
+        typer.Option("--publish", metavar="TOPIC", help="A topic that its handlers publish to."),
+    ] = None,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = _TIMEOUT,
+    as_json: Json = False,
+) -> None:
+    """Give a worker the least grants that it needs: holdfast auth allow-worker billing invoices."""
+    from holdfast.cli.output import print_json
+    from holdfast.cli.session import with_client
+    from holdfast.cli.worker_grants import plan_grants
+
+    async def work(bus: holdfast.Client) -> list[Grant]:
+        grants = await plan_grants(bus, identity, group, topics or [], dead_letter, publishes or [], timeout)
+        for grant in grants:
+            await bus.allow(identity, _action(grant.action), grant.pattern, timeout=timeout)
+            if not as_json:
+                say(f"{identity} may {grant.action} {grant.pattern}")
+        return grants
+
+    given = with_client(endpoints, work)
+    if as_json:
+        print_json({"grants": [_grant_as_dict(grant) for grant in given]})
+
+
 @app.command("disallow")
 def disallow(
     identity: Identity,

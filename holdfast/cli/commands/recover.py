@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import getpass
+import os
 import sys
 from pathlib import Path
 from typing import Annotated
@@ -21,11 +23,13 @@ def recover(
     again on empty data directories with `holdfast serve --join`, and are added with `holdfast cluster add`.
     """
     import secrets
+    import time
 
     from holdfast.cli.output import note
     from holdfast.cluster.configuration import Member
     from holdfast.cluster.recovery import examine
     from holdfast.cluster.recovery import recover as go_on
+    from holdfast.rpc.access.audit import AuditEvent, append_offline
     from holdfast.storage.identity import open_existing
 
     with open_existing(data_dir) as (store, cluster_id, node_id):
@@ -46,8 +50,18 @@ def recover(
             raise typer.Exit(1)
         writer = store.writer()
         go_on(writer, Member(node_id, directory=secrets.token_bytes(16)), secrets.token_bytes(16))
+        facts = {"user": _system_user(), "members": found.members, "last_index": found.last_index}
+        append_offline(writer, AuditEvent("recover", "cluster", facts), node_id, time.time_ns() // 1000)
         store.commit()
     print(f"{node_id} is a cluster of its own now: start it without `members`")
+
+
+def _system_user() -> str:
+    """Return the account that runs the command; a container's user may have only a number."""
+    try:
+        return getpass.getuser()
+    except (KeyError, OSError):
+        return str(os.getuid())
 
 
 def _agrees() -> bool:

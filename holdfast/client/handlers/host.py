@@ -19,7 +19,13 @@ from holdfast.client.handlers.subscriber import Handler, Options
 from holdfast.client.model.events import Assigned, Lost, Revoking, SubscriptionEvent, Welcomed
 from holdfast.client.model.types import Record, TopicInfo
 from holdfast.client.publishing.transaction import Transaction
-from holdfast.errors import FailedPreconditionError, TopicExistsError, UnknownTopicError
+from holdfast.errors import (
+    FailedPreconditionError,
+    PermissionDeniedError,
+    TopicExistsError,
+    UnauthenticatedError,
+    UnknownTopicError,
+)
 
 logger = logging.getLogger(__name__)
 
@@ -243,6 +249,10 @@ class HandlerHost:
             return
         try:
             await self._topic(name)
+        except (PermissionDeniedError, UnauthenticatedError):
+            # A member of a defined group needs no grant on the topic. If this worker has to define the
+            # group, the join is refused and names the grant.
+            return
         except UnknownTopicError:
             partitions, largest = await self._source(options.topics)
             try:

@@ -131,10 +131,8 @@ class AccessService:
         await self._catch_up(timeout)
         await self._policy.catch_up()
         need = self._to_need(request)
-        by = None
-        if need != WRITE_TRAIL:
-            by = self._policy.rules.allows(identity, need.action or "manage", need.kind, need.name)
-        answer.allowed = by is not None or not self._policy.required
+        by = self._policy.grant_for(identity, need)
+        answer.allowed = by is not None or (not self._policy.refuses and need != WRITE_TRAIL)
         if by is not None:
             answer.by.CopyFrom(_to_message(by))
         answer.explanation = self._explain(identity, need, by)
@@ -233,7 +231,7 @@ class AccessService:
             answer = f"{identity} is an administrator by the broker's setting auth.admins"
         else:
             answer = f"{identity} may {by.action} {by.pattern}"
-        if self._policy.required:
+        if self._policy.refuses or need == WRITE_TRAIL:
             return answer
         # Whoever prepares the grants of a plain cluster wants to know what they will do.
         return f"everybody may do everything, as auth.required is not set; once it is: {answer}"

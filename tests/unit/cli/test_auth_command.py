@@ -6,14 +6,17 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
-from holdfast import tokens
+from holdfast import GroupDefinition, tokens
 from holdfast.cli import session
 from holdfast.cli.run import FAILED, USAGE, run
 from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
+from holdfast.errors import UnknownGroupError, UnknownTopicError
 
 TOKEN = tokens.make()
 
@@ -167,3 +170,32 @@ def test_a_token_is_revoked_by_its_id(bus: Bus, capsys: pytest.CaptureFixture[st
     for text in (found.id, TOKEN):
         assert run(["auth", "token", "revoke", text, "--yes"]) == 0
     assert bus.done == [found.id] * 2
+
+
+def test_a_worker_of_a_defined_group_gets_the_group_and_its_topics(bus):
+    async def group(name, **_):
+        return SimpleNamespace(
+            definition=GroupDefinition(topics=["orders"], patterns=["eu.?"], dead_letter="x")
+        )
+
+    bus.group = group
+    assert run(["auth", "allow-worker", "billing", "invoices", "--publish", "receipts"]) == 0
+    assert [" ".join(grant) for grant in bus.done] == [
+        "billing consume group:invoices",
+        "billing consume topic:orders",
+        "billing consume topic:eu.*",
+        "billing publish topic:receipts",
+    ]
+
+
+def test_a_worker_of_a_new_group_needs_its_topics_named(bus, capsys):
+    bus.group, bus.topic = (
+        AsyncMock(side_effect=UnknownGroupError("")),
+        AsyncMock(side_effect=UnknownTopicError("")),
+    )
+    command = ["auth", "allow-worker", "billing", "invoices", "--dead-letter", "dead"]
+    assert (run(command), bus.done) == (FAILED, [])
+    assert "with --topic" in capsys.readouterr().err
+    assert run([*command, "--topic", "a", "--topic", "b"]) == 0
+    assert [pattern for _, _, pattern in bus.done] == ["group:invoices", "topic:a", "topic:b", "topic:dead"]
+    assert "holdfast topic create dead" in capsys.readouterr().err

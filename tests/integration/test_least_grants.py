@@ -1,0 +1,72 @@
+"""The documented grants are enough for a worker, and a trial names the grants that are missing."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+import holdfast
+from holdfast.cli.worker_grants import plan_grants
+from holdfast.errors import ConfigurationError, PermissionDeniedError
+from holdfast.rpc.settings import make
+
+from .secure_clients import secured
+
+pytestmark = pytest.mark.not_with_secure("has certificates of its own")
+
+
+@pytest.mark.parametrize("group", ["defined", "new"])
+async def test_a_worker_runs_with_the_grants_of_allow_worker(tmp_path, group):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("orders", "receipts", "dead")
+        await cluster.admin.publish("orders", b"1")
+        named = ["orders"], "dead"
+        if group == "defined":
+            definition = holdfast.GroupDefinition(
+                topics=["orders"], semantics="exactly_once", dead_letter="dead"
+            )
+            await cluster.admin.create_group(group, definition)
+            named = [], ""
+        grants = await plan_grants(cluster.admin, "worker", group, *named, ["receipts"], 10)
+        worker = await cluster.as_("worker", *(f"{grant.action} {grant.pattern}" for grant in grants))
+
+        @worker.subscriber("orders", group=group, semantics="exactly_once", dead_letter="dead")
+        async def handle(record: holdfast.Record, tx: holdfast.Transaction) -> None:
+            tx.publish("receipts", record.value)
+            worker.stop()
+
+        await asyncio.wait_for(worker.run(signals=False), 30)
+        assert [record.value async for record in cluster.admin.replay("receipts")] == [b"1"]
+        with pytest.raises(PermissionDeniedError):
+            await worker.publish("orders", b"2")
+
+
+async def test_a_trial_serves_every_call_and_logs_each_missing_grant_once(tmp_path, caplog):
+    async with secured(tmp_path, auth={"trial": True, "admins": "admin"}) as cluster:
+        await cluster.topics("orders", "granted")
+        await cluster.admin.create_group("g", holdfast.GroupDefinition(topics=["orders"]))
+        shop = await cluster.as_("shop", "publish granted")
+        for topic in ("granted", "orders", "orders"):
+            await shop.publish(topic, b"1")
+        async with shop.subscribe("orders", group="g") as records:
+            await anext(aiter(records))
+            await cluster.allow("other", "publish granted")  # Open calls are checked again now.
+            await shop.create_topic("own")
+            await anext(aiter(records))
+        assert {"orders", "own"} <= {topic.name for topic in await shop.topics()}
+        check = await cluster.admin.check_access("shop", "publish", "orders")
+        assert (check.allowed, "once it is: shop may not publish" in check.explanation) == (True, True)
+    logged = [line for line in caplog.messages if "refused" in line]
+    assert all(line.startswith("would be refused: shop may not") for line in logged)
+    assert sorted(line.rpartition("holdfast auth allow shop ")[2] for line in logged) == [
+        "consume g",
+        "consume orders",
+        "manage own",
+        "publish orders",
+    ]
+
+
+def test_a_trial_never_switches_off_auth_required():
+    with pytest.raises(ConfigurationError, match="set only one of them"):
+        make(auth={"required": True, "trial": True})
