@@ -253,9 +253,7 @@ class Client(
         Raises:
             HoldfastError: a record given to ``send`` since the last flush was lost; the first such error.
         """
-        session = self._open_session()
-        await session.keyed.flush()
-        await session.producers.flush()
+        await self._open_session().producers.flush()
 
     async def drain(self) -> None:
         """Wait until the buffer is at most half full.
@@ -263,9 +261,7 @@ class Client(
         Raises:
             OverloadedError: it did not empty within ``delivery_timeout``.
         """
-        session = self._open_session()
-        await session.keyed.drain()
-        await session.producers.drain()
+        await self._open_session().producers.drain()
 
     def health(self) -> ClientHealth:
         """How well this client gets on with its brokers: what waits, retries, refusals, brokers left alone.
@@ -331,9 +327,7 @@ class Client(
 
     def _forget(self, topic: str) -> None:
         """What was known of a topic holds no longer."""
-        session = self._open_session()
-        session.producers.forget(topic)
-        session.keyed.forget(topic)
+        self._open_session().producers.forget(topic)
 
 
 def connect(

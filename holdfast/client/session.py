@@ -15,8 +15,7 @@ from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.health import ClientHealth
 from holdfast.client.model.options import ClientOptions
 from holdfast.client.process.unsent_at_exit import LAST_SECONDS, leftovers
-from holdfast.client.publishing.idempotent import KeyedProducer
-from holdfast.client.publishing.priority_lanes import Producers
+from holdfast.client.publishing.producers import Producers
 from holdfast.client.transport.connection import Connection
 from holdfast.errors import ClosedError, FailedPreconditionError
 
@@ -34,7 +33,7 @@ class Session:
         self.loop = asyncio.get_running_loop()
         self.connection = connection
         self.producers = Producers(connection, options)
-        self.keyed = KeyedProducer(connection, options)
+        self.keyed = self.producers.keyed
         self.admin = Admin(connection)
         self.subscriptions: set[Subscription | Membership] = set()
         leftovers().sweep()
@@ -50,10 +49,10 @@ class Session:
 
     def health(self) -> ClientHealth:
         """See ``Client.health``."""
-        pauses = [*self.keyed.pauses, *[producer.pauses for producer in self.producers.all]]
+        pauses = [lane.pauses for lane in self.producers.lanes.all.values()]
         return ClientHealth(
-            buffered_bytes=self.producers.buffered + self.keyed.buffered,
-            waiting_records=self.producers.waiting + self.keyed.waiting,
+            buffered_bytes=self.producers.buffered,
+            waiting_records=self.producers.waiting,
             retries=self.connection.budget.taken,
             refusals=sum(each.refused_count for each in pauses),
             paused_seconds=sum(each.seconds for each in pauses),
@@ -132,7 +131,7 @@ class Session:
             async with asyncio.timeout(LAST_SECONDS):
                 await self._all([self.keyed.close(), self.producers.close()])
         except TimeoutError:
-            lost = self.keyed.waiting + self.producers.waiting
+            lost = self.producers.waiting
             logger.warning("records that no broker acknowledged before the client was left: %d", lost)
 
     async def abandon(self) -> None:

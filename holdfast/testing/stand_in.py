@@ -57,7 +57,7 @@ class StandIn:
     def publishing(self) -> bool:
         """Records were handed over that are not stored yet."""
         session = self.client._session
-        return session is not None and bool(session.producers.buffered or session.keyed.buffered)
+        return session is not None and bool(session.producers.buffered)
 
     async def enter(self) -> None:
         """Open the client.

@@ -26,8 +26,9 @@ from holdfast.client.publishing.batches import (
     TopicQueue,
     next_epoch,
 )
+from holdfast.client.publishing.buffer import Buffer
 from holdfast.client.publishing.settlement import OnSettled, Settlement
-from holdfast.errors import HoldfastError, InvalidArgumentError, OverloadedError, RecordTooLargeError
+from holdfast.errors import HoldfastError, InvalidArgumentError, RecordTooLargeError
 from holdfast.records import Compression, Headers
 from holdfast.v1 import bus_pb2
 from holdfast.wire_format import varint
@@ -68,7 +69,7 @@ class Batcher(Settlement):
         producer_id: int,
         batch_bytes: int,
         max_in_flight: int,
-        max_buffered_bytes: int,
+        buffer: Buffer,
         compression: Compression,
         now: Callable[[], float],
         on_work: Callable[[TopicQueue], None],
@@ -78,7 +79,7 @@ class Batcher(Settlement):
         on_settled: OnSettled | None = None,
         traced: bool = False,
     ) -> None:
-        super().__init__(compression, on_lost, on_settled)
+        super().__init__(buffer, compression, on_lost, on_settled)
         self._priority: Any = int(priority)
         #: Topics whose records have no priority but theirs.
         self.go_by_topic: set[str] = set()
@@ -86,7 +87,6 @@ class Batcher(Settlement):
         self._producer_id = producer_id
         self._batch_bytes = batch_bytes
         self._max_in_flight = max_in_flight
-        self.max_buffered = max_buffered_bytes
         self._now = now
         self._on_work = on_work
         self._on_full = on_full
@@ -125,8 +125,7 @@ class Batcher(Settlement):
         """Take one record.
 
         Raises:
-            OverloadedError: ``max_buffered_bytes`` are waiting already. While the buffer is at most half full
-                any one record is taken: whoever waited for that would wait for nothing else.
+            OverloadedError: ``max_buffered_bytes`` are waiting already.
             RecordTooLargeError: over the limit the topic is known to have.
         """
         topic = self.topics.get(name) or self.topic(name)
@@ -135,8 +134,9 @@ class Batcher(Settlement):
             if headers is not self._sized:
                 self._sized, self._headers_size = headers, _size_of(headers)
             size += self._headers_size
-        if self.buffered + size > self.max_buffered and self.buffered > self.max_buffered // 2:
-            raise self._overloaded(size)
+        buffer = self.buffer
+        if buffer.used + size > buffer.capacity:
+            buffer.check(size)
         if size > _MAX_RECORD_BYTES or 0 < topic.max_record_bytes < size - RECORD_OVERHEAD:
             raise _too_large(size - RECORD_OVERHEAD, topic)
         queue = topic.queues[_hash_key(key) % topic.partitions] if key and topic.partitions else topic.sticky
@@ -148,7 +148,7 @@ class Batcher(Settlement):
             or batch.timeout != timeout
         ):
             batch = self._next_batch(queue, size, timeout, keyed=bool(key))
-        self.buffered += size
+        buffer.used += size
         batch.size += size
         # Not a method of PublishBatch: this line is run for every record there is.
         if future is not None:
@@ -277,7 +277,7 @@ class Batcher(Settlement):
             queue.topic.pending[queue] = None
         batch.extend(values, keys, times, headers, delivery, at)
         batch.size += size
-        self.buffered += size
+        self.buffer.used += size
         if batch.size >= _WELL_FILLED:
             queue.close()
             full = True
@@ -311,13 +311,13 @@ class Batcher(Settlement):
         unrouted.waiting.clear()
         unrouted.open = None
         topic.pending.pop(unrouted, None)
-        self.buffered -= sum([batch.size for batch in waiting])
+        self.buffer.used -= sum([batch.size for batch in waiting])
         return waiting
 
     def _reroute(self, topic: TopicQueue, batch: PublishBatch) -> None:
         futures = batch.futures or repeat(None)
         rows = zip(batch.values, batch.keys, batch.times, futures, strict=False)
-        bound, self.max_buffered = self.max_buffered, 1 << 62  # they were let in before
+        bound, self.buffer.capacity = self.buffer.capacity, 1 << 62  # they were let in before
         for index, (value, key, time_us, future) in enumerate(rows):
             try:
                 self.add(topic.name, value, key, time_us, batch.headers.get(index), future, batch.timeout)
@@ -326,13 +326,7 @@ class Batcher(Settlement):
                     self._on_lost(error)
                 elif not future.done():
                     future.set_exception(error)
-        self.max_buffered = bound
-
-    def _overloaded(self, size: int) -> OverloadedError:
-        return OverloadedError(
-            f"{self.buffered} bytes wait for acknowledgement; {size} more would exceed max_buffered_bytes="
-            f"{self.max_buffered}: await drain() between publishes",
-        )
+        self.buffer.capacity = bound
 
     # -- sending -----------------------------------------------------------------
 

@@ -21,12 +21,12 @@ from holdfast.client.model.types import Ack
 from holdfast.client.process.unsent_at_exit import leftovers
 from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture
 from holdfast.client.publishing.expiry import Expiry
-from holdfast.client.publishing.pauses import Pauses
+from holdfast.client.publishing.lanes import Lane, Lanes
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.telemetry.publish_spans import PublishSpans
 from holdfast.client.telemetry.record_traces import traces_of
 from holdfast.client.transport.connection import Connection, Tries
-from holdfast.client.transport.endpoint import GET_TOPIC, PUBLISH
+from holdfast.client.transport.endpoint import PUBLISH
 from holdfast.client.transport.tasks import settle
 from holdfast.errors import (
     ClosedError,
@@ -41,9 +41,8 @@ from holdfast.errors import (
     StorageFullError,
     UnknownTopicError,
 )
-from holdfast.priorities import Priority, parse_priority
 from holdfast.records import Headers
-from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
+from holdfast.v1 import bus_pb2, records_pb2
 
 #: Brokers take no more of them in one call.
 MAX_RECORDS = 1000
@@ -71,28 +70,18 @@ class _Item:
 
 
 @dataclass(eq=False, slots=True)
-class _Lane:
-    """Tracks the pauses and the buffered bytes of one priority, so that it holds up no other."""
-
-    pauses: Pauses
-    buffered: int = 0
-
-
-@dataclass(eq=False, slots=True)
 class _Queue:
     """Holds the records of one topic and priority.
 
     Attributes:
         under_way: those of the call that is not answered.
-        window: seconds for which the topic remembers keys; 0: not looked up.
         sender: runs while there is something to send.
     """
 
     topic: str
-    lane: _Lane
+    lane: Lane
     waiting: deque[_Item] = field(default_factory=deque)
     under_way: list[_Item] = field(default_factory=list)
-    window: float = 0.0
     sender: asyncio.Task[None] | None = None
 
     def put_back(self) -> None:
@@ -104,33 +93,18 @@ class _Queue:
 class KeyedProducer:
     """The half of publishing that goes by idempotency keys."""
 
-    def __init__(self, connection: Connection, options: ClientOptions) -> None:
+    def __init__(self, connection: Connection, options: ClientOptions, lanes: Lanes) -> None:
         self._connection = connection
         self._options = options
         self.loop = self._loop = asyncio.get_running_loop()
         self._spans = PublishSpans(enabled=bool(options.trace_context), unsampled=options.propagate_unsampled)
         self._metrics = client_metrics()
-        self._queues: dict[tuple[str, _Lane], _Queue] = {}
+        self._queues: dict[tuple[str, Lane], _Queue] = {}
         self._expiry = Expiry(self._loop)
-        #: By priority, as on the wire; 0: of records without one, unless their topic is in ``_by_topic``.
-        self._lanes = {
-            rank: _Lane(Pauses(self._loop.time, connection.effects.jitter)) for rank in (0, *Priority)
-        }
-        #: Of topics found to be critical or bulk. They stay: later records must not pass earlier ones.
-        self._by_topic: dict[str, _Lane] = {}
+        self._lanes = lanes
+        lanes.on_assigned.append(self._move)
         self._fails_at_once = options.when_refused == "fail"
-        self._room: deque[asyncio.Future[None]] = deque()
         self._closed = False
-
-    @property
-    def buffered(self) -> int:
-        """Bytes of records that were handed in and are not settled."""
-        return sum(lane.buffered for lane in self._lanes.values())
-
-    @property
-    def pauses(self) -> list[Pauses]:
-        """Return the pauses of each priority."""
-        return [lane.pauses for lane in self._lanes.values()]
 
     @property
     def waiting(self) -> int:
@@ -154,12 +128,13 @@ class KeyedProducer:
         if self._closed:
             raise ClosedError("the client has been closed")
         token = to_idempotency_key(idempotency_key)
-        rank = 0 if priority is None else int(parse_priority(priority))
+        lane = self._lanes.of(topic, priority)
+        rank = 0 if priority is None else lane.priority
         self._spans.refill()
         extra = self._spans.begin(topic)
         try:
             pairs = extra if headers is None else to_headers(headers, extra)
-            future = self._publish(topic, value, key, pairs, timestamp, timeout, token, rank)
+            future = self._publish(topic, value, key, pairs, timestamp, timeout, token, lane, rank)
         except BaseException as error:
             self._spans.end(error)
             raise
@@ -175,6 +150,7 @@ class KeyedProducer:
         timestamp: Any,
         timeout: float | None,
         token: bytes,
+        lane: Lane,
         priority: int,
     ) -> AckFuture:
         record = records_pb2.Record(
@@ -191,15 +167,12 @@ class KeyedProducer:
                 metadata={"size": str(size), "limit": str(_MAX_RECORD_BYTES)},
             )
         future: AckFuture = self._loop.create_future()
-        lane = self._lanes[priority] if priority else self._by_topic.get(topic, self._lanes[0])
-        if self._fails_at_once and (refusal := lane.pauses.refusal(topic)) is not None:
-            future.set_exception(refusal)
-            return future
-        bound = self._options.max_buffered_bytes
-        if lane.buffered + size > bound and lane.buffered > bound // 2:
-            future.set_exception(
-                OverloadedError(f"{lane.buffered} bytes wait already: await drain() between publishes")
-            )
+        try:
+            if self._fails_at_once and (refusal := lane.pauses.refusal(topic)) is not None:
+                raise refusal
+            lane.buffer.check(size)
+        except OverloadedError as error:
+            future.set_exception(error)
             return future
         wait = self._options.delivery_timeout if timeout is None else timeout
         patience = max(wait, self._options.delivery_timeout)
@@ -212,30 +185,6 @@ class KeyedProducer:
         """Wait until everything handed in is settled."""
         while senders := [queue.sender for queue in self._queues.values() if queue.sender is not None]:
             await asyncio.wait(senders)
-
-    async def drain(self) -> None:
-        """See ``Client.drain``.
-
-        Raises:
-            OverloadedError: the buffer did not empty in time.
-        """
-        deadline = self._loop.time() + self._options.delivery_timeout
-        while any(lane.buffered > self._options.max_buffered_bytes // 2 for lane in self._lanes.values()):
-            future = self._loop.create_future()
-            self._room.append(future)
-            try:
-                async with asyncio.timeout_at(deadline):
-                    await future
-            except TimeoutError:
-                raise OverloadedError("no room in the buffer, and brokers acknowledge nothing") from None
-            if self._closed:
-                raise ClosedError("the client has been closed")
-
-    def forget(self, topic: str) -> None:
-        """What was known of a topic holds no longer."""
-        for lane in self._lanes.values():
-            if (queue := self._queues.get((topic, lane))) is not None:
-                queue.window = 0.0
 
     async def close(self) -> None:
         """Send what waits, then stop."""
@@ -254,30 +203,29 @@ class KeyedProducer:
             queue.waiting.clear()
             queue.sender = None  # somebody may be in flush()
         self._expiry.close()
+        leftovers().release(self)
 
     # -- sending -------------------------------------------------------------------
 
-    def _enqueue(self, topic: str, lane: _Lane, item: _Item) -> _Queue:
-        """Append a record to the topic's queue in this lane, and return that queue."""
-        if not lane.buffered:
-            leftovers().hold(self)
-        lane.buffered += item.size
+    def _enqueue(self, topic: str, lane: Lane, item: _Item) -> None:
+        """Append a record to the topic's queue in this lane."""
+        lane.buffer.used += item.size
         queue = self._queues.setdefault((topic, lane), _Queue(topic, lane))
         queue.waiting.append(item)
         if queue.sender is None:
+            leftovers().hold(self)
             # It begins after this turn of the loop: what is handed in together travels together.
             queue.sender = self._loop.create_task(self._send_all(queue))
-        return queue
 
     async def _send_all(self, queue: _Queue) -> None:
         try:
-            while items := self._take(queue):
-                if not queue.window:
-                    await self._route(queue, items)
-                elif pause := queue.lane.pauses.left(queue.topic):
+            while queue.waiting:
+                if not (window := await self._window(queue)) or not (items := self._take(queue)):
+                    continue
+                if pause := queue.lane.pauses.left(queue.topic):
                     await self._hold_back(queue, items, pause)
                 else:
-                    await self._send(queue, items)
+                    await self._send(queue, items, window)
                 queue.under_way = []
         except Exception as failure:
             # Nothing may wait for a sender that has failed through a fault of ours.
@@ -288,28 +236,41 @@ class KeyedProducer:
         finally:
             # Also when it was cancelled, as all tasks are at the end of a program: flush() waits for it.
             queue.sender = None
-        if not queue.window:
-            # Never found, or forgotten: topics that are not there take no memory.
-            self._queues.pop((queue.topic, queue.lane), None)
+        del self._queues[queue.topic, queue.lane]
+        if not self._queues:
+            leftovers().release(self)
 
-    async def _route(self, queue: _Queue, items: Sequence[_Item]) -> None:
-        """Look up the topic, and move records without a priority to the lane of the topic's."""
+    async def _window(self, queue: _Queue) -> float:
+        """Return the seconds for which the topic remembers keys. If it has none, fail the waiting records."""
+        topic, found = queue.topic, self._lanes.topics.get(queue.topic)
         try:
-            priority = await self._look_up(queue, max(item.deadline for item in items))
+            if found is None or not found.limits.idempotency_ttl_ms:
+                left = max(item.deadline for item in queue.waiting) - self._loop.time()
+                found = await self._lanes.look_up(topic, max(left, 0.001))
+            # Brokers that do not know keys would ignore them. Their topics have no window.
+            if not found.limits.idempotency_ttl_ms:
+                raise FailedPreconditionError(
+                    f"topic {topic!r} takes no idempotency keys; give it a window first: "
+                    f"change_topic({topic!r}, idempotency_ttl_ms=...)",
+                    metadata={"field": "idempotency_key", "topic": topic},
+                )
         except HoldfastError as error:
-            self._fail(queue, items, error)
-            self._measure(queue, items, error)
-            return
-        queue.put_back()
-        if queue.lane is not self._lanes[0] or priority not in (Priority.CRITICAL, Priority.BULK):
-            return
-        lane = self._by_topic[queue.topic] = self._lanes[priority]
-        while queue.waiting:
+            if items := list(queue.waiting):
+                queue.waiting.clear()
+                self._fail(queue, items, error)
+                self._measure(queue, items, error)
+            return 0.0
+        if queue.lane is self._lanes.default:
+            self._lanes.assign(topic, found.limits.priority)
+        return found.limits.idempotency_ttl_ms / 1000
+
+    def _move(self, topic: str, lane: Lane) -> None:
+        """Move a topic's records from the default lane, where none of them has been sent."""
+        queue = self._queues.get((topic, self._lanes.default))
+        while queue is not None and queue.waiting:
             item = queue.waiting.popleft()
-            queue.lane.buffered -= item.size
-            self._enqueue(queue.topic, lane, item).window = queue.window
-        queue.window = 0.0
-        self._make_room()
+            queue.lane.buffer.used -= item.size
+            self._enqueue(topic, lane, item)
 
     async def _hold_back(self, queue: _Queue, items: Sequence[_Item], pause: float) -> None:
         """Wait until the pause ends or a record is late; after a refusal, fail at once if so chosen."""
@@ -339,7 +300,7 @@ class KeyedProducer:
             items.append(item)
         return items
 
-    async def _send(self, queue: _Queue, items: Sequence[_Item]) -> None:
+    async def _send(self, queue: _Queue, items: Sequence[_Item], window: float) -> None:
         """Publish these, and settle them."""
         request = bus_pb2.PublishRequest(
             topic=queue.topic,
@@ -358,21 +319,21 @@ class KeyedProducer:
         last = max(items, key=lambda item: item.deadline)
         failed: HoldfastError | None = None
         try:
-            response = await self._deliver(queue, request, last)
+            response = await self._deliver(queue, request, last, window)
             if len(response.positions) != len(items):
                 raise InternalError(f"{len(response.positions)} places for {len(items)} records")
         except InvalidArgumentError as error:
             if len(items) > 1:
                 # One of them is refused, which one is not said; the others must not suffer.
                 middle = len(items) // 2
-                await self._send(queue, items[:middle])
-                await self._send(queue, items[middle:])
+                await self._send(queue, items[:middle], window)
+                await self._send(queue, items[middle:], window)
                 return
             failed = error
             self._fail(queue, items, error)
         except HoldfastError as error:
             if isinstance(error, UnknownTopicError | FailedPreconditionError):
-                queue.window = 0.0
+                self._lanes.topics.pop(queue.topic, None)
             failed = error
             self._fail(queue, items, error)
         else:
@@ -380,7 +341,7 @@ class KeyedProducer:
                 self._settled(queue, item)
                 if not item.future.done():
                     item.future.set_result(Ack(queue.topic, place.partition, place.offset, place.duplicate))
-            self._make_room()
+            queue.lane.buffer.freed()
             queue.lane.pauses.served(queue.topic)
             if response.pause_ms:
                 queue.lane.pauses.hint(queue.topic, response.pause_ms)
@@ -393,7 +354,7 @@ class KeyedProducer:
             self._metrics.published(queue.topic, server, self._loop.time() - since, len(items), failed)
 
     async def _deliver(
-        self, queue: _Queue, request: bus_pb2.PublishRequest, last: _Item
+        self, queue: _Queue, request: bus_pb2.PublishRequest, last: _Item, window: float
     ) -> bus_pb2.PublishResponse:
         """Repeat the request until it is answered.
 
@@ -402,9 +363,6 @@ class KeyedProducer:
             OutcomeUnknownError: it may be stored, and a repeat might not be known as one any more.
             HoldfastError: refused.
         """
-        if not queue.window:  # forgotten between the halves of a refused call
-            await self._look_up(queue, last.deadline)
-        window = queue.window
         backoff = self._connection.backoff()
         tries = Tries()
         until = last.deadline
@@ -439,26 +397,6 @@ class KeyedProducer:
                     f"{error.message}"
                 )
 
-    async def _look_up(self, queue: _Queue, deadline: float) -> int:
-        """Note for how long the topic remembers keys, and return its priority.
-
-        Brokers that do not know keys would pass over them: their topics have no such window.
-
-        Raises:
-            FailedPreconditionError: it remembers none.
-            HoldfastError: it could not be looked up.
-        """
-        request = topics_pb2.GetTopicRequest(name=queue.topic, to_publish=True)
-        found = await self._connection.call(GET_TOPIC, request, max(deadline - self._loop.time(), 0.001))
-        if not found.limits.idempotency_ttl_ms:
-            raise FailedPreconditionError(
-                f"topic {queue.topic!r} takes no idempotency keys; give it a window first: "
-                f"change_topic({queue.topic!r}, idempotency_ttl_ms=...)",
-                metadata={"field": "idempotency_key", "topic": queue.topic},
-            )
-        queue.window = found.limits.idempotency_ttl_ms / 1000
-        return found.limits.priority
-
     # -- settling ------------------------------------------------------------------
 
     def _fail(self, queue: _Queue, items: Sequence[_Item], error: HoldfastError) -> None:
@@ -466,16 +404,8 @@ class KeyedProducer:
             self._settled(queue, item)
             if not item.future.done():
                 item.future.set_exception(error)
-        self._make_room()
+        queue.lane.buffer.freed()
 
     def _settled(self, queue: _Queue, item: _Item) -> None:
-        queue.lane.buffered -= item.size
+        queue.lane.buffer.used -= item.size
         item.size = 0
-
-    def _make_room(self) -> None:
-        if not self.buffered:
-            leftovers().release(self)
-        waiting, self._room = self._room, deque()
-        for future in waiting:
-            if not future.done():
-                future.set_result(None)

@@ -21,12 +21,13 @@ from holdfast.client.process.unsent_at_exit import leftovers
 from holdfast.client.publishing.batcher import Batcher
 from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture, Delivery, PublishBatch, TopicQueue
 from holdfast.client.publishing.expiry import Expiry
-from holdfast.client.publishing.pauses import Pauses, scope
+from holdfast.client.publishing.lanes import Lane, Lanes
+from holdfast.client.publishing.pauses import scope
 from holdfast.client.telemetry.metrics import ClientMetrics, client_metrics
 from holdfast.client.telemetry.publish_spans import PublishSpans, ending
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.endpoint import GET_TOPIC, Endpoint
+from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.tasks import cancel
 from holdfast.errors import (
     ClosedError,
@@ -42,7 +43,7 @@ from holdfast.errors import (
     UnavailableError,
 )
 from holdfast.records import Headers
-from holdfast.v1 import bus_pb2, topics_pb2
+from holdfast.v1 import bus_pb2
 
 #: How often deadlines are looked at while something waits.
 _TICK_SECONDS = 0.1
@@ -65,25 +66,25 @@ _Stream = grpc.aio.StreamStreamCall[bytes, bus_pb2.PublishStreamResponse]
 
 
 class Producer:
-    """Publishes records over a stream of its own.
+    """Publishes the records of one lane over a stream of its own.
 
     Args:
-        priority: of all its records, as on the wire; 0: that of their topics.
-        move: told a topic's name and priority before anything is sent to it, and may name another
-            producer for it; None: there is none.
+        producer_of: returns the producer for a topic's records that name no priority.
     """
 
     def __init__(
         self,
         connection: Connection,
         options: ClientOptions,
-        priority: int = 0,
-        move: Callable[[str, int], Producer | None] | None = None,
+        lanes: Lanes,
+        lane: Lane,
+        producer_of: Callable[[str], Producer],
     ) -> None:
-        self._move = move
-        self._moved: dict[str, Producer] = {}
+        self._lanes = lanes
+        self._lane = lane
+        self._buffer, self._pauses = lane.buffer, lane.pauses
+        self._producer_of = producer_of
         self._connection = connection
-        self._options = options
         self.loop = self._loop = asyncio.get_running_loop()
         self._new_future = self._loop.create_future
         self._wall_us = connection.effects.wall_us
@@ -97,22 +98,20 @@ class Producer:
             producer_id=connection.effects.producer_id(),
             batch_bytes=options.batch_bytes,
             max_in_flight=options.max_in_flight,
-            max_buffered_bytes=options.max_buffered_bytes,
+            buffer=lane.buffer,
             compression=options.codec,
             now=self._loop.time,
             on_work=self._on_work,
             on_full=self._hurry,
             on_lost=self._on_lost,
-            priority=priority,
+            priority=lane.priority,
             on_settled=None if self._metrics is None else partial(self._measure, self._metrics),
             traced=self._spans.traces,
         )
-        self._pauses = Pauses(self._loop.time, connection.effects.jitter)
         self._fails_at_once = options.when_refused == "fail"
         self._expiry = Expiry(self._loop)
         self._lookups: dict[str, asyncio.Task[None]] = {}
         self._lost: HoldfastError | None = None
-        self._room: deque[asyncio.Future[None]] = deque()
         self._sending = False
         #: Goes on with a stream after a refusal.
         self._pause: asyncio.TimerHandle | None = None
@@ -120,21 +119,10 @@ class Producer:
         self._outbox_filled = asyncio.Event()
         self._work = asyncio.Event()
         self._last_answer = 0.0
-        self._last_error: HoldfastError | None = None
         self._ticker: asyncio.TimerHandle | None = None
         self._closed = False
         self._runner: asyncio.Task[None] | None = None
         self._history_changes = connection.history.changes
-
-    @property
-    def buffered(self) -> int:
-        """Bytes of records that were handed over and are not settled."""
-        return self._batcher.buffered
-
-    @property
-    def pauses(self) -> Pauses:
-        """What brokers have asked it for."""
-        return self._pauses
 
     @property
     def waiting(self) -> int:
@@ -184,10 +172,8 @@ class Producer:
         timeout: float | None,
         future: AckFuture | None,
     ) -> None:
-        if self._closed:
-            raise ClosedError("the client has been closed")
-        if self._fails_at_once:
-            self._check_refusal(topic)
+        if self._closed or self._fails_at_once:
+            self.check(topic)
         content = value if type(value) is bytes else to_value(value)
         if key is None:
             key = b""
@@ -218,10 +204,7 @@ class Producer:
         timeout: float | None,
     ) -> PublishSummary:
         """See ``Client.publish_many``."""
-        if self._closed:
-            raise ClosedError("the client has been closed")
-        if self._fails_at_once:
-            self._check_refusal(topic)
+        self.check(topic)
         contents, key_column, stamps = _columns(values, keys, timestamps, self._wall_us)
         if not contents:
             return PublishSummary(topic, 0, ())
@@ -244,8 +227,7 @@ class Producer:
     ) -> list[BatchAck]:
         deadline = self._loop.time() + wait
         queue = await self._topic(topic, deadline)
-        if topic in self._moved:
-            other = self._moved[topic]
+        if self._lane is self._lanes.default and (other := self._producer_of(topic)) is not self:
             return await other._publish_columns(topic, contents, key_column, stamps, pairs, wait)
         delivery = Delivery(len(contents), self._new_future())
         step = self._step(contents, key_column)
@@ -253,12 +235,10 @@ class Producer:
             cut = slice(at, at + step)
             part = contents[cut]
             size = sum(map(len, part)) + RECORD_OVERHEAD * len(part)
-            if self._batcher.buffered + size > self._batcher.max_buffered:
-                await self._wait_room(size, deadline, topic)
+            if self._fails_at_once or self._buffer.used + size > self._buffer.capacity:
+                await self._buffer.wait(size, deadline, partial(self.check, topic))
             if queue is not self._batcher.topics.get(topic):
                 queue = await self._topic(topic, deadline)
-            if self._fails_at_once:
-                self._check_refusal(topic)
             self._batcher.add_columns(
                 queue,
                 part,
@@ -275,7 +255,7 @@ class Producer:
 
     def _step(self, values: Sequence[bytes], keys: Sequence[bytes] | None) -> int:
         """How many of these records are handed over at a time."""
-        room = min(_CHUNK_BYTES, self._batcher.max_buffered)
+        room = min(_CHUNK_BYTES, self._buffer.capacity)
         if keys is None:
             return self._batcher.whole_batches(values, room)
         count = len(values)
@@ -297,15 +277,11 @@ class Producer:
             error, self._lost = self._lost, None
             raise error
 
-    async def drain(self) -> None:
-        """See ``Client.drain``."""
-        bound = self._batcher.max_buffered
-        if self._batcher.buffered > bound // 2:
-            await self._wait_room(bound - bound // 2, self._loop.time() + self._timeout)
-
-    def go_by_topic(self, topic: str) -> None:
-        """Publish records of this topic by its own priority, which may be changed while the client runs."""
-        self._batcher.go_by_topic.add(topic)
+    def hand_over(self, topic: str, other: Producer) -> None:
+        """Give a topic's unsent records to the producer of its lane, which sends them without a priority."""
+        other._batcher.go_by_topic.add(topic)  # The topic's priority may change while the client runs.
+        if topic in self._batcher.topics:
+            self._batcher.hand_over(self._batcher.topics[topic], other._batcher)
 
     def forget(self, topic: str) -> None:
         """What was known of a topic holds no longer: it was deleted or made anew."""
@@ -340,15 +316,18 @@ class Producer:
         if self._ticker is not None:
             self._ticker.cancel()
         leftovers().release(self)
-        self._make_room()
+        self._buffer.freed()
 
-    def _check_refusal(self, topic: str) -> None:
-        """
+    def check(self, topic: str | None = None) -> None:
+        """Check that the producer takes records.
+
         Raises:
-            OverloadedError: a broker has refused records of the topic, and may not be asked again yet.
+            ClosedError: it has been closed.
+            OverloadedError: a broker has refused records of the topic, and the user chose not to wait.
         """
-        error = self._pauses.refusal(topic)
-        if error is not None:
+        if self._closed:
+            raise ClosedError("the client has been closed")
+        if self._fails_at_once and topic is not None and (error := self._pauses.refusal(topic)) is not None:
             raise error
 
     # -- when to look at a topic -----------------------------------------------------
@@ -401,16 +380,16 @@ class Producer:
 
     def _tick(self) -> None:
         now = self._loop.time()
-        self._batcher.expire(now, self._last_error.message if self._last_error is not None else "")
+        self._batcher.expire(now, self._buffer.last_failure)
         self._batcher.close_older(now - _TICK_SECONDS)
         self._spans.refill()
         for topic in list(self._batcher.topics.values()):
             if topic.pending:
                 topic.due = True
                 self._pump(topic)
-        self._make_room()
+        self._buffer.freed()
         self._ticker = None
-        if not self._batcher.buffered:
+        if not self._batcher.outstanding():
             self._batcher.rest()
             leftovers().release(self)
         else:  # also while it closes: without a broker, deadlines are what ends that
@@ -454,18 +433,14 @@ class Producer:
 
     async def _look_up(self, topic: TopicQueue) -> None:
         try:
-            found = await self._connection.call(
-                GET_TOPIC, topics_pb2.GetTopicRequest(name=topic.name, to_publish=True), self._timeout
-            )
+            found = await self._lanes.look_up(topic.name, self._timeout)
         except HoldfastError as error:
             self._batcher.forget(topic, error)
-            self._make_room()
+            self._buffer.freed()
             raise
         else:
-            other = None if self._move is None else self._move(topic.name, found.limits.priority)
-            if other is not None:
-                self._moved[topic.name] = other
-                self._batcher.hand_over(topic, other._batcher)
+            if self._lane is self._lanes.default:
+                self._lanes.assign(topic.name, found.limits.priority)
             self._batcher.route(topic, found.partitions, found.limits.max_record_bytes)
         finally:
             lookup = self._lookups.pop(topic.name, None)
@@ -474,33 +449,6 @@ class Producer:
         topic.due = True
         self._hurry(topic)
 
-    # -- room ----------------------------------------------------------------------------
-
-    async def _wait_room(self, size: int, deadline: float, topic: str | None = None) -> None:
-        batcher = self._batcher
-        while batcher.buffered and batcher.buffered + size > batcher.max_buffered:
-            if self._fails_at_once and topic is not None:
-                self._check_refusal(topic)
-            future = self._loop.create_future()
-            self._room.append(future)
-            try:
-                async with asyncio.timeout_at(deadline):
-                    await future
-            except TimeoutError:
-                raise self._late("no room in the buffer") from None
-            if self._closed:
-                raise ClosedError("the client has been closed")
-
-    def _make_room(self) -> None:
-        waiting, self._room = self._room, deque()
-        for future in waiting:
-            if not future.done():
-                future.set_result(None)
-
-    def _late(self, what: str) -> HoldfastError:
-        because = f": {self._last_error.message}" if self._last_error is not None else ""
-        return OverloadedError(f"{what}, and brokers acknowledge nothing{because}")
-
     # -- the stream ------------------------------------------------------------------------
 
     async def _run(self) -> None:
@@ -508,7 +456,7 @@ class Producer:
         backoff = self._connection.backoff()
         endpoint: Endpoint | None = None
         while True:
-            if not self._batcher.buffered:
+            if not self._batcher.outstanding():
                 self._batcher.rest()
                 self._work.clear()
                 await self._work.wait()
@@ -520,7 +468,7 @@ class Producer:
                     await self._start_afresh()
                 await self._serve(endpoint, backoff)
             except HoldfastError as error:
-                self._last_error = error.copy()  # which keeps no call alive
+                self._buffer.last_failure = error.message
                 if endpoint is not None:
                     self._connection.failed(endpoint, error)
                 # What a single request was refused with says nothing of the others.
@@ -530,7 +478,7 @@ class Producer:
                     self._batcher.refuse_all(error)
                 if self._fails_at_once and isinstance(error, StorageFullError):
                     self._batcher.refuse("", error)
-                self._make_room()
+                self._buffer.freed()
                 if isinstance(error, ClosedError):
                     self._batcher.fail_all(error)
                     return
@@ -549,9 +497,8 @@ class Producer:
             if not topic.pending:
                 self._batcher.drop(topic)
                 continue
-            request = topics_pb2.GetTopicRequest(name=topic.name, to_publish=True)
             try:
-                if (await self._connection.call(GET_TOPIC, request)).partitions != topic.partitions:
+                if (await self._lanes.look_up(topic.name, self._timeout)).partitions != topic.partitions:
                     raise history.error(f"topic {topic.name} has other partitions there; publish again")
             except HoldfastError as error:
                 if error.retriable:
@@ -570,7 +517,7 @@ class Producer:
         topic = scope(error)
         if self._fails_at_once:
             self._batcher.refuse(topic, error)
-            self._make_room()
+            self._buffer.freed()
         if topic:
             # The others were refused only because they came behind it.
             self._loop.call_later(wait, self._resume)
@@ -584,7 +531,7 @@ class Producer:
         logger.error("the producer stopped unexpectedly", exc_info=failure)
         self._closed = True
         self._batcher.fail_all(InternalError(f"the producer stopped unexpectedly: {failure!r}"))
-        self._make_room()
+        self._buffer.freed()
 
     async def _serve(self, endpoint: Endpoint, backoff: Backoff) -> None:
         """Publish over one stream until it fails.
@@ -645,8 +592,8 @@ class Producer:
                     if result.response.pause_ms:
                         pause = self._pauses.hint(request.topic.name, result.response.pause_ms)
                         self._loop.call_later(pause, self._resume)
-            if self._room and touched:
-                self._make_room()
+            if touched:
+                self._buffer.freed()
             if batcher.refused:
                 self._pause_stream(await self._hear_refusals(call), endpoint, backoff)
                 continue
@@ -691,10 +638,10 @@ class Producer:
 
         A new stream would cost a busy broker more than the publish that it refused.
         """
-        self._last_error = error
+        self._buffer.last_failure = error.message
         self._connection.answered(endpoint)
         self._batcher.on_break()
-        self._make_room()
+        self._buffer.freed()
         self._sending = False
         self._pause = self._loop.call_later(self._note_refusal(error, backoff), self._end_pause)
 

@@ -28,6 +28,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 
 from holdfast.client.publishing.batches import PublishBatch, Request, TopicQueue
+from holdfast.client.publishing.buffer import Buffer
 from holdfast.client.transport.failures import from_result, is_uncertain
 from holdfast.errors import (
     DeadlineExceededError,
@@ -61,6 +62,7 @@ class Settlement:
 
     def __init__(
         self,
+        buffer: Buffer,
         compression: Compression,
         on_lost: Callable[[HoldfastError], None],
         on_settled: OnSettled | None = None,
@@ -71,8 +73,7 @@ class Settlement:
         self.topics: dict[str, TopicQueue] = {}
         #: First epoch of topics that were known once.
         self._epochs: dict[str, int] = {}
-        #: Bytes taken and not settled.
-        self.buffered = 0
+        self.buffer = buffer
         #: Under way, in order.
         self.requests: deque[Request] = deque()
         #: Answered with an error, in order: nothing more leaves until ``on_break`` has settled them.
@@ -100,7 +101,7 @@ class Settlement:
         for batch in request.batches:
             if not batch.settled:
                 batch.queue.in_flight.remove(batch)
-                self.buffered -= batch.size
+                self.buffer.used -= batch.size
                 batch.resolve(request.topic.name, places[batch.queue.number].base_offset)
                 if self._on_settled is not None:
                     self._on_settled(batch, None)
@@ -186,7 +187,7 @@ class Settlement:
         """One of these records is too large: halve the batch until it stands alone."""
         waiting = batch.queue.waiting
         halves = batch.halves(self._compression)
-        self.buffered += halves[0].size + halves[1].size - batch.size
+        self.buffer.used += halves[0].size + halves[1].size - batch.size
         at = waiting.index(batch)
         del waiting[at]
         waiting.insert(at, halves[1])
@@ -308,7 +309,7 @@ class Settlement:
     def _fail(self, batch: PublishBatch, error: HoldfastError) -> None:
         if batch.settled:
             return
-        self.buffered -= batch.size
+        self.buffer.used -= batch.size
         if self._on_settled is not None:
             self._on_settled(batch, error)
         if not batch.fail(error):

@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from holdfast.client.model.types import Ack, BatchAck
 from holdfast.client.publishing.batcher import MAX_RECORDS, Batcher
 from holdfast.client.publishing.batches import Delivery, TopicQueue
+from holdfast.client.publishing.buffer import Buffer
 from holdfast.errors import (
     DeadlineExceededError,
     HoldfastError,
@@ -45,7 +46,7 @@ class World:
             producer_id=7,
             batch_bytes=batch_bytes,
             max_in_flight=in_flight,
-            max_buffered_bytes=1 << 30,
+            buffer=Buffer(1 << 30),
             compression=Compression.NONE,
             now=lambda: self.now,
             on_work=self._on_work,
@@ -175,7 +176,7 @@ class World:
         assert not self.batcher.outstanding()
 
     def check(self) -> None:
-        assert self.batcher.buffered == 0
+        assert self.batcher.buffer.used == 0
         stored = [value for log in self.broker.logs for value in log]
         assert len(stored) == len(set(stored)), "stored twice"
         place = {value: (p, at) for p, log in enumerate(self.broker.logs) for at, value in enumerate(log)}

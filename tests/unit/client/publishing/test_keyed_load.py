@@ -13,10 +13,11 @@ from holdfast import Ack
 from holdfast.chaos.sim.loop import Loops
 from holdfast.chaos.sim.world import World
 from holdfast.client.model.options import ClientOptions
-from holdfast.client.publishing.idempotent import KeyedProducer
+from holdfast.client.publishing.producers import Producers
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import Effects
+from holdfast.client.transport.history import KnownHistory
 from holdfast.errors import ClosedError, DeadlineExceededError, OverloadedError
 from holdfast.priorities import Priority, priority_of
 from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
@@ -53,10 +54,12 @@ class Rig:
     """Holds a producer, and answers in place of its connection."""
 
     address = "broker:7450"
+    history = KnownHistory()
     effects = Effects(jitter=lambda: 0.0)
 
     def __init__(self, **options: Any) -> None:
-        self.producer = KeyedProducer(cast(Connection, self), ClientOptions(**options))
+        self.producers = Producers(cast(Connection, self), ClientOptions(**options))
+        self.producer = self.producers.keyed
         self.pause_ms = 0
         self.refuses_bulk = False
         self.refused = asyncio.Event()
@@ -120,7 +123,7 @@ async def test_a_pause_does_not_prolong_timeouts(end: str) -> None:
     await getattr(rig.producer, end)()
     with pytest.raises(DeadlineExceededError, match="nothing was stored"):
         await late
-    assert (rig.seconds, rig.stored, rig.producer.buffered) == (6, [b"0"], 0)
+    assert (rig.seconds, rig.stored, rig.producers.buffered) == (6, [b"0"], 0)
 
 
 @in_virtual_time
@@ -133,7 +136,7 @@ async def test_an_abort_ends_a_pause() -> None:
     await rig.producer.abort(ClosedError("closed"))
     with pytest.raises(ClosedError):
         await paused
-    assert (rig.seconds, rig.producer.buffered) == (1, 0)
+    assert (rig.seconds, rig.producers.buffered) == (1, 0)
 
 
 @both_ways_to_be_bulk
@@ -147,15 +150,15 @@ async def test_critical_records_pass_a_full_buffer_of_refused_bulk_ones(
     values = [b"%d" % number * 200 for number in range(6)]
     bulk = [rig.publish(topic, value, priority) for value in values[2:5]]
     await rig.refused.wait()
-    with pytest.raises(OverloadedError, match="wait already"):
+    with pytest.raises(OverloadedError, match="max_buffered_bytes"):
         await rig.publish(topic, values[5], priority)
     await asyncio.gather(*[rig.publish("alarms", value, critical) for value in values[:2]])
     assert rig.seconds == 0
     rig.refuses_bulk = False
-    await rig.producer.drain()
+    await rig.producers.drain()
     assert rig.seconds == 10
     await asyncio.gather(*bulk)
-    assert (rig.stored, rig.producer.buffered) == (values[:5], 0)
+    assert (rig.stored, rig.producers.buffered) == (values[:5], 0)
 
 
 @both_ways_to_be_bulk
@@ -195,4 +198,4 @@ async def test_records_behind_a_refused_call_fail_at_once_if_the_caller_chose_so
     for future in [rig.publish("logs", b"%d" % number * 200) for number in range(3)]:
         with pytest.raises(OverloadedError, match="no room for bulk"):
             await future
-    assert (rig.seconds, rig.producer.buffered) == (0, 0)
+    assert (rig.seconds, rig.producers.buffered) == (0, 0)

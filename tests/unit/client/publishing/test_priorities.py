@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import holdfast
-from holdfast.errors import InvalidArgumentError
+from holdfast.errors import InvalidArgumentError, OverloadedError
 
 from ..fake_bus import FakeCluster
 
@@ -99,3 +99,40 @@ async def test_what_is_no_priority() -> None:
             await bus.publish_many("t", [b""], priority=3)  # type: ignore[arg-type]
         with pytest.raises(InvalidArgumentError, match="critical, normal or bulk"):
             await bus.create_topic("u", priority="urgent")
+
+
+@pytest.mark.parametrize("keyed", [False, True])
+async def test_new_bulk_topics_get_no_buffer_of_their_own(keyed: bool) -> None:
+    async with (
+        FakeCluster(1) as cluster,
+        holdfast.connect(cluster.endpoints, max_buffered_bytes=10_000) as bus,
+    ):
+        await bus.create_topic("orders")
+        topics = [f"logs-{number}" for number in range(5)]
+        for topic in topics:
+            await bus.create_topic(topic)
+            cluster.priorities[topic] = BULK
+        cluster.refusals = dict.fromkeys(topics, OverloadedError("no capacity", retry_after_ms=100))
+        published = []
+        for topic in topics:
+            published += [
+                bus.publish(topic, bytes(900), idempotency_key=f"{n}" if keyed else None) for n in range(9)
+            ]
+            for _ in range(3):
+                await bus.topic(topic)  # The publisher's lookup has ended by now.
+        assert 10_000 < bus.health().buffered_bytes <= 20_000, "one buffer for bulk, one for new topics"
+        cluster.refusals = {}
+        outcomes = await asyncio.gather(*published, return_exceptions=True)
+        assert {type(outcome) for outcome in outcomes} == {holdfast.Ack, OverloadedError}
+        assert bus.health().buffered_bytes == 0
+        await asyncio.gather(*[bus.publish("orders", bytes(900)) for _ in range(9)])
+
+
+async def test_records_with_and_without_idempotency_keys_share_one_buffer() -> None:
+    async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints, max_buffered_bytes=1000) as bus:
+        await bus.create_topic("t")
+        first = bus.publish("t", bytes(800))
+        with pytest.raises(OverloadedError):
+            await bus.publish("t", bytes(800), idempotency_key="k")
+        await bus.drain()
+        await asyncio.gather(first, bus.publish("t", bytes(800), idempotency_key="k"))

@@ -1,0 +1,64 @@
+"""Bounds the bytes of records that wait for their acknowledgement."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from holdfast.errors import OverloadedError
+
+
+class Buffer:
+    """Counts the bytes of one lane. Producers change ``used``, and call ``freed`` after lowering it.
+
+    Attributes:
+        borrowed: the bytes beyond ``capacity`` that count in another buffer as well.
+        last_failure: why brokers acknowledge nothing, for error messages.
+    """
+
+    def __init__(self, capacity: int) -> None:
+        self.capacity = capacity
+        self.used = self.borrowed = 0
+        self.last_failure = ""
+        self._lender = self
+        self._freed = asyncio.Event()
+
+    def check(self, size: int) -> None:
+        """Raise ``OverloadedError`` unless a record fits. Any record fits a buffer that is half empty."""
+        if self.used + size > self.capacity and self.used > self.capacity // 2:
+            raise OverloadedError(
+                f"{self.used} bytes wait for acknowledgement; {size} more would exceed max_buffered_bytes="
+                f"{self.capacity}: await drain() between publishes",
+            )
+
+    def borrow(self, lender: Buffer, moved: int) -> None:
+        """Leave the bytes that came from another buffer charged to it, as far as they do not fit here."""
+        excess = min(moved, max(0, self.used - self.capacity))
+        self._lender = lender
+        self.borrowed += excess
+        lender.used += excess
+        lender.freed()
+
+    def freed(self) -> None:
+        """Return borrowed capacity, and wake the callers that wait."""
+        repaid = self.borrowed - max(0, self.used - self.capacity)
+        if repaid > 0:
+            self.borrowed -= repaid
+            self._lender.used -= repaid
+            self._lender.freed()
+        self._freed.set()
+
+    async def wait(self, size: int, deadline: float, check: Callable[[], None]) -> None:
+        """Wait until ``size`` bytes fit, or raise ``OverloadedError``. ``check`` may raise sooner."""
+        try:
+            while self.used and self.used + size > self.capacity:
+                check()
+                self._freed.clear()
+                async with asyncio.timeout_at(deadline):
+                    await self._freed.wait()
+            check()
+        except TimeoutError:
+            because = f": {self.last_failure}" if self.last_failure else ""
+            raise OverloadedError(
+                f"no room in the buffer, and brokers acknowledge nothing{because}"
+            ) from None
