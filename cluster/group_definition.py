@@ -17,6 +17,7 @@ import xxhash
 from msgspec.structs import replace
 
 from holdfast.cluster.state.names import MAX_NAME, check_name
+from holdfast.conditions import Condition
 from holdfast.errors import GroupConflictError, InvalidArgumentError
 from holdfast.v1 import bus_pb2
 
@@ -27,8 +28,10 @@ MAX_TOPICS = 64
 MAX_PATTERNS = 8
 #: What ``fair_by`` says of a group whose tenants are its keys; anything else is the name of a header.
 BY_KEY = "key"
-#: How far a group with tenants may read ahead of the first unsettled record of a partition, in records.
-MAX_UNACKED_FAIR = 1_000_000
+#: How far a group with tenants or a filter may read ahead of a partition's first unsettled record.
+MAX_UNACKED_FAR = 1_000_000
+#: Characters of a filter. Applying an entry checks only this, so that no rule depends on the parser.
+_MAX_WHERE = 2_048
 _MAX_HEADER_NAME = 256
 _PATTERN = re.compile(rf"[A-Za-z0-9._*?-]{{1,{MAX_NAME}}}")
 
@@ -72,6 +75,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     tenant_rate: int = 0  # records in ``tenant_rate_seconds``; 0: no limit
     tenant_rate_seconds: int = 1
     tenant_concurrency: int = 0  # 0: no limit
+    where: str = ""  # empty: no filter
 
     def reads(self, topic: str) -> bool:
         """Whether the group reads the topic of this name."""
@@ -130,6 +134,28 @@ def check(message: bus_pb2.GroupDefinition) -> Definition:
     return definition
 
 
+def check_filter(message: bus_pb2.GroupDefinition) -> None:
+    """Check that a caller's filter, if there is one, is a condition.
+
+    Raises:
+        InvalidArgumentError: it has a mistake; ``metadata["column"]`` says where.
+    """
+    if message.where:
+        Condition(message.where)
+
+
+def keeping_filter(message: bus_pb2.GroupDefinition, has: Definition | None) -> bus_pb2.GroupDefinition:
+    """Return a definition with the filter that the group has, unless it names a filter or its absence.
+
+    Clients of earlier releases know no filters, and must not remove one by changing something else.
+    """
+    if has is None or not has.where or message.HasField("where"):
+        return message
+    kept = bus_pb2.GroupDefinition(where=has.where)
+    kept.MergeFrom(message)
+    return kept
+
+
 def to_message(definition: Definition) -> bus_pb2.GroupDefinition:
     """The definition with every field set: what is stored, and what members are told."""
     message = bus_pb2.GroupDefinition(
@@ -149,6 +175,8 @@ def to_message(definition: Definition) -> bus_pb2.GroupDefinition:
         message.tenant_rate_seconds = definition.tenant_rate_seconds
     if definition.tenant_concurrency:
         message.tenant_concurrency = definition.tenant_concurrency
+    if definition.where:
+        message.where = definition.where
     if definition.start_us is not None:
         message.start.time_us = definition.start_us
     elif definition.start_latest:
@@ -172,7 +200,7 @@ def conflict(
     Raises:
         InvalidArgumentError: a field is malformed.
     """
-    wanted = _parse(asked)
+    wanted = _parse(keeping_filter(asked, has))
     for field, differs in _COMPARED:
         compared = field in _FIXED or not fixed_only
         if compared and _is_set(asked, field) and differs(wanted, has):
@@ -202,8 +230,9 @@ def conflict_of(field: str, wanted: Definition, has: Definition) -> GroupConflic
     cure = "ask for what it has, redefine it (put_group, holdfast group update), or use another group"
     if field in _FIXED:
         cure = "that is fixed for its life: ask for what it has, use another group, or delete it first"
+    show: Callable[[str], str] = repr if field == "where" else str
     return GroupConflictError(
-        f"the group has {field} {group_has}, not {asked}; {cure}",
+        f"the group has {field} {show(group_has)}, not {show(asked)}; {cure}",
         metadata={"field": field, "group_has": group_has, "asked": asked},
     )
 
@@ -248,14 +277,20 @@ def _parse(message: bus_pb2.GroupDefinition) -> Definition:
     }
     if message.fair_by:
         found["fair_by"] = _tenant(message.fair_by)
-        found["max_unacked"] = MAX_UNACKED_FAIR
+    if message.where:
+        if len(message.where) > _MAX_WHERE:
+            raise _invalid("where", f"has {len(message.where)} characters: up to {_MAX_WHERE} are allowed")
+        found["where"] = message.where
+    reads_far = bool(message.fair_by or message.where)
+    if reads_far:
+        found["max_unacked"] = MAX_UNACKED_FAR
     for number in (*_NUMBERS, *_LIMITS):
         holder = message.retry if number.in_retry else message
         if holder.HasField(number.attribute):
             value = getattr(holder, number.attribute)
             high = number.high
-            if number.attribute == "max_unacked" and message.fair_by:
-                high = MAX_UNACKED_FAIR
+            if number.attribute == "max_unacked" and reads_far:
+                high = MAX_UNACKED_FAR
             if not number.low <= value <= high:
                 more = "; for no limit leave it out" if number in _LIMITS and not value else ""
                 raise _invalid(number.field, f"is {value}: {number.low} to {high} are allowed{more}")
@@ -375,6 +410,7 @@ _COMPARED: tuple[tuple[str, Callable[[Definition, Definition], bool]], ...] = (
     ("ordering", _differs("ordering")),
     ("topics", _differs("topics")),
     ("patterns", _differs("patterns")),
+    ("where", _differs("where")),
     *((number.field, _differs(number.attribute)) for number in _NUMBERS),
     ("dead_letter_topic", _differs("dead_letter_topic")),
     ("start", _starts_differ),
@@ -402,7 +438,7 @@ def _shown(definition: Definition, field: str) -> str:
     if field == "tenant_rate" and definition.tenant_rate:
         return f"{definition.tenant_rate} in {definition.tenant_rate_seconds} s"
     value = getattr(definition, field.rpartition(".")[2])
-    if field.startswith(("fair_by", "tenant_")) and not value:
+    if field.startswith(("fair_by", "tenant_", "where")) and not value:
         return "none"
     if isinstance(value, IntEnum):
         return value.name.lower()

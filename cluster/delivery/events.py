@@ -107,6 +107,15 @@ class RecordsHeard:
 
 
 @dataclass(frozen=True, slots=True)
+class RecordsSkipped:
+    """Reports records that a group settled without delivering them; ``reason``: filtered or filter_error."""
+
+    group: str
+    reason: str
+    records: int
+
+
+@dataclass(frozen=True, slots=True)
 class RecordsCharged:
     """Reports that failed attempts or parks of a defined group's records became durable.
 

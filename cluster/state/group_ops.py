@@ -8,7 +8,7 @@ from holdfast.cluster import group_definition
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import GroupCreated, GroupDeleted
-from holdfast.cluster.state.group_view import group_message, stored, unknown_group
+from holdfast.cluster.state.group_view import definition_of, group_message, stored, unknown_group
 from holdfast.cluster.state.names import check_group_name
 from holdfast.cluster.state.seek import clear_flow
 from holdfast.errors import (
@@ -31,24 +31,24 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
     """Make a group, or redefine it; what it holds of partitions stays.
 
     A subscription that defines nothing (``implicit``) changes no definition that
-    somebody gave.
+    somebody gave. A definition that says nothing of a filter keeps the group's.
 
     Raises:
         HoldfastError: refused, nothing was written.
     """
     w, name = context.w, check_group_name(op.group)
-    wanted = group_definition.check(op.definition)
-    check_dead_letter_topic(w, wanted)
     row = groups.read(w, name)
+    has = None if row is None else definition_of(row)
+    wanted = group_definition.check(group_definition.keeping_filter(op.definition, has))
+    check_dead_letter_topic(w, wanted)
     if row is None:
         _check_room(context)
         row = GroupRow()
         context.emit(GroupCreated(name))
     about = stored(row)
-    if about.HasField("definition"):
+    if has is not None:
         if op.implicit and not about.implicit:
             return _result(context, name)
-        has = group_definition.check(about.definition)
         _check_change(context, op, about, wanted, has)
         if wanted == has and op.implicit == about.implicit:
             return _result(context, name)

@@ -34,6 +34,7 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.GroupDefinition.tenant_rate": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_rate_seconds": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_concurrency": TENANTS,
+    "holdfast.v1.GroupDefinition.where": Feature(4, "filters of groups need", "where", ("",)),
     "holdfast.v1.TransactOp.delays": DELAYS,
 }
 

@@ -177,3 +177,13 @@ groups:
         annotations:
           summary: 'New records are stamped {{ $value | humanizeDuration }} ahead of the clock of broker {{ $labels.instance }}'
           description: 'Check the clocks of all brokers, then run: holdfast cluster rewind-clock'
+
+      - alert: HoldfastFilterFails
+        expr: >-
+          sum by (group) (rate(holdfast_group_skipped_total{reason="filter_error"}[15m])) > 0
+          unless on (group) sum by (group) (rate(holdfast_group_skipped_total{reason="filtered"}[15m])) > 0
+          unless on (group) sum by (group) (rate(holdfast_deliver_records_total[15m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The filter of group {{ $labels.group }} fails on every record, so all are skipped'

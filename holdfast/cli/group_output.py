@@ -146,7 +146,7 @@ def _summary(group: GroupInfo) -> str:
     if definition is None:
         return "not defined; it holds the positions of subscriptions"
     parts = [
-        f"reads {_reads(definition)}",
+        f"reads {_reads(definition)}" + (f" where {plain(definition.where)}" if definition.where else ""),
         f"{_semantics(definition)}, ordering {definition.ordering}",
     ]
     if definition.semantics == "at_most_once":
@@ -204,6 +204,7 @@ def _definition(definition: GroupDefinition) -> dict[str, Any]:
         "fair_by": definition.fair_by,
         "tenant_rate": definition.tenant_rate,
         "tenant_concurrency": definition.tenant_concurrency,
+        "where": definition.where,
     }
 
 

@@ -325,7 +325,7 @@ class Holding(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class GroupDefinition(_message.Message):
-    __slots__ = ("topics", "patterns", "semantics", "ordering", "retry", "ack_timeout_ms", "dead_letter_topic", "start", "max_unacked", "max_retrying", "max_lease_ms", "fair_by", "tenant_rate", "tenant_rate_seconds", "tenant_concurrency")
+    __slots__ = ("topics", "patterns", "semantics", "ordering", "retry", "ack_timeout_ms", "dead_letter_topic", "start", "max_unacked", "max_retrying", "max_lease_ms", "fair_by", "tenant_rate", "tenant_rate_seconds", "tenant_concurrency", "where")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     PATTERNS_FIELD_NUMBER: _ClassVar[int]
     SEMANTICS_FIELD_NUMBER: _ClassVar[int]
@@ -341,6 +341,7 @@ class GroupDefinition(_message.Message):
     TENANT_RATE_FIELD_NUMBER: _ClassVar[int]
     TENANT_RATE_SECONDS_FIELD_NUMBER: _ClassVar[int]
     TENANT_CONCURRENCY_FIELD_NUMBER: _ClassVar[int]
+    WHERE_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedScalarFieldContainer[str]
     patterns: _containers.RepeatedScalarFieldContainer[str]
     semantics: Semantics
@@ -356,7 +357,8 @@ class GroupDefinition(_message.Message):
     tenant_rate: int
     tenant_rate_seconds: int
     tenant_concurrency: int
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., semantics: _Optional[_Union[Semantics, str]] = ..., ordering: _Optional[_Union[Ordering, str]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., ack_timeout_ms: _Optional[int] = ..., dead_letter_topic: _Optional[str] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., max_unacked: _Optional[int] = ..., max_retrying: _Optional[int] = ..., max_lease_ms: _Optional[int] = ..., fair_by: _Optional[str] = ..., tenant_rate: _Optional[int] = ..., tenant_rate_seconds: _Optional[int] = ..., tenant_concurrency: _Optional[int] = ...) -> None: ...
+    where: str
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., semantics: _Optional[_Union[Semantics, str]] = ..., ordering: _Optional[_Union[Ordering, str]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., ack_timeout_ms: _Optional[int] = ..., dead_letter_topic: _Optional[str] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., max_unacked: _Optional[int] = ..., max_retrying: _Optional[int] = ..., max_lease_ms: _Optional[int] = ..., fair_by: _Optional[str] = ..., tenant_rate: _Optional[int] = ..., tenant_rate_seconds: _Optional[int] = ..., tenant_concurrency: _Optional[int] = ..., where: _Optional[str] = ...) -> None: ...
 
 class RetryPolicy(_message.Message):
     __slots__ = ("max_attempts", "initial_ms", "max_ms", "multiplier_milli", "jitter_permille")

@@ -18,6 +18,7 @@ class RecordCaveat(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RECORD_CAVEAT_RECORD_REMOVED: _ClassVar[RecordCaveat]
     RECORD_CAVEAT_DEAD_LETTERS_REMOVED: _ClassVar[RecordCaveat]
     RECORD_CAVEAT_SEARCH_TIMED_OUT: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_FILTERED: _ClassVar[RecordCaveat]
 
 class RecordStage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -47,6 +48,7 @@ RECORD_CAVEAT_FOR_ANOTHER_GROUP: RecordCaveat
 RECORD_CAVEAT_RECORD_REMOVED: RecordCaveat
 RECORD_CAVEAT_DEAD_LETTERS_REMOVED: RecordCaveat
 RECORD_CAVEAT_SEARCH_TIMED_OUT: RecordCaveat
+RECORD_CAVEAT_FILTERED: RecordCaveat
 RECORD_STAGE_UNSPECIFIED: RecordStage
 RECORD_STAGE_NOT_DELIVERED: RecordStage
 RECORD_STAGE_DELIVERED: RecordStage

@@ -192,6 +192,9 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         "Partitions taken from a living member of a group that had not finished its work in time",
     )
     rebalances = counter("holdfast.group.rebalances", "{rebalance}", "Rebalances of groups")
+    skipped = counter(
+        "holdfast.group.skipped", "{record}", "Records that a group has settled without delivering them"
+    )
     diverged = counter(
         "holdfast.group.disproved",
         "{group}",
@@ -362,6 +365,7 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         delivery.RecordsHeard: on_heard,
         delivery.RecordsCharged: lambda e: settle[_CAUSES[e.cause]].add(e.records, {"group": e.group}),
         delivery.RecordsDied: lambda e: dead.add(e.records, {"group": e.group}),
+        delivery.RecordsSkipped: lambda e: skipped.add(e.records, {"group": e.group, "reason": e.reason}),
         delivery.GroupDiverged: lambda e: diverged.add(1, {"group": e.group, "reason": e.reason}),
         delivery.DeliveryPaused: lambda e: pauses.add(1, {"group": e.group, "topic": e.topic}),
         delivery.AcksRefused: lambda e: rejections.add(1, {"call": "ack", "reason": e.reason}),

@@ -74,6 +74,10 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         {'holdfast_clock_ahead_seconds{instance="n1"}': "86400x480"},
         {"HoldfastLogClockAhead"},
     ),
+    "a filter fails on all records": (
+        {'holdfast_group_skipped_total{group="f",reason="filter_error"}': "0+10x480"},
+        {"HoldfastFilterFails"},
+    ),
     "no room": ({'holdfast_storage_writable{instance="n1"}': "0x480"}, {"HoldfastStorageFull"}),
     "a dead letter before the group's first scrape": (
         {'holdfast_dead_letters_total{group="g"}': "_x470 1x10"},

@@ -15,6 +15,7 @@ from holdfast.cluster.delivery.dead_letters.redrive import Found
 from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.group_view import definition_of, stored
+from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.headers import REDRIVE_GROUP, REDRIVE_PREVIOUS
 from holdfast.records import decode_batch
 from holdfast.storage import acks, flow_keys, groups, partitions, retries, topics
@@ -95,6 +96,8 @@ def find(reader: Reader, group: str, place: Place, record: StoredRecord | None) 
     caveat = groups_pb2.RECORD_CAVEAT_UNSPECIFIED
     if record is None:
         caveat = groups_pb2.RECORD_CAVEAT_RECORD_REMOVED
+    elif _is_filtered(definition, record):
+        caveat = groups_pb2.RECORD_CAVEAT_FILTERED
     elif dict(record.record.headers).get(REDRIVE_GROUP, group.encode()) != group.encode():
         caveat = groups_pb2.RECORD_CAVEAT_FOR_ANOTHER_GROUP
     elif _is_before_start(definition, created_us, record):
@@ -134,6 +137,17 @@ def copy_search(place: Place, dead: Found) -> Search:
         since_us=dead.dead_us,
         timestamp_us=copy.timestamp_us,
     )
+
+
+def _is_filtered(definition: Definition, stored: StoredRecord) -> bool:
+    if not definition.where:
+        return False
+    record = stored.record
+    subject = Subject(stored.place.topic.name, record.key, record.value, record.headers, record.timestamp_us)
+    try:
+        return not Condition(definition.where).test(subject)
+    except EvaluationError:
+        return True
 
 
 def _is_before_start(definition: Definition, created_us: int, record: StoredRecord) -> bool:

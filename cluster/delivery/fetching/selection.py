@@ -37,6 +37,14 @@ _TENANT_LOOKS = 4
 _SHORT_RUN = 64
 
 
+class Skips(Protocol):
+    """Describes how a group skips records; see ``group/skipping.py``."""
+
+    def judge_next(self, reader: Reader, flow: Flow, columns: Columns, now: float) -> int:
+        """Raise ``flow.judged`` within the batch at the cursor, and return the cost; 0: that has to wait."""
+        ...
+
+
 class Delivering(Protocol):
     """Describes the parts of a group that the scheduler uses."""
 
@@ -48,6 +56,11 @@ class Delivering(Protocol):
 
     @property
     def settings(self) -> DeliverySettings: ...
+
+    @property
+    def skips(self) -> Skips | None:
+        """Return what judges records before the cursor passes them; None: all records are delivered."""
+        ...
 
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the flows that may serve a member now, in a stable order; idle ones are optional."""
@@ -81,6 +94,7 @@ class Selection:
     ) -> None:
         self._reader = reader
         self._group = group
+        self._skips = group.skips
         self._holder = holder
         self._cache = cache
         self._room = room
@@ -263,6 +277,10 @@ class Selection:
                 break
             columns = self._columns(flow, at)
             stop = min(columns.end, at + room, at + MOST_LOOKED_AT)
+            if self._skips is not None:
+                if not self._judge(flow, columns):
+                    break
+                stop = min(stop, flow.judged)
             most = self._holder.credits - len(picks)
             offsets, size = flow.pick(columns, stop, self._holder, self._lease, most, self._left - used)
             picks += zip(offsets, repeat(columns))
@@ -291,8 +309,21 @@ class Selection:
             if flow.at_end or room <= 0 or not self._fits(picks, used):
                 break
             columns = self._columns(flow, at)
-            flow.read_on(columns.tenants(flow.fair_by), min(columns.end, at + room))
+            stop = min(columns.end, at + room)
+            if self._skips is not None:
+                if not self._judge(flow, columns):
+                    break
+                stop = min(stop, flow.judged)
+            flow.read_on(columns.tenants(flow.fair_by), stop)
             self._looked_at += _TENANT_LOOKS * (flow.cursor - at)
+
+    def _judge(self, flow: Flow, columns: Columns) -> bool:
+        """Have the records at the cursor judged, unless they are; return False if that has to wait."""
+        if self._skips is None or flow.cursor < flow.judged:
+            return True
+        cost = self._skips.judge_next(self._reader, flow, columns, self._now)
+        self._looked_at += cost
+        return cost > 0
 
     def _columns(self, flow: Flow, offset: int) -> Columns:
         """Return the decoded batch that holds a record.
@@ -307,6 +338,9 @@ class Selection:
 
     def _send(self, flow: Flow, picks: list[Pick]) -> None:
         self._holder.credits -= len(picks)
+        self._pack(flow, picks)
+
+    def _pack(self, flow: Flow, picks: list[Pick]) -> None:
         if self._holder.whole_only:
             self._fetched.add_whole(flow, as_slices(picks, self._stored))
         else:
@@ -316,6 +350,9 @@ class Selection:
 
     def _run(self, flow: OrderedFlow | UnorderedFlow, run: Run) -> None:
         """Lease records from the start of a run: as stored batches, or cut out of a large one."""
+        if self._skips is not None and run.fresh:
+            self._runs_between_skipped(flow, run)
+            return
         holder = self._holder
         most = min(holder.credits, flow.room) if run.fresh else holder.credits
         if most <= 0:
@@ -329,6 +366,36 @@ class Selection:
                     self._cut_out(flow, run.first, end)
                 return
         self._send_stored(flow, run, most)
+
+    def _runs_between_skipped(self, flow: OrderedFlow | UnorderedFlow, run: Run) -> None:
+        """Lease the unread records that are not skipped, run by run, and pack them into one batch."""
+        holder, picks, used = self._holder, list[Pick](), 0
+        front: Run | Single | None = run
+        try:
+            while isinstance(front, Run) and front.first < self._end and flow.room > 0:
+                if holder.credits <= 0 or used >= self._left or self._looked_at >= MOST_LOOKED_AT:
+                    break
+                first, columns = front.first, self._columns(flow, front.first)
+                if first < flow.judged:
+                    stop = min(columns.end, flow.judged, first + flow.room, first + holder.credits)
+                    for offset in range(first, min(stop, front.stop or stop)):
+                        picks.append((offset, columns))
+                        used += columns.size_of(offset - columns.base)
+                        if used >= self._left:
+                            break
+                    self._take(flow, first, picks[-1][0] + 1)
+                    if holder.whole_only:
+                        break  # Each run would carry its whole batch.
+                elif not self._judge(flow, columns):
+                    break
+                front = flow.front(holder, self._stamp_us) if isinstance(flow, OrderedFlow) else flow.front()
+        except DamagedRowError:
+            if not picks:
+                raise
+        if picks:
+            self._pack(flow, picks)
+        # A failed record behind skipped ones is due, and nothing else may wake the member for it.
+        self._came_to_due |= isinstance(front, Single)
 
     def _send_stored(self, flow: OrderedFlow | UnorderedFlow, run: Run, most: int) -> None:
         step = read_step(

@@ -11,7 +11,8 @@ The group has parts, each of which knows only those before it:
 ``notifications``   builds the control messages for members
 ``progress``        tracks leases, attempts and due times of records
 ``dead_lettering``  decides which records become dead letters
-``sending``         chooses a member's next delivery; ``turns`` chooses whom to wake
+``sending``         chooses a member's next delivery; ``turns`` chooses whom to wake,
+                    and ``skipping`` settles the records that are not to be sent
 ``acks``            applies the acks, nacks and lease extensions of members
 ``look_ahead``      finds tenants far behind the backlog of another
 ``admission``       handles joins, departures and lease timeouts
@@ -80,7 +81,7 @@ class LiveGroup:
         self.dead_lettering = letters = DeadLettering(state, settling, progress, notifications)
         self.sending = sending = Sending(state, settling, progress, notifications)
         self.acks = Acks(state, settling, progress, sending)
-        self.look_ahead = LookAhead(state, progress, notifications)
+        self.look_ahead = LookAhead(state, progress, notifications, sending.skipping)
         self.admission = admission = Admission(state, progress, notifications, sending, since)
         self._outcomes, self._backoff = outcomes, backoff = UnknownOutcomes(), Backoff()
         self.transactions = transactions = Transactions(state, settling, progress, notifications, outcomes)

@@ -141,6 +141,9 @@ class Loading:
         wanted = None if rows is None else rows.definition
         if known and wanted is not None and wanted.fair_by != state.definition.fair_by:
             return "has another fair_by now"
+        if known and wanted is not None and wanted.where != state.definition.where:
+            # Records that were read ahead have to be judged again.
+            return "has another filter now"
         return ""
 
     def _read_group(self, reader: Reader) -> GroupRows | None:

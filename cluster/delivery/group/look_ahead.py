@@ -9,6 +9,7 @@ from __future__ import annotations
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.batch_cache import read_tenants
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
@@ -26,7 +27,10 @@ _AFTER_DAMAGE = 1.0
 class LookAhead:
     """Reads ahead in the partitions of one group."""
 
-    def __init__(self, state: GroupState, progress: Progress, notifications: Notifications) -> None:
+    def __init__(
+        self, state: GroupState, progress: Progress, notifications: Notifications, skipping: Skipping
+    ) -> None:
+        self._skipping = skipping
         self._state = state
         self._progress = progress
         self._notifications = notifications
@@ -80,8 +84,15 @@ class LookAhead:
             return 1
         rested = not flow.tenants.turns
         at = flow.cursor
-        column = read_tenants(reader, *flow.key, at, flow.fair_by)
-        flow.read_on(column, min(column.end, at + flow.room))
+        stop, cost = at + flow.room, 0
+        if self._skipping.active:
+            columns = self._state.context.cache.at(reader, *flow.key, at)
+            if at >= flow.judged:
+                cost = self._skipping.judge_next(reader, flow, columns, now)
+            column, stop = columns.tenants(flow.fair_by), min(stop, flow.judged)
+        else:
+            column = read_tenants(reader, *flow.key, at, flow.fair_by)
+        flow.read_on(column, min(column.end, stop))
         if rested and flow.tenants.turns:
             self._notifications.wake(partition)
-        return column.end - column.base
+        return max(cost, column.end - column.base)

@@ -10,6 +10,7 @@ from holdfast.cluster.delivery.fetching.scheduler import next_delivery
 from holdfast.cluster.delivery.group.copy_filter import CopyFilter
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
+from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.group.turns import Turns
 from holdfast.cluster.delivery.group.workload import Workload, workload_of
@@ -32,6 +33,7 @@ class Sending:
 
     Attributes:
         aside: the member that takes suspects, one at a time; the scheduler sets it.
+        skipping: settles the records that are not to be sent.
         turns: which streams are woken for records that any member may have.
     """
 
@@ -44,6 +46,7 @@ class Sending:
         self._progress = progress
         self._notifications = notifications
         self.turns = Turns(state)
+        self.skipping = Skipping(state, settling)
         self._copies = CopyFilter(state, settling, progress)
         self._by_holder: dict[Holder, Session] = {}
         #: Streams that take no turns, and are woken for all new records.
@@ -85,6 +88,10 @@ class Sending:
     @property
     def settings(self) -> DeliverySettings:
         return self._state.context.settings
+
+    @property
+    def skips(self) -> Skipping | None:
+        return self.skipping if self.skipping.active else None
 
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the busy flows that a member may be sent records of, except those being handed over."""

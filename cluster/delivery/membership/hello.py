@@ -7,7 +7,7 @@ import re
 import msgspec
 
 from holdfast.cluster.delivery.log.offset_ranges import ranges_of
-from holdfast.cluster.group_definition import DAY_MS, MAX_TOPICS
+from holdfast.cluster.group_definition import DAY_MS, MAX_TOPICS, check_filter
 from holdfast.cluster.state.names import check_name
 from holdfast.errors import InvalidArgumentError, LimitExceededError, ProtocolVersionError
 from holdfast.storage.members import MAX_MEMBER_BYTES, cut_name
@@ -113,6 +113,7 @@ def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: 
     if start.HasField("static_grace_ms") and start.static_grace_ms > DAY_MS:
         raise _invalid("static_grace_ms", f"is {start.static_grace_ms}; up to a day, {DAY_MS}, is allowed")
     definition = start.definition if start.HasField("definition") else None
+    check_filter(start.definition)
     if len(start.topics) > MAX_TOPICS:
         raise _invalid("topics", f"are {len(start.topics)}; up to {MAX_TOPICS} are allowed")
     topics = tuple(sorted(set(start.topics)))

@@ -87,7 +87,7 @@ class FairFlow(KeyedFlow):
                     row = self.retrying.get(offset)
                     if row is not None:
                         row.tenant = column.tenant_at(offset)
-                    offset += 1
+                    offset = min(self.window.next_open(offset + 1), stop)
                     continue
                 if offset < ahead.get(queue_id, 0) and self.key_queues.count < MOST_DEFERRED:
                     self._queue_up(queue_id, offset)

@@ -15,7 +15,7 @@ This half of a flow takes stored rows and results of the log; ``flow.py`` takes 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.offset_ranges import Range
@@ -52,6 +52,8 @@ class FlowRows(ABC):
         self.cursor = 0
         #: Nothing at all is known of offsets from here on; never below the cursor.
         self.seen = 0
+        #: In a group that skips records, the cursor may go up to here before more records are judged.
+        self.judged = 0
         #: The cursor came to the end of the log; ``touch`` says that it has grown.
         self.at_end = False
         #: Why delivery is paused, as last reported; see ``pause_changed``.
@@ -118,7 +120,7 @@ class FlowRows(ABC):
         self.durable = floor
         self.window.load(floor, ())
         self.retrying.load(())
-        self.cursor = self.seen = floor
+        self.cursor = self.seen = self.judged = floor
         self.at_end = False
         self._dying.clear()
         self._extended.clear()
@@ -208,6 +210,17 @@ class FlowRows(ABC):
         self.window.add_range(first, end)
         self.cursor = max(self.cursor, end)
         self.seen = max(self.seen, end)
+        self._advance()
+
+    def has_begun(self, offset: int) -> bool:
+        """Tell whether a record is settled, leased or failed."""
+        return offset in self.window or offset in self.retrying or self.leases.at(offset) is not None
+
+    def skip(self, ranges: Sequence[Range]) -> None:
+        """Settle records that were not begun, without delivering them; the ranges ascend from the cursor."""
+        for first, end in ranges:
+            self.window.add_range(first, end)
+        self.seen = max(self.seen, ranges[-1][1])
         self._advance()
 
     # -- what may go out ----------------------------------------------------

@@ -136,7 +136,7 @@ class KeyedFlow(Flow):
         while offset < stop and len(picked) < most and used < room:
             queue_id = queue_ids[offset - base]
             if offset < seen and self._known(offset, queue_id):
-                offset += 1
+                offset = min(self.window.next_open(offset + 1), stop)
                 continue
             if queue_id:
                 if queue_id in queues:

@@ -107,6 +107,12 @@ TenantConcurrency = Annotated[
     int | None,
     typer.Option("--tenant-concurrency", min=0, help="Records of each tenant at once; 0: any number."),
 ]
+Where = Annotated[
+    str | None,
+    typer.Option(
+        "--where", metavar="EXPR", help="Delivers only records that match this condition; 'none': all."
+    ),
+]
 _TIMEOUT = 10.0
 
 
@@ -184,6 +190,7 @@ def create(
     fair_by: FairBy = None,
     tenant_rate: TenantRate = None,
     tenant_concurrency: TenantConcurrency = None,
+    where: Where = None,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = _TIMEOUT,
     as_json: Json = False,
@@ -203,6 +210,7 @@ def create(
         fair_by,
         tenant_rate,
         tenant_concurrency,
+        where,
     )
     pauses = _pauses(attempts, backoff, multiplier, jitter)
     from holdfast.cli.group_output import show
@@ -237,6 +245,7 @@ def update(
     fair_by: FairBy = None,
     tenant_rate: TenantRate = None,
     tenant_concurrency: TenantConcurrency = None,
+    where: Where = None,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = _TIMEOUT,
     as_json: Json = False,
@@ -254,6 +263,7 @@ def update(
         fair_by,
         tenant_rate,
         tenant_concurrency,
+        where,
     )
     pauses = _pauses(attempts, backoff, multiplier, jitter)
     if not fields and not pauses:
@@ -270,6 +280,8 @@ def update(
             if not fields["fair_by"]:
                 fields.setdefault("tenant_rate", None)
                 fields.setdefault("tenant_concurrency", None)
+        if "where" in fields and has.max_unacked == (1_000_000 if has.where else 50_000) and not has.fair_by:
+            fields.setdefault("max_unacked", None)  # It was the default, which depends on the filter.
         return replace(has, retry=replace(has.retry, **pauses), **fields)
 
     show(with_client(endpoints, lambda bus: _update(bus, name, change, timeout)), as_json)
@@ -337,6 +349,7 @@ def _fields(
     fair_by: str | None,
     tenant_rate: str | None,
     tenant_concurrency: int | None,
+    where: str | None,
 ) -> dict[str, Any]:
     """The fields of a definition that were given."""
     found: dict[str, Any] = {}
@@ -362,6 +375,11 @@ def _fields(
         found["tenant_rate"] = None if tenant_rate == "none" else tenant_rate
     if tenant_concurrency is not None:
         found["tenant_concurrency"] = tenant_concurrency or None
+    if where is not None:
+        if not where.strip():
+            # An unset variable of the shell must not remove a filter.
+            raise typer.BadParameter("is empty; to have no filter, give 'none'.", param_hint="--where")
+        found["where"] = "" if where == "none" else where
     return found
 
 

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 #: Events of one key or trace that are shown.
 _MOST = 20
 _CAVEATS = {
+    "filtered": "it does not match the group's filter",
     "before start": "it may have been skipped: it is older than the group's start",
     "for another group": "it was redriven for another group: handlers skip it, other members do not",
     "record removed": "retention may have removed it before the group had it",
@@ -102,6 +103,8 @@ def _show(found: holdfast.FoundRecord) -> None:
 def _stage(each: holdfast.RecordInGroup) -> str:
     if each.redriven_as is not None:
         return "redriven"
+    if each.caveat == "filtered":
+        return "filtered"
     return "settled" if each.stage == "done" and each.caveat else each.stage
 
 

@@ -440,7 +440,8 @@ class BlockingCalls:
     def put_group(self, name: str, definition: GroupDefinition, *, timeout: float | None = None) -> GroupInfo:
         """Make a group, or replace its definition at once, also under its members.
 
-        Fields that are None become the default. What the group has settled stays.
+        Fields that are None become the default, except ``where``: the filter stays unless it is "".
+        What the group has settled stays.
 
         Raises:
             GroupConflictError: it is there with another ``semantics`` or ``ordering``.

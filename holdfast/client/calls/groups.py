@@ -23,6 +23,7 @@ from holdfast.client.model.inputs import to_idempotency_key, to_whole
 from holdfast.client.model.positions import Place, to_partitions, to_position
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
+from holdfast.client.transport.feature_level import check_filter_level
 from holdfast.errors import UnknownGroupError
 from holdfast.v1 import groups_pb2
 
@@ -82,7 +83,8 @@ class GroupCalls(Calls):
     ) -> GroupInfo:
         """Make a group, or replace its definition at once, also under its members.
 
-        Fields that are None become the default. What the group has settled stays.
+        Fields that are None become the default, except ``where``: the filter stays unless it is "".
+        What the group has settled stays.
 
         Raises:
             GroupConflictError: it is there with another ``semantics`` or ``ordering``.
@@ -282,6 +284,7 @@ class GroupCalls(Calls):
         request = groups_pb2.PutGroupRequest(
             name=name, definition=to_definition(definition), create_only=create_only
         )
+        await check_filter_level(self._connected, request.definition, timeout)
         return from_group(await self._connected.call(_PUT_GROUP, request, timeout))
 
     async def _restore(

@@ -116,6 +116,7 @@ class GroupStream:
         while True:
             began = self._loop.time()
             try:
+                await self._check_cluster(patience)
                 endpoint = await self._connection.leader_to_subscribe(patience)
                 await self._serve(endpoint, backoff)
                 return  # it said all it had to say
@@ -132,6 +133,9 @@ class GroupStream:
                 return
             self._tell(Disconnected(error))
             await asyncio.sleep(backoff.after(error))
+
+    async def _check_cluster(self, timeout: float) -> None:
+        """Check that the cluster can serve this stream, before each attempt to connect."""
 
     async def _serve(self, endpoint: Endpoint, backoff: Backoff) -> None:
         """Consume records over one call until it fails, or ``_read`` returns.

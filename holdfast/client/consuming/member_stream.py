@@ -29,6 +29,7 @@ from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.failures import from_result
+from holdfast.client.transport.feature_level import check_filter_level
 from holdfast.errors import HistoryChangedError, LeaseExpiredError, UnavailableError
 from holdfast.v1 import bus_pb2
 
@@ -180,6 +181,10 @@ class MemberStream(GroupStream):
                 await asyncio.Event().wait()  # the reader ends the call
             if self._loop.time() - self._said >= self._heartbeat_s / 2:
                 await self._send(call, bus_pb2.SubscribeRequest(heartbeat=bus_pb2.Heartbeat()))
+
+    async def _check_cluster(self, timeout: float) -> None:
+        if self.definition is None:
+            await check_filter_level(self._connection, self._hello.definition, timeout)
 
     def _greeting(self) -> bus_pb2.SubscribeRequest:
         """Build the first message of a connection, and reset the credits and the pause that were sent."""

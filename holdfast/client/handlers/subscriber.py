@@ -16,6 +16,7 @@ from holdfast.client.handlers.breaker import Breaker
 from holdfast.client.handlers.classify import OwnRule
 from holdfast.client.handlers.hooks import Hook
 from holdfast.client.handlers.pruning import Prune
+from holdfast.client.model.groups import add_filter
 from holdfast.client.model.payloads import Decoder, decoder_for, guarded
 from holdfast.client.model.positions import to_position
 from holdfast.client.model.retry import Retry
@@ -90,6 +91,8 @@ class Options:
         tenant_rate: records of one tenant that are handed out in a time, to all members together: 10 a
             second, "600/m", "5/h". None: no limit.
         tenant_concurrency: records of one tenant that all members together have at once. None: no limit.
+        where: the group's filter, a condition such as ``"headers.region == 'eu'"``; brokers do not send other
+            records. None: as the group has it. "": no filter.
 
     Raises:
         InvalidArgumentError: ``metadata["field"]`` names what makes no sense.
@@ -123,6 +126,7 @@ class Options:
     fair_by: str | None = None
     tenant_rate: TenantRate | None = None
     tenant_concurrency: int | None = None
+    where: str | None = None
 
     def __post_init__(self) -> None:
         _require(bool(self.topics) and all(_is_name(t) for t in self.topics), "topics", "must name topics")
@@ -137,7 +141,7 @@ class Options:
             _require(self.prefetch >= self.at_once, "prefetch", text)
         to_prefetch_bytes(self.prefetch_bytes)
         if self.max_unacked is not None:
-            most = 1_000_000 if self.fair_by else 200_000
+            most = 1_000_000 if self.fair_by or self.where else 200_000
             _require(_is_count(self.max_unacked, most), "max_unacked", f"must be 1 to {most}")
         self._check_tenants()
         _require(self.retry is None or isinstance(self.retry, Retry), "retry", "must be a Retry")
@@ -231,7 +235,7 @@ class Options:
         """Build the group definition to send to brokers; unset options stay as the group has them.
 
         Raises:
-            InvalidArgumentError: ``start`` is no place to start at.
+            InvalidArgumentError: ``start`` is no place to start at, or ``where`` is no condition.
         """
         made = bus_pb2.GroupDefinition(
             topics=[topic for topic in self.topics if not _is_pattern(topic)],
@@ -248,6 +252,7 @@ class Options:
         if self.max_unacked is not None:
             made.max_unacked = self.max_unacked
         add_tenants(made, self.fair_by, self.tenant_rate, self.tenant_concurrency)
+        add_filter(made, self.where)
         if self.start is not None:
             made.start.CopyFrom(to_position(self.start, "start"))
         return made
@@ -362,6 +367,7 @@ def subscriber(
     fair_by: str | None = None,
     tenant_rate: TenantRate | None = None,
     tenant_concurrency: int | None = None,
+    where: str | None = None,
     on_made: Callable[[Handler[Any, Any]], None] | None = None,
 ) -> Subscribe:
     """Return a decorator that makes a function a handler of a group. Arguments are those of ``Options``.
@@ -403,6 +409,7 @@ def subscriber(
         fair_by=fair_by,
         tenant_rate=tenant_rate,
         tenant_concurrency=tenant_concurrency,
+        where=where,
     )
     options.definition()
     return Subscribe(options, on_made)

@@ -16,6 +16,7 @@ from holdfast.client.model.inputs import U32, to_whole
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.tenants import TenantRate, add_tenants, tenant_rate_of
 from holdfast.client.model.times import moment, to_us
+from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2, groups_pb2
 
@@ -67,7 +68,8 @@ class GroupDefinition:
         start: where the group begins in the topics that are there when its first member joins:
             "earliest" (default), "latest" as of then, or an aware datetime.
         max_unacked: records of a partition between the first unsettled one and the
-            last one handed out: 1 to 200,000; default 50,000. With ``fair_by`` up to 1,000,000, the default.
+            last one handed out: 1 to 200,000; default 50,000. With ``fair_by`` or ``where`` up to
+            1,000,000, the default.
         max_retrying: records of a partition that wait for another attempt: 1 to
             16,384; default 4,096.
         fair_by: "key", or the name of a header that names the tenant of a record: tenants are served in
@@ -75,6 +77,8 @@ class GroupDefinition:
         tenant_rate: records of one tenant that are handed out in a time, to all members together: 10 a
             second, "600/m", "5/h". None: no limit.
         tenant_concurrency: records of one tenant that all members together have at once. None: no limit.
+        where: the group's filter, a condition such as ``"headers.region == 'eu'"``. Other records are settled
+            without being delivered. None: as the group has it, also in ``put_group``. "": no filter.
     """
 
     topics: Sequence[str] | str = ()
@@ -91,6 +95,7 @@ class GroupDefinition:
     fair_by: str | None = None
     tenant_rate: TenantRate | None = None
     tenant_concurrency: int | None = None
+    where: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,7 +173,12 @@ class RetryingRecord:
 
 Stage: TypeAlias = Literal["not delivered", "delivered", "retrying", "parked", "done", "dead"]
 Caveat: TypeAlias = Literal[
-    "before start", "for another group", "record removed", "dead letters removed", "search timed out"
+    "before start",
+    "for another group",
+    "record removed",
+    "dead letters removed",
+    "search timed out",
+    "filtered",
 ]
 
 
@@ -246,7 +256,18 @@ def to_definition(definition: GroupDefinition) -> bus_pb2.GroupDefinition:
     if definition.max_retrying is not None:
         found.max_retrying = to_whole(definition.max_retrying, "max_retrying")
     add_tenants(found, definition.fair_by, definition.tenant_rate, definition.tenant_concurrency)
+    add_filter(found, definition.where)
     return found
+
+
+def add_filter(message: bus_pb2.GroupDefinition, where: str | None) -> None:
+    """Put a filter into a definition, unless it is None.
+
+    Raises:
+        InvalidArgumentError: it is no condition; ``metadata["column"]`` says where the mistake is.
+    """
+    if where is not None:
+        message.where = where if where == "" else Condition(where).text
 
 
 def from_definition(message: bus_pb2.GroupDefinition) -> GroupDefinition:
@@ -280,6 +301,7 @@ def from_definition(message: bus_pb2.GroupDefinition) -> GroupDefinition:
         fair_by=message.fair_by or None,
         tenant_rate=tenant_rate_of(message),
         tenant_concurrency=number(message, "tenant_concurrency"),
+        where=message.where or None,
     )
 
 
@@ -344,6 +366,7 @@ _CAVEATS: dict[int, Caveat] = {
     groups_pb2.RECORD_CAVEAT_RECORD_REMOVED: "record removed",
     groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED: "dead letters removed",
     groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT: "search timed out",
+    groups_pb2.RECORD_CAVEAT_FILTERED: "filtered",
 }
 
 

@@ -108,8 +108,8 @@ class ReceiveService:
             raise invalid("request_id", f"the request_id has more than {MAX_REQUEST_ID} characters")
         loop = asyncio.get_running_loop()
         until = loop.time() + max(0.0, min(request.wait_ms / 1000, timeout - _WAY_BACK_S))
-        if request.definition.fair_by and self._level is not None:
-            await self._level.wait()
+        if request.HasField("definition") and self._level is not None:
+            await self._level.require(request.definition)
         receivers = await self._receivers(request.group)
         if self._permissions.required:
             wanted = request.definition if request.HasField("definition") else None

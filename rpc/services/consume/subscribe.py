@@ -207,8 +207,8 @@ class SubscribeService:
             start, max_credits=settings.max_credits, max_topics=settings.max_topics_per_member
         )
         hello = replace(hello, caller=CALLER.get())
-        if start.definition.fair_by and self._level is not None:
-            await self._level.wait()
+        if start.HasField("definition") and self._level is not None:
+            await self._level.require(start.definition)
         # Everything the leaders before this one committed must be visible.
         await self._bridge.barrier(settings.call_timeout)
         if self._permissions.required:

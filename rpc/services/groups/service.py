@@ -99,14 +99,16 @@ class GroupsService:
         check_name(request.name, what="group", field="name")
         if not request.HasField("definition"):
             raise invalid("definition", "a group needs a definition: at least its topics or patterns")
-        definition = group_definition.check(request.definition)
-        await self._permissions.demand(to_define(self._permissions, request.name, definition))
-        if self._level is not None:
-            await self._level.require(group_definition.to_message(definition))
+        group_definition.check_filter(request.definition)
         await self._bridge.barrier(timeout)
         with self._store.read() as reader:
             row = groups.read(reader, request.name)
-            has = None if row is None else definition_of(row)
+        has = None if row is None else definition_of(row)
+        definition = group_definition.check(group_definition.keeping_filter(request.definition, has))
+        await self._permissions.demand(to_define(self._permissions, request.name, definition))
+        if self._level is not None:
+            await self._level.require(group_definition.to_message(definition))
+        with self._store.read() as reader:
             known = () if has is None else has.topics
             for topic in definition.topics:
                 if topic not in known and topics.find(reader, topic) is None:
@@ -115,6 +117,10 @@ class GroupsService:
         op = log_pb2.Op()
         op.put_group.group = request.name
         op.put_group.definition.CopyFrom(group_definition.to_message(definition))
+        # The state machine keeps the filter that the group has by then, unless the caller has named one.
+        op.put_group.definition.ClearField("where")
+        if request.definition.HasField("where"):
+            op.put_group.definition.where = request.definition.where
         op.put_group.create_only = request.create_only
         event = AuditEvent("define group", f"group:{request.name}", request)
         result, _ = await self._auditor.submit(event, op, timeout)

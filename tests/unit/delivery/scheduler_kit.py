@@ -229,6 +229,7 @@ class OneGroup:
         self.definition = definition
         self.settings = DeliverySettings(credit_linger=0.0)
         self.aside: Holder | None = None
+        self.skips = None
         self.flows: dict[int, Flow] = {}
         self.owners: dict[int, Holder] = {}
         self.effects: list[FlowEvent] = []
