@@ -66,6 +66,7 @@ if TYPE_CHECKING:
     from holdfast.client.model.health import ClientHealth
     from holdfast.client.model.options import ClientOptions
     from holdfast.client.model.retry import Retry
+    from holdfast.client.model.timers import Delayed, ScheduleInfo
     from holdfast.client.model.types import (
         Ack,
         Batch,
@@ -129,6 +130,7 @@ _HOMES = {
     "client.model.health": ("ClientHealth",),
     "client.model.options": ("ClientOptions",),
     "client.calls.quotas": ("Quota",),
+    "client.model.timers": ("Delayed", "ScheduleInfo"),
     "client.model.retry": ("Retry",),
     "client.blocking.client": ("SyncClient", "SyncSubscription", "connect_sync"),
     "client.blocking.transaction": ("SyncTransaction",),
@@ -170,6 +172,7 @@ __all__ = [
     "Context",
     "DeadLetter",
     "DeadLetterFilter",
+    "Delayed",
     "DiscardResult",
     "Disconnected",
     "FoundRecord",
@@ -201,6 +204,7 @@ __all__ = [
     "RetryLater",
     "RetryingRecord",
     "Revoking",
+    "ScheduleInfo",
     "Subscription",
     "SubscriptionEvent",
     "SyncClient",

@@ -46,7 +46,7 @@ from holdfast.rpc.process.health import HealthReporter
 from holdfast.rpc.process.node_services import NodeServices
 from holdfast.rpc.process.wiring import engine_settings
 from holdfast.rpc.services import bus
-from holdfast.rpc.services.admin import access, cluster, quotas, topics
+from holdfast.rpc.services.admin import access, cluster, quotas, timers, topics
 from holdfast.rpc.services.groups import service as groups
 from holdfast.rpc.settings import Address, Settings
 from holdfast.rpc.telemetry.state_log import PATIENCE_S, StateLog
@@ -225,6 +225,7 @@ class Broker:
         services = self._services
         if services is not None:
             await services.leader_jobs.close()
+            await services.timers.close()
             await services.scrubbing.close()
             services.publish.close()
             if self.failed is None and not await services.admission.drain(_DRAIN_S):
@@ -408,6 +409,7 @@ class Broker:
                 self._look_at(self._certificates), name="holdfast-certificates"
             )
         services.leader_jobs.start()
+        services.timers.start()
         services.scrubbing.start()
         await server.start()
         # Last: a process says first that it serves, and programs wait for that line.
@@ -427,6 +429,8 @@ class Broker:
             cluster.SERVICE,
             access.SERVICE,
             quotas.SERVICE,
+            timers.DELAYS,
+            timers.SCHEDULES,
             "grpc.health.v1.Health",
             reflection.SERVICE_NAME,
         )

@@ -14,12 +14,14 @@ from holdfast.cli.commands import (
     consume,
     context,
     dead_letter,
+    delayed,
     group,
     local,
     publish,
     quota,
     recover,
     replay,
+    schedule,
     security,
     serve,
     topic,
@@ -78,6 +80,8 @@ app.command("recover", rich_help_panel=_SAFETY)(recover.recover)
 app.command("export", rich_help_panel=_DATA)(transfer.export_topic)
 app.command("import", rich_help_panel=_DATA)(transfer.import_topic)
 app.command("where", rich_help_panel=_DATA)(where.where)
+app.add_typer(delayed.app, name="delayed", rich_help_panel=_DATA)
+app.add_typer(schedule.app, name="schedule", rich_help_panel=_DATA)
 app.add_typer(topic.app, name="topic", rich_help_panel=_STATE)
 app.add_typer(group.app, name="group", rich_help_panel=_STATE)
 app.add_typer(cluster.app, name="cluster", rich_help_panel=_STATE)

@@ -24,6 +24,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import Completed
 from holdfast.cluster.state.limits import limits_of
 from holdfast.cluster.state.machine import Applied, StateMachine
+from holdfast.cluster.timers.planner import TimerPlanner
 from holdfast.errors import (
     DuplicateKeysError,
     HoldfastError,
@@ -78,6 +79,7 @@ class LocalBroker:
         self._index = journal.read_meta(self.store.writer()).last_index
         found = Configuration((Member("local"),), LATEST)
         write_applied(self.store.writer(), StoredConfiguration(self._index, found.encode()))
+        self._timers = TimerPlanner()
         self._term = 0
         self._proposed: deque[tuple[bytes, Token]] = deque()
         self.live = self._lead()
@@ -160,6 +162,7 @@ class LocalBroker:
         check_request(request, self._limits)
         find = self.need_topic if self._make_topics else self._known
         rows = {item.topic: find(item.topic) for item in request.appends}
+        rows |= {item.topic: find(item.topic) for item in request.delays}
         claims: list[Claim] = []
         outcome: HoldfastError | None = None
         try:
@@ -233,7 +236,11 @@ class LocalBroker:
     def turn(self) -> bool:
         """Answer what was proposed, do what is due; False: nothing was proposed."""
         self.live.tick()
-        some = bool(self._proposed)
+        with self.store.read() as reader:
+            steps = self._timers.plan(reader, self._clock.wall_us())
+        for step in steps:
+            self._do(self._timers.encode(step))
+        some = bool(self._proposed or steps)
         while self._proposed:
             framed, token = self._proposed.popleft()
             result = self.apply(framed)
@@ -243,7 +250,9 @@ class LocalBroker:
     def due(self) -> float:
         """When something is to be done; infinity: not before something happens."""
         at = self.live.tick()
-        return math.inf if at is None else at
+        with self.store.read() as reader:
+            timer = self._clock.time() + (self._timers.due(reader) - self._clock.wall_us()) / 1_000_000
+        return min(math.inf if at is None else at, timer)
 
     def restart(self) -> None:
         """Another term: nothing is left but what is in the log."""

@@ -18,7 +18,7 @@ import time
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from itertools import count
 from types import TracebackType
 from typing import Any, ClassVar, cast
@@ -34,6 +34,7 @@ from holdfast.client.model.encoding import Value, to_value
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.inputs import HeadersInput
 from holdfast.client.model.parameters import method_like_function
+from holdfast.client.model.timers import Delayed
 from holdfast.client.model.types import Ack, Batch, Record
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.telemetry.publish_spans import TransactionSpans
@@ -338,6 +339,28 @@ class TestBus:
                 idempotency_key=idempotency_key,
             )
         return transaction.result.acks[0]
+
+    async def publish_later(
+        self,
+        topic: str,
+        value: Value,
+        key: bytes | str | None = None,
+        *,
+        delay: float | timedelta | None = None,
+        at: datetime | None = None,
+        name: str | None = None,
+        headers: HeadersInput = None,
+    ) -> Delayed:
+        """Delay a record in virtual time, as ``Client.publish_later`` does."""
+        async with self.transaction() as transaction:
+            transaction.publish_later(topic, value, key, delay=delay, at=at, name=name, headers=headers)
+        return transaction.result.delayed[0]
+
+    async def cancel_delayed(self, topic: str, name: str) -> bool:
+        """Cancel a delayed record, as ``Client.cancel_delayed`` does."""
+        async with self.transaction() as transaction:
+            transaction.cancel_delayed(topic, name)
+        return transaction.result.cancelled[0]
 
     def transaction(self, *, timeout: float | None = None) -> Transaction:
         """As ``Client.transaction``: records published and consumed ones settled, all or nothing."""

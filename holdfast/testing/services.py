@@ -12,7 +12,10 @@ from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.results import Completed, EngineStatus, Progress, Role
 from holdfast.cluster.state.machine import Applied
 from holdfast.errors import FailedPreconditionError
+from holdfast.rpc.access.audit import Auditor
+from holdfast.rpc.access.policy import EVERYTHING
 from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.node.handlers import unary
 from holdfast.rpc.node.status import abort
 from holdfast.rpc.node.topic_cache import TopicCache
@@ -21,6 +24,7 @@ from holdfast.rpc.overload.admission import Admission
 from holdfast.rpc.overload.egress import Egress
 from holdfast.rpc.services import bus
 from holdfast.rpc.services.admin import cluster, topics
+from holdfast.rpc.services.admin.timers import TimerService
 from holdfast.rpc.services.consume.replay import ReplayService
 from holdfast.rpc.services.groups import lag as group_lag
 from holdfast.rpc.services.groups import retries as group_retries
@@ -143,7 +147,11 @@ def handlers(broker: LocalBroker, engine: LocalEngine) -> tuple[grpc.GenericRpcH
         "Transact": unary(bus_pb2.TransactRequest, transact, _TIMEOUT),
         "Subscribe": grpc.stream_stream_rpc_method_handler(_no_members),
     }
+    level = FeatureLevel(store, lambda: engine.status().level, lambda: bridge.barrier(_TIMEOUT))
+    encoder = PublishEncoder(limits, clock)
+    timers = TimerService(store, bridge, cache, encoder, level, Auditor(bridge), EVERYTHING)
     return (
+        *timers.handlers(unary(bus_pb2.TransactRequest, transact, _TIMEOUT), _TIMEOUT),
         bus.handlers(publish, ReplayService(store, bridge, cache, bounds, egress=egress), None),
         grpc.method_handlers_generic_handler(bus.SERVICE, members),
         DeadLetterService(store, bridge, cache, egress).handlers(),

@@ -1,3 +1,4 @@
+from holdfast.v1 import bus_pb2 as _bus_pb2
 from holdfast.v1 import records_pb2 as _records_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper

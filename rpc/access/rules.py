@@ -11,7 +11,7 @@ from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2
 
 from holdfast.rpc.access.policy import ADMINISTER, Action, Need
-from holdfast.v1 import access_pb2, bus_pb2, cluster_pb2, groups_pb2, quotas_pb2, topics_pb2
+from holdfast.v1 import access_pb2, bus_pb2, cluster_pb2, groups_pb2, quotas_pb2, timers_pb2, topics_pb2
 
 
 class Free(Enum):
@@ -116,6 +116,18 @@ _RULES: Mapping[Any, Mapping[str, Rule | Free]] = {
         "SetQuota": Rule(quotas_pb2.SetQuotaRequest, _administer),
         "RemoveQuota": Rule(quotas_pb2.RemoveQuotaRequest, _administer),
         "ListQuotas": Rule(quotas_pb2.ListQuotasRequest, _administer),
+    },
+    timers_pb2.DESCRIPTOR.services_by_name["Delays"]: {
+        "Transact": Free.SERVICE,
+        "ListDelayed": Rule(timers_pb2.ListDelayedRequest, _topic("consume")),
+    },
+    timers_pb2.DESCRIPTOR.services_by_name["Schedules"]: {
+        "SetSchedule": Rule(
+            timers_pb2.SetScheduleRequest, lambda request: (Need("manage", "topic", request.schedule.topic),)
+        ),
+        "GetSchedule": Free.SERVICE,
+        "ListSchedules": Free.SERVICE,
+        "DeleteSchedule": Free.SERVICE,
     },
     health_pb2.DESCRIPTOR.services_by_name["Health"]: {
         "Check": Free.EVERYBODY,

@@ -15,6 +15,7 @@ from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_cha
 from holdfast.rpc.forwarding.leader_call import LeaderCall
 from holdfast.rpc.jobs.leader_jobs import LeaderJobs
 from holdfast.rpc.jobs.scrubbing import Scrubbing
+from holdfast.rpc.jobs.timers import Timers
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.node.history_check import HistoryCheck
@@ -31,6 +32,7 @@ from holdfast.rpc.services import bus
 from holdfast.rpc.services.admin import access, cluster, quotas, topics
 from holdfast.rpc.services.admin.backup import BackupService
 from holdfast.rpc.services.admin.cluster_changes import ChangeableEngine, MembershipService
+from holdfast.rpc.services.admin.timers import TimerService
 from holdfast.rpc.services.consume.receive import ReceiveService
 from holdfast.rpc.services.consume.replay import ReplayService
 from holdfast.rpc.services.consume.subscribe import SubscribeService
@@ -133,6 +135,7 @@ class NodeServices:
             gate,
             emit=events,
             permissions=permissions,
+            level=level,
         )
         bounds = delivery or _bounds(settings)
         egress = Egress(bounds.max_outgoing_bytes, bounds.max_outgoing_bytes_per_peer, bounds.stalled_after)
@@ -164,6 +167,8 @@ class NodeServices:
             clock_jump_wait_s=maintenance.clock_jump_wait_ms / 1000,
             emit=logged,
         )
+        #: Appends delayed records and the ticks of schedules.
+        self.timers = Timers(store, bridge, clock, PublishGate(self.shedder, self.backlogs), events)
         #: For whoever runs on a real disk: started on its own.
         self.scrubbing = Scrubbing(store, bridge, clock, rate=maintenance.scrub_mib_per_s * MIB, emit=events)
         #: Status calls that wait for an election.
@@ -183,6 +188,9 @@ class NodeServices:
             groups.GroupsService(
                 store, bridge, cache, clock, limits.max_record_bytes, permissions, auditor, level
             ).handlers(timeout),
+            *TimerService(store, bridge, cache, encoder, level, auditor, permissions).handlers(
+                grpc.unary_unary_rpc_method_handler(self.transact.transact), timeout
+            ),
             group_retries.GroupRetriesService(store, bridge, clock, auditor).handlers(timeout),
             FindRecordService(
                 store, bridge, clock, self.leader, self.subscribe.coordinate, permissions

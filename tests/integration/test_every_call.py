@@ -22,7 +22,16 @@ from holdfast.rpc.access.rules import RULES
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.services.consume.receive_tokens import Token
-from holdfast.v1 import access_pb2, access_pb2_grpc, bus_pb2, cluster_pb2, groups_pb2, quotas_pb2, topics_pb2
+from holdfast.v1 import (
+    access_pb2,
+    access_pb2_grpc,
+    bus_pb2,
+    cluster_pb2,
+    groups_pb2,
+    quotas_pb2,
+    timers_pb2,
+    topics_pb2,
+)
 
 from .brokers import Client, error_of
 from .secure import AUTHORITY, BILLING, client, single, three
@@ -72,6 +81,8 @@ QUOTA = quotas_pb2.Quota(identity="x", requests_per_second=1)
 GRANT = access_pb2.Grant(identity="x", action=access_pb2.ACTION_CONSUME, pattern="x")
 MADE = tokens.parse(tokens.make())
 assert MADE is not None
+DELAY = bus_pb2.TransactRequest(transaction_id=b"fedcba9876543210", delays=[{"topic": "out", "delay_us": 1}])
+SCHEDULE = timers_pb2.Schedule(name="s", topic="out", cron="0 0 1 1 *")
 ADMINISTER = ("manage *",)
 
 CALLS: dict[str, Call] = {
@@ -129,6 +140,12 @@ CALLS: dict[str, Call] = {
     "Quotas/SetQuota": Call(quotas_pb2.SetQuotaRequest(quota=QUOTA), ADMINISTER),
     "Quotas/RemoveQuota": Call(quotas_pb2.RemoveQuotaRequest(identity="x"), ADMINISTER),
     "Quotas/ListQuotas": Call(quotas_pb2.ListQuotasRequest(), ADMINISTER),
+    "Delays/Transact": Call(DELAY, ("publish out",)),
+    "Delays/ListDelayed": Call(timers_pb2.ListDelayedRequest(topic="out"), ("consume out",)),
+    "Schedules/SetSchedule": Call(timers_pb2.SetScheduleRequest(schedule=SCHEDULE), ("manage out",)),
+    "Schedules/GetSchedule": Call(timers_pb2.GetScheduleRequest(name="s"), ("publish out",)),
+    "Schedules/ListSchedules": Call(timers_pb2.ListSchedulesRequest(), free="everybody"),
+    "Schedules/DeleteSchedule": Call(timers_pb2.DeleteScheduleRequest(name="s"), ("manage out",)),
     "Health/Check": Call(health_pb2.HealthCheckRequest(), free="everybody"),
     "Health/List": Call(health_pb2.HealthListRequest(), free="everybody"),
     "Health/Watch": Call(health_pb2.HealthCheckRequest(), free="everybody"),
@@ -205,6 +222,8 @@ def to_grants(words: Iterable[str], identity: str = "billing") -> list[access_pb
 async def prepare(admin: Client) -> None:
     for name in ("in", "out", "dead", "spare", "orders.eu"):
         await admin.create_topic(name)
+    schedule = timers_pb2.SetScheduleRequest(schedule=SCHEDULE).SerializeToString()
+    await admin.channel.unary_unary("/holdfast.v1.Schedules/SetSchedule")(schedule, timeout=10)
     groups = [("g", DEFINITION), ("h", bus_pb2.GroupDefinition(topics=["in"]))]
     for name, definition in groups:
         path = "/holdfast.v1.Groups/PutGroup"
@@ -253,7 +272,7 @@ async def test_each_missing_grant_is_named(where: str, tmp_path: Path) -> None:
                 }
                 if refused is None or refused[0] != "PERMISSION_DENIED":
                     wrong.append(f"{name}: {refused} without {missing}")
-                elif refused[1] != expected and name not in ("Topics/GetTopic",):
+                elif refused[1] != expected and name not in ("Topics/GetTopic", "Schedules/GetSchedule"):
                     wrong.append(f"{name}: {json.dumps(refused[1])} without {missing}")
                 if others:
                     await admin.access.Disallow(access_pb2.DisallowRequest(grants=others), timeout=10)

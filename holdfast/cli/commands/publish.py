@@ -95,6 +95,16 @@ def publish(
         int,
         typer.Option("--title-lines", min=0, metavar="N", help="CSV: lines above the one of column names."),
     ] = 0,
+    delay: Annotated[
+        str | None, typer.Option("--delay", metavar="DURATION", help="Deliver after this long, such as 3d.")
+    ] = None,
+    at: Annotated[
+        str | None, typer.Option("--at", metavar="TIME", help="Deliver at this time (2027-07-04T12:00:00Z).")
+    ] = None,
+    name: Annotated[
+        str | None,
+        typer.Option("--name", metavar="NAME", help="Of a delayed record, to replace or cancel it."),
+    ] = None,
     priority: PriorityOption = None,
     skip: Skip = 0,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
@@ -107,24 +117,35 @@ def publish(
     none after it.
     """
     from holdfast.cli.csv_input import Layout, parse_separator
+    from holdfast.cli.delaying import When, delay_all
     from holdfast.cli.events import Fields
     from holdfast.cli.inputs import Reading
     from holdfast.cli.publishing import Wishes, publish_all
-    from holdfast.cli.session import with_connection
+    from holdfast.cli.session import with_client, with_connection
     from holdfast.cli.sources import open_source
 
     try:
         layout = Layout(None if separator is None else parse_separator(separator), title_lines)
     except ValueError as error:
         raise typer.BadParameter(f"{error}.", param_hint="'--separator'") from None
-    wishes = Wishes(timeout, skip, tuple([_header(text) for text in headers or ()]), partition, priority)
+    wishes = Wishes(timeout, skip, tuple([parse_header(text) for text in headers or ()]), partition, priority)
     fields = Fields(key, timestamp, idempotency_key, _time_format(written))
+    when = None if (delay, at, name) == (None, None, None) else When.parse(delay, at, name)
+    if when and (timestamp, idempotency_key, partition, priority) != (None, None, None, None):
+        raise typer.BadParameter(
+            "a delayed record takes no --timestamp, --idempotency-key, -p or --priority."
+        )
     with open_source(values or [], file, kind, fields, Reading(encoding, layout)) as source:
+        if when:
+            events = source.events
+            with_client(endpoints, lambda bus: delay_all(bus, topic, events, when, wishes, as_json=as_json))
+            return
         published = with_connection(endpoints, lambda found: publish_all(found, topic, source, wishes))
     published.show(as_json=as_json)
 
 
-def _header(text: str) -> tuple[str, bytes]:
+def parse_header(text: str) -> tuple[str, bytes]:
+    """Return the name and the value of a ``--header``."""
     from holdfast.headers import REDRIVE
 
     name, equals, value = text.partition("=")

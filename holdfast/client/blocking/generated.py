@@ -20,9 +20,12 @@ from holdfast.client.calls.quotas import Quota
 from holdfast.client.client import Client
 from holdfast.client.model.access import AccessCheck, Action, Grant, TokenInfo
 from holdfast.client.model.backlog import BacklogLimit
+from holdfast.client.model.encoding import Value
 from holdfast.client.model.group_diagnosis import GroupDiagnosis
 from holdfast.client.model.groups import FoundRecord, GroupDefinition, GroupInfo, RecordPlace, RetryingRecord
+from holdfast.client.model.inputs import HeadersInput
 from holdfast.client.model.positions import Place, TimeBasis
+from holdfast.client.model.timers import Delayed, Missed, ScheduleInfo
 from holdfast.client.model.types import Batch, ClusterInfo, PartitionDigest, TopicInfo
 from holdfast.conditions import Condition
 from holdfast.errors import HoldfastError
@@ -96,6 +99,10 @@ class BlockingCalls:
             HoldfastError: no broker could serve the copy.
         """
         return self._inner.run(self._client.backup(place, full=full, report=report))
+
+    def cancel_delayed(self, topic: str, name: str, *, timeout: float | None = None) -> bool:
+        """Cancel a delayed record. True: it will never be delivered. False: no record of this name waits."""
+        return self._inner.run(self._client.cancel_delayed(topic, name, timeout=timeout))
 
     def change_topic(
         self,
@@ -265,6 +272,15 @@ class BlockingCalls:
         """
         yield from self._inner.iterate(self._client.dead_letters(topic, chosen, limit=limit, brief=brief))
 
+    def delayed(self, topic: str, limit: int | None = None, *, timeout: float | None = None) -> list[Delayed]:
+        """List the records that wait for a topic, in the order of delivery.
+
+        Args:
+            limit: the maximum number of records; None: all.
+            timeout: for each page of up to 1,000 records.
+        """
+        return self._inner.run(self._client.delayed(topic, limit, timeout=timeout))
+
     def delete_group(self, name: str, *, timeout: float | None = None) -> None:
         """Delete a group with its definition and positions; records stay in their topics.
 
@@ -273,6 +289,14 @@ class BlockingCalls:
             FailedPreconditionError: it has members.
         """
         self._inner.run(self._client.delete_group(name, timeout=timeout))
+
+    def delete_schedule(self, name: str, *, timeout: float | None = None) -> None:
+        """Delete a schedule. No tick of it fires after this call has returned.
+
+        Raises:
+            UnknownScheduleError: there is none of this name.
+        """
+        self._inner.run(self._client.delete_schedule(name, timeout=timeout))
 
     def delete_topic(self, name: str, *, timeout: float | None = None) -> None:
         """Delete a topic, its records, and the offsets groups hold in it.
@@ -436,6 +460,36 @@ class BlockingCalls:
             UnknownGroupError: there is none of this name.
         """
         return self._inner.run(self._client.lag(group, linearizable=linearizable, timeout=timeout))
+
+    def publish_later(
+        self,
+        topic: str,
+        value: Value,
+        key: bytes | str | None = None,
+        *,
+        delay: float | timedelta | None = None,
+        at: datetime | None = None,
+        name: str | None = None,
+        headers: HeadersInput = None,
+        timeout: float | None = None,
+    ) -> Delayed:
+        """Store a record that the cluster appends to its topic once, and not before it is due.
+
+        Args:
+            delay: seconds or a timedelta, counted on the leader's clock. Give either this or ``at``.
+            at: an aware datetime. A time in the past means now.
+            name: replaces the record that waits under this name in the topic; None: a name is made up.
+
+        Raises:
+            InvalidArgumentError: an argument is not valid, or the record is due in more than ten years.
+            LimitExceededError: the cluster holds its maximum of delayed records.
+            HoldfastError: as ``Transaction.commit``.
+        """
+        return self._inner.run(
+            self._client.publish_later(
+                topic, value, key, delay=delay, at=at, name=name, headers=headers, timeout=timeout
+            )
+        )
 
     def put_group(self, name: str, definition: GroupDefinition, *, timeout: float | None = None) -> GroupInfo:
         """Make a group, or replace its definition at once, also under its members.
@@ -623,6 +677,18 @@ class BlockingCalls:
         """
         self._inner.run(self._client.rewind_clock(timeout=timeout))
 
+    def schedule(self, name: str, *, timeout: float | None = None) -> ScheduleInfo:
+        """Describe a schedule.
+
+        Raises:
+            UnknownScheduleError: there is none of this name.
+        """
+        return self._inner.run(self._client.schedule(name, timeout=timeout))
+
+    def schedules(self, *, timeout: float | None = None) -> list[ScheduleInfo]:
+        """List the schedules whose topics the caller has any grant on, by name."""
+        return self._inner.run(self._client.schedules(timeout=timeout))
+
     def seek_group(
         self,
         name: str,
@@ -677,6 +743,50 @@ class BlockingCalls:
                 bytes_per_second=bytes_per_second,
                 requests_per_second=requests_per_second,
                 streams=streams,
+                timeout=timeout,
+            )
+        )
+
+    def set_schedule(
+        self,
+        name: str,
+        topic: str,
+        value: Value,
+        key: bytes | str | None = None,
+        *,
+        headers: HeadersInput = None,
+        cron: str | None = None,
+        every: float | timedelta | None = None,
+        timezone: str = "UTC",
+        missed: Missed = "once",
+        timeout: float | None = None,
+    ) -> ScheduleInfo:
+        """Create or replace a schedule, which appends a record to a topic at each tick.
+
+        The next tick stays unless the timing changes, so a program can call this at every start.
+
+        Args:
+            cron: five fields, such as "30 2 * * *". Give either this or ``every``.
+            every: seconds or a timedelta; at least a second. The first tick is one interval from now.
+            timezone: the IANA time zone of ``cron``.
+            missed: which ticks fire after an outage. "once": the newest. "all": each, up to the newest 1,000.
+                "skip": the newest, if it is less than a minute late.
+
+        Raises:
+            InvalidArgumentError: an argument is not valid, or the schedule would never fire.
+            UnknownTopicError: the topic does not exist.
+        """
+        return self._inner.run(
+            self._client.set_schedule(
+                name,
+                topic,
+                value,
+                key,
+                headers=headers,
+                cron=cron,
+                every=every,
+                timezone=timezone,
+                missed=missed,
                 timeout=timeout,
             )
         )

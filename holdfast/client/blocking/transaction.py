@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from datetime import datetime
+from datetime import datetime, timedelta
 from types import TracebackType
 from typing import Any
 
@@ -48,6 +48,24 @@ class SyncTransaction:
         self._transaction.publish(
             topic, value, key, headers=headers, timestamp=timestamp, idempotency_key=idempotency_key
         )
+
+    def publish_later(
+        self,
+        topic: str,
+        value: Value,
+        key: bytes | str | None = None,
+        *,
+        delay: float | timedelta | None = None,
+        at: datetime | None = None,
+        name: str | None = None,
+        headers: HeadersInput = None,
+    ) -> None:
+        """Add a delayed record, as ``Transaction.publish_later`` does."""
+        self._transaction.publish_later(topic, value, key, delay=delay, at=at, name=name, headers=headers)
+
+    def cancel_delayed(self, topic: str, name: str) -> None:
+        """Cancel a delayed record, as ``Transaction.cancel_delayed`` does."""
+        self._transaction.cancel_delayed(topic, name)
 
     def consume(self, record: Record) -> None:
         """See ``Transaction.consume``."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
+from math import inf
 
 from holdfast.errors import InvalidArgumentError
 
@@ -34,6 +35,21 @@ def to_us(time: datetime | int, field: str = "timestamp") -> int:
     if not _MIN <= time <= _MAX:
         raise InvalidArgumentError(f"{field} does not fit 64 bits", metadata={"field": field})
     return time
+
+
+def duration_us(duration: float | timedelta, field: str) -> int:
+    """Convert seconds or a timedelta to microseconds. What does not fit 64 bits becomes the largest number.
+
+    Raises:
+        InvalidArgumentError: it is neither, or is not finite.
+    """
+    if isinstance(duration, timedelta):
+        return max(_MIN, min(duration // _MICROSECOND, _MAX))
+    if isinstance(duration, bool) or not isinstance(duration, int | float) or not -inf < duration < inf:
+        raise InvalidArgumentError(
+            f"{field} must be a number of seconds or a timedelta, not {duration!r}", metadata={"field": field}
+        )
+    return round(max(_MIN, min(duration * 1_000_000, _MAX)))
 
 
 def from_us(time_us: int) -> datetime:

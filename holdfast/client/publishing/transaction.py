@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from types import TracebackType
 from typing import Protocol, TypeGuard
 
 from holdfast.client.model.encoding import Value, to_value
 from holdfast.client.model.inputs import HeadersInput, to_headers, to_idempotency_key, to_key
-from holdfast.client.model.times import to_us
+from holdfast.client.model.timers import Delayed, delayed_of, to_record, to_text
+from holdfast.client.model.times import duration_us, to_us
 from holdfast.client.model.types import Ack, Record
 from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.connection import Connection, Tries
@@ -35,6 +36,10 @@ from holdfast.v1 import bus_pb2
 
 TRANSACT: Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse] = Method(
     "EventBus", "Transact", bus_pb2.TransactResponse
+)
+#: The same call under a name that older brokers do not know: they would ignore the delays in silence.
+TRANSACT_DELAYS: Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse] = Method(
+    "Delays", "Transact", bus_pb2.TransactResponse
 )
 
 #: What brokers take in one transaction, in bytes of keys, values and headers.
@@ -98,9 +103,13 @@ class TransactionResult:
 
     Attributes:
         acks: where the records stand, in the order of the calls of ``publish``.
+        delayed: the delayed records, in the order of the calls of ``publish_later``.
+        cancelled: for each call of ``cancel_delayed``, whether a record of that name was waiting.
     """
 
     acks: tuple[Ack, ...]
+    delayed: tuple[Delayed, ...] = ()
+    cancelled: tuple[bool, ...] = ()
 
 
 class Transaction:
@@ -171,13 +180,7 @@ class Transaction:
         pairs = to_headers(headers, self._spans.begin(topic, len(self._order))) or ()
         time_us = self._wall_us() if timestamp is None else to_us(timestamp)
         mark = b"" if idempotency_key is None else to_idempotency_key(idempotency_key)
-        size = len(record_key) + len(content) + sum([len(name) + len(held) for name, held in pairs])
-        if self._bytes + size > MAX_BYTES:
-            raise TransactionTooLargeError(
-                f"the transaction would hold {self._bytes + size} bytes; at most {MAX_BYTES} are taken: "
-                "make it several",
-                metadata={"size": str(self._bytes + size), "limit": str(MAX_BYTES)},
-            )
+        self._reserve(len(record_key) + len(content) + sum([len(name) + len(held) for name, held in pairs]))
         records = self._topics.get(topic)
         if records is None:
             records = self._topics[topic] = bus_pb2.TopicRecords(topic=topic)
@@ -188,8 +191,52 @@ class Transaction:
         if mark or records.idempotency_keys:
             records.idempotency_keys.extend([b""] * (number - len(records.idempotency_keys)))
             records.idempotency_keys.append(mark)
-        self._bytes += size
         self._order.append((topic, number))
+
+    def publish_later(
+        self,
+        topic: str,
+        value: Value,
+        key: bytes | str | None = None,
+        *,
+        delay: float | timedelta | None = None,
+        at: datetime | None = None,
+        name: str | None = None,
+        headers: HeadersInput = None,
+    ) -> None:
+        """Add a delayed record. The arguments are those of ``Client.publish_later``.
+
+        Raises:
+            HoldfastError: as ``publish``.
+        """
+        self._check_open()
+        if (delay is None) == (at is None):
+            raise InvalidArgumentError("give either delay or at", metadata={"field": "delay"})
+        change = bus_pb2.DelayChange(
+            topic=to_text(topic, "topic"), name="" if name is None else to_text(name, "name")
+        )
+        if delay is not None:
+            change.delay_us = duration_us(delay, "delay")
+        elif isinstance(at, datetime):
+            change.at_us = to_us(at, "at")
+        else:
+            # Seconds since 1970 would pass for microseconds, and the record would be delivered at once.
+            raise InvalidArgumentError(
+                f"at must be a datetime with a time zone, not {type(at).__name__}", metadata={"field": "at"}
+            )
+        traced = self._spans.begin(topic, -1 - len(self._request.delays))
+        change.record.CopyFrom(to_record(value, key, headers, traced))
+        self._reserve(change.record.ByteSize())
+        self._request.delays.append(change)
+
+    def cancel_delayed(self, topic: str, name: str) -> None:
+        """Cancel the record that waits under a name. If there is none, the transaction still commits.
+
+        Raises:
+            HoldfastError: as ``publish``.
+        """
+        self._check_open()
+        self._request.delays.add(topic=to_text(topic, "topic"), name=to_text(name, "name"), cancel=True)
 
     def consume(self, record: Record) -> None:
         """Settle a consumed record with the transaction; no ``ack`` is needed. Twice is once.
@@ -232,7 +279,7 @@ class Transaction:
         """
         self._check_open()
         self._over = True
-        if not self._order and not self._consumed:
+        if not self._order and not self._consumed and not self._request.delays:
             self._result = TransactionResult(())
             return self._result
         leases = self._leases()
@@ -254,7 +301,16 @@ class Transaction:
                     source.release(record)
         for consumer, records in self._consumed.values():
             consumer.consumed(records.values())
-        self._result = TransactionResult(self._acks(response))
+        delays = list(zip(self._request.delays, response.delays, strict=True))
+        self._result = TransactionResult(
+            self._acks(response),
+            tuple(
+                delayed_of(change.topic, outcome.name, outcome.due_at_us, change.record)
+                for change, outcome in delays
+                if not change.cancel
+            ),
+            tuple(outcome.was_waiting for change, outcome in delays if change.cancel),
+        )
         self._spans.committed(self._result.acks)
         return self._result
 
@@ -292,6 +348,7 @@ class Transaction:
         deadline = loop.time() + self._timeout
         backoff = self._connection.backoff()
         tries = Tries()
+        method = TRANSACT_DELAYS if self._request.delays else TRANSACT
         unknown_since: float | None = None
         while True:
             self._check_history()
@@ -299,7 +356,7 @@ class Transaction:
             try:
                 self._name_consumed(again=tries.uncertain)
                 left = min(deadline - loop.time(), _ROUND_SECONDS)
-                return await self._connection.call(TRANSACT, self._request, max(left, 0.001), tries)
+                return await self._connection.call(method, self._request, max(left, 0.001), tries)
             except _REFUSED as error:
                 now = loop.time()
                 if isinstance(error, NotDeliveredError) and sessions:
@@ -402,6 +459,15 @@ class Transaction:
             place = known[number] if number < len(known) else bus_pb2.RecordPosition(offset=-1)
             acks.append(Ack(topic, place.partition, place.offset, place.duplicate))
         return tuple(acks)
+
+    def _reserve(self, size: int) -> None:
+        if self._bytes + size > MAX_BYTES:
+            raise TransactionTooLargeError(
+                f"the transaction would hold {self._bytes + size} bytes; at most {MAX_BYTES} are taken: "
+                "make it several",
+                metadata={"size": str(self._bytes + size), "limit": str(MAX_BYTES)},
+            )
+        self._bytes += size
 
     def _check_open(self) -> None:
         if self._over:

@@ -147,7 +147,10 @@ class TransactionSpans:
         self._begun: dict[int, Span] = {}
 
     def begin(self, topic: str, number: int) -> Headers | None:
-        """Begin the span of the record with this number if it is traced; gives the record's headers."""
+        """Begin the span of the record with this number if it is traced; gives the record's headers.
+
+        Delayed records have negative numbers, because they get no place when the transaction commits.
+        """
         headers = self._spans.begin(topic)
         span, self._spans.started = self._spans.started, None
         if span is not None:
@@ -157,7 +160,8 @@ class TransactionSpans:
     def committed(self, acks: Sequence[Ack]) -> None:
         """End them with the places of all records."""
         for number, span in self._begun.items():
-            span.set_attributes(_place(acks[number]))
+            if number >= 0:
+                span.set_attributes(_place(acks[number]))
             span.end()
         self._begun.clear()
 

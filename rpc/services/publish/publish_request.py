@@ -24,7 +24,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.publish.keyed_publish import MAX_RECORDS, KeyedPublish, check_keys
 from holdfast.rpc.services.publish.publish_wire import OPEN_BYTES, OpenItem, open_publish
 from holdfast.rpc.settings import Limits
-from holdfast.v1 import bus_pb2, log_pb2
+from holdfast.v1 import bus_pb2, log_pb2, records_pb2
 
 _KEY = attrgetter("key")
 _VALUE = attrgetter("value")
@@ -111,7 +111,7 @@ class PublishEncoder:
             max_header_bytes=limits.max_header_bytes,
         )
         self._max_request_bytes = limits.max_request_bytes
-        self._clock = clock
+        self.clock = clock
         self._turn = itertools.count()
 
     def prepare(self, parsed: Parsed, topic: TopicFacts, *, streamed: bool = False) -> Prepared:
@@ -177,6 +177,21 @@ class PublishEncoder:
         if any(keys):
             _check_keyed(request, topic, len(keys), streamed=False)
         return found
+
+    def for_later(self, record: records_pb2.Record, topic: TopicFacts, max_bytes: int) -> records_pb2.Record:
+        """Check the record of a timer as a publish would, and return its key, value and headers.
+
+        Raises:
+            InvalidArgumentError, RecordTooLargeError: it has an event time, or exceeds a limit.
+        """
+        if record.timestamp_us:
+            raise invalid("record.timestamp_us", "the due time becomes the event time; leave it out")
+        headers = [(header.name, header.value) for header in record.headers]
+        largest = min(topic.max_record_bytes or self._limits.max_record_bytes, max_bytes)
+        batch = encode_batch([record.value], [record.key], None, [headers])
+        check_batch(batch, self._limits, max_record_bytes=largest)
+        kept = [records_pb2.Header(name=name, value=value) for name, value in headers]
+        return records_pb2.Record(key=record.key, value=record.value, headers=kept)
 
     def _prepare_keyed_records(
         self, request: bus_pb2.PublishRequest, topic: TopicFacts, *, streamed: bool
@@ -253,7 +268,7 @@ class PublishEncoder:
         append.producer_id = request.producer_id
         append.producer_epoch = request.producer_epoch
         max_record = topic.max_record_bytes or None
-        now = self._clock.wall_us()
+        now = self.clock.wall_us()
         blobs = []
         for partition, positions in groups.items():
             chosen = records if len(groups) == 1 else [records[i] for i in positions]

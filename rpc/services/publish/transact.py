@@ -14,6 +14,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.group_definition import Ordering
 from holdfast.cluster.ports import EventSink
@@ -36,11 +38,13 @@ from holdfast.rpc.forwarding.leader_call import LeaderCall
 from holdfast.rpc.forwarding.leader_channel import RemoteStatusError
 from holdfast.rpc.node.bridge import EngineBridge, unwrap
 from holdfast.rpc.node.events import TransactHandled
+from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.node.handlers import Context, parse
 from holdfast.rpc.node.status import abort, invalid
 from holdfast.rpc.node.topic_cache import TopicCache
 from holdfast.rpc.overload.admission import Admission
 from holdfast.rpc.overload.publish_gate import PublishGate
+from holdfast.rpc.services.publish.delay_request import name_outcomes
 from holdfast.rpc.services.publish.publish_request import PublishEncoder
 from holdfast.rpc.services.publish.publish_traces import traced_by_headers
 from holdfast.rpc.services.publish.transact_request import Transaction, check_request, too_large
@@ -113,6 +117,7 @@ class TransactService:
         gate: holds up transactions that only publish; the one of publishes.
         state: bounds of the state.
         emit: where events go; None: nowhere.
+        level: of the cluster; None: it is the latest.
 
     Attributes:
         sessions: where consumption by session is looked up; None: this node has none.
@@ -131,7 +136,9 @@ class TransactService:
         state: StateLimits | None = None,
         emit: EventSink | None = None,
         permissions: Permissions = EVERYTHING,
+        level: FeatureLevel | None = None,
     ) -> None:
+        self._level = level
         self._permissions = permissions
         self.sessions: Sessions | None = None
         self._store = store
@@ -182,7 +189,10 @@ class TransactService:
                 _check_consumed(item)
             if self._permissions.required:
                 await self._permissions.demand(_needs(request))
-            if not self._leader.leads and any(item.session for item in request.consume):
+            if request.delays and self._level is not None:
+                await self._level.require(log_pb2.TransactOp(delays=[log_pb2.DelayItem()]))
+            # A delay begins on the leader's clock, because that clock decides when it ends.
+            if not self._leader.leads and (request.delays or any(item.session for item in request.consume)):
                 return await self._leader.unary(PATH, raw, context, timeout)
             return (await self._measured(request, timeout)).SerializeToString()
         finally:
@@ -205,6 +215,7 @@ class TransactService:
 
     async def _run(self, request: bus_pb2.TransactRequest, deadline: float) -> bus_pb2.TransactResponse:
         names = [item.topic for item in request.appends]
+        names += [item.topic for item in request.delays]
         names += [place.topic for item in request.consume for place in item.places]
         rows: dict[str, TopicRow] = {}
         claims: list[Claim] = []
@@ -259,6 +270,11 @@ class TransactService:
             OverloadedError: after half of its time, so that its caller still hears that nothing was done.
         """
         parts = [(rows[item.topic], item.ByteSize()) for item in request.appends]
+        # A backlog limit applies to delayed records when they are due, and not now.
+        delayed = Counter[str]()
+        for change in request.delays:
+            delayed[change.topic] += change.ByteSize()
+        parts += [(replace(rows[name], backlog=b""), size) for name, size in delayed.items()]
         priority = _priority(rows.values())
         await self._gate.enter(parts, priority, _until(deadline) / 2, refuse=False)
         room.callback(self._gate.leave, sum(size for _, size in parts), priority)
@@ -322,11 +338,13 @@ class TransactService:
             if known is None:
                 return None
             result = log_pb2.TransactResult.FromString(known)
-            if all(item.topic in rows for item in request.appends):
+            if all(name in rows for name in _written_topics(request)):
                 with suppress(HoldfastError):
                     return _recall(reader, Transaction(request, rows, (), self._encoder, self._state), result)
         # Which of the records is where cannot be worked out any more.
-        return bus_pb2.TransactResponse(appends=result.appends, repeated_call=True)
+        response = bus_pb2.TransactResponse(appends=result.appends, repeated_call=True, delays=result.delays)
+        name_outcomes(response, request)
+        return response
 
     async def _find(self, name: str, deadline: float) -> TopicRow:
         return await self._topics.find(name, _until(deadline))
@@ -397,9 +415,13 @@ def _settle_places(
     return settle
 
 
+def _written_topics(request: bus_pb2.TransactRequest) -> list[str]:
+    return [item.topic for item in request.appends] + sorted({item.topic for item in request.delays})
+
+
 def _needs(request: bus_pb2.TransactRequest) -> list[Need]:
     """What the caller has to be allowed; of records consumed by session, it has joined their group."""
-    needs = [Need("publish", "topic", item.topic) for item in request.appends]
+    needs = [Need("publish", "topic", name) for name in _written_topics(request)]
     for item in request.consume:
         needs.append(Need("consume", "group", item.group))
         needs += (Need("consume", "topic", place.topic) for place in item.places)

@@ -10,6 +10,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.errors import HoldfastError, InternalError, TransactionTooLargeError
 from holdfast.rpc.node.status import invalid
+from holdfast.rpc.services.publish.delay_request import encode_delays, name_outcomes
 from holdfast.rpc.services.publish.keyed_publish import KeyedPublish
 from holdfast.rpc.services.publish.publish_request import PublishEncoder, TopicFacts
 from holdfast.storage.marks import DIGEST_BYTES, NO_DIGEST, Mark
@@ -32,8 +33,10 @@ def check_request(request: bus_pb2.TransactRequest, limits: StateLimits) -> None
         raise invalid(
             "transaction_id", f"{DIGEST_BYTES} random bytes are needed, not {len(request.transaction_id)}"
         )
-    if not request.appends and not request.consume:
+    if not request.appends and not request.consume and not request.delays:
         raise invalid("appends", "the transaction holds nothing: neither records nor consumed ones")
+    if len(request.delays) > limits.max_delay_changes:
+        raise too_large("delayed or cancelled records", len(request.delays), limits.max_delay_changes)
     names = [item.topic for item in request.appends]
     if len(set(names)) != len(names):
         raise invalid("appends", "a topic is named twice; put its records into one")
@@ -76,6 +79,9 @@ class Transaction:
         limits: StateLimits,
     ) -> None:
         self._id = request.transaction_id
+        self._request = request
+        self._delays, self._delayed_records = encode_delays(request, topics, encoder)
+        self._outcomes: Sequence[bus_pb2.DelayOutcome] = ()
         self._consume = consume
         self._unleased = any(item.places for item in request.consume)
         self._topics = [topics[item.topic] for item in request.appends]
@@ -108,7 +114,7 @@ class Transaction:
     @property
     def left(self) -> bool:
         """There is something to propose."""
-        return bool(self._consume) or bool(self._waiting())
+        return bool(self._consume or self._delays) or bool(self._waiting())
 
     @property
     def repeats(self) -> int:
@@ -128,7 +134,8 @@ class Transaction:
             append, blobs = keyed.append()
             transact.appends.append(append)
             batches += blobs
-        return encode_op(op, batches)
+        transact.delays.extend(self._delays)
+        return encode_op(op, batches + self._delayed_records)
 
     def repeated(self, marked: Sequence[log_pb2.MarkedRecord]) -> None:
         """The operation was refused, because these of its records are stored."""
@@ -146,11 +153,12 @@ class Transaction:
         """The operation is in the log."""
         for keyed, done in zip(self._waiting(), result.appends, strict=True):
             keyed.stored(done.acks)
-        self._consume = ()
+        self._consume, self._delays, self._outcomes = (), [], result.delays
 
     def answer(self) -> bus_pb2.TransactResponse:
         """What the caller is told, once nothing is left."""
-        response = bus_pb2.TransactResponse()
+        response = bus_pb2.TransactResponse(delays=self._outcomes)
+        name_outcomes(response, self._request)
         for topic, keyed, placed in zip(self._topics, self._keyed, self._placed, strict=True):
             done = keyed.response()
             added = response.appends.add(topic=topic.name, acks=done.acks)
@@ -165,7 +173,8 @@ class Transaction:
         is not known any more, the places of that topic's records are left open.
         """
         done = {item.topic: item for item in result.appends}
-        response = bus_pb2.TransactResponse(repeated_call=True)
+        response = bus_pb2.TransactResponse(repeated_call=True, delays=result.delays)
+        name_outcomes(response, self._request)
         for topic, keyed, placed in zip(self._topics, self._keyed, self._placed, strict=True):
             acks = done[topic.name].acks if topic.name in done else ()
             added = response.appends.add(topic=topic.name, acks=acks)

@@ -1,0 +1,80 @@
+"""``holdfast delayed``: lists and cancels the records that wait for their due time."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from holdfast.cli.options import DEFAULT_ENDPOINTS, FLAG, Endpoints, Json, Timeout
+from holdfast.cli.output import note, print_json, print_table, readable, say
+
+app = typer.Typer(no_args_is_help=True, help="List and cancel records that were published with a delay.")
+
+Topic = Annotated[str, typer.Argument(metavar="TOPIC")]
+_TIMEOUT = 10.0
+#: Characters of a value that a table shows.
+_SHOWN = 60
+
+
+@app.command("list")
+def list_delayed(
+    topic: Topic,
+    limit: Annotated[
+        int, typer.Option("--limit", "-n", min=0, metavar="N", help="Show the next N records; 0: all.")
+    ] = 1000,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = _TIMEOUT,
+    as_json: Json = False,
+) -> None:
+    """List the records that wait for a topic, in the order of delivery."""
+    from holdfast.cli.delaying import delayed_json, shown_time
+    from holdfast.cli.session import with_client
+
+    found = with_client(
+        endpoints, lambda bus: bus.delayed(topic, limit + 1 if limit else None, timeout=timeout)
+    )
+    shown = found[: limit or None]
+    if as_json:
+        print_json({"delayed": [delayed_json(each) for each in shown], "more": len(found) > len(shown)})
+    elif shown:
+        print_table(
+            ["DUE", "NAME", "KEY", "VALUE"],
+            [
+                [
+                    shown_time(each.due_at),
+                    each.name,
+                    readable(each.key or b"-"),
+                    readable(each.value[:_SHOWN]) + "…" * (len(each.value) > _SHOWN),
+                ]
+                for each in shown
+            ],
+        )
+    else:
+        note(f"no delayed records wait for {topic}")
+    if len(found) > len(shown):
+        note("more records wait; --limit 0 lists all")
+
+
+@app.command("cancel")
+def cancel(
+    topic: Topic,
+    name: Annotated[str, typer.Argument(metavar="NAME")],
+    yes: Annotated[bool, typer.Option("--yes", "-y", metavar=FLAG, help="Do not ask.")] = False,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = _TIMEOUT,
+    as_json: Json = False,
+) -> None:
+    """Cancel a delayed record. The exit code is 1 if no record of this name waits."""
+    from holdfast.cli.confirming import confirm
+    from holdfast.cli.session import with_client
+
+    confirm(yes, "this discards the record", f"Cancel {name} of {topic}?", "nothing was cancelled")
+    cancelled = with_client(endpoints, lambda bus: bus.cancel_delayed(topic, name, timeout=timeout))
+    if as_json:
+        print_json({"topic": topic, "name": name, "cancelled": cancelled})
+    elif cancelled:
+        say(f"cancelled {name} of {topic}")
+    if not cancelled:
+        note(f"holdfast: no record named {name} waits for {topic}; it may have been delivered already")
+        raise typer.Exit(1)

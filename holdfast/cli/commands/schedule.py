@@ -1,0 +1,169 @@
+"""``holdfast schedule``: publishes a record at each tick of a cron expression or an interval."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from holdfast.cli.arguments import ValuesCommand
+from holdfast.cli.commands.publish import parse_header
+from holdfast.cli.options import DEFAULT_ENDPOINTS, FLAG, Endpoints, Json, Timeout
+from holdfast.cli.output import human_duration, note, print_json, print_table, readable, say
+
+if TYPE_CHECKING:
+    from holdfast import ScheduleInfo
+
+app = typer.Typer(no_args_is_help=True, help="Publish a record at regular times.")
+
+Name = Annotated[str, typer.Argument(metavar="NAME")]
+_TIMEOUT = 10.0
+
+
+class Missed(StrEnum):
+    """Lists the rules for missed ticks."""
+
+    ONCE = "once"
+    ALL = "all"
+    SKIP = "skip"
+
+
+@app.command("set", cls=ValuesCommand)
+def set_schedule(
+    name: Name,
+    topic: Annotated[str, typer.Argument(metavar="TOPIC")],
+    value: Annotated[str, typer.Argument(metavar="VALUE")],
+    cron: Annotated[
+        str | None, typer.Option("--cron", metavar="EXPRESSION", help="Five fields, such as '30 2 * * *'.")
+    ] = None,
+    every: Annotated[
+        str | None, typer.Option("--every", metavar="DURATION", help="An interval instead, such as 1m.")
+    ] = None,
+    timezone: Annotated[
+        str, typer.Option("--timezone", metavar="ZONE", help="Of --cron, such as Europe/Berlin.")
+    ] = "UTC",
+    missed: Annotated[
+        Missed,
+        typer.Option(
+            "--missed",
+            case_sensitive=False,
+            help="After an outage fire the newest tick, all of them, or none that is a minute late.",
+        ),
+    ] = Missed.ONCE,
+    key: Annotated[str | None, typer.Option("--key", "-k", metavar="KEY", help="Of every record.")] = None,
+    headers: Annotated[
+        list[str] | None,
+        typer.Option("--header", "-H", metavar="NAME=VALUE", help="Of every record; may be repeated."),
+    ] = None,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = _TIMEOUT,
+    as_json: Json = False,
+) -> None:
+    """Create or replace a schedule: holdfast schedule set nightly jobs report --cron '30 2 * * *'."""
+    from holdfast.cli.delaying import parse_duration, shown_time
+    from holdfast.cli.session import with_client
+
+    if (cron is None) == (every is None):
+        raise typer.BadParameter("a schedule needs either --cron or --every.")
+    options: dict[str, Any] = {
+        "key": None if key is None else key.encode("utf-8", "surrogateescape"),
+        "headers": [parse_header(text) for text in headers or ()],
+        "cron": cron,
+        "every": None if every is None else parse_duration(every, "--every"),
+        "timezone": timezone,
+        "missed": missed.value,
+    }
+    content = value.encode("utf-8", "surrogateescape")
+    info = with_client(
+        endpoints, lambda bus: bus.set_schedule(name, topic, content, timeout=timeout, **options)
+    )
+    if as_json:
+        print_json(_json(info))
+    else:
+        say(f"schedule {name} publishes to {topic}; its next tick is at {shown_time(info.next_at)}")
+
+
+@app.command("list")
+def list_schedules(
+    endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
+) -> None:
+    """List the schedules."""
+    from holdfast.cli.session import with_client
+
+    found = with_client(endpoints, lambda bus: bus.schedules(timeout=timeout))
+    if as_json:
+        print_json({"schedules": [_json(info) for info in found]})
+    elif found:
+        rows = [_facts(info) for info in found]
+        print_table([column.upper() for column in rows[0]], [list(row.values()) for row in rows])
+    else:
+        note("no schedules; set one: holdfast schedule set NAME TOPIC VALUE --every 1m")
+
+
+@app.command("describe")
+def describe(
+    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
+) -> None:
+    """Show a schedule with its record."""
+    from holdfast.cli.session import with_client
+
+    info = with_client(endpoints, lambda bus: bus.schedule(name, timeout=timeout))
+    if as_json:
+        print_json(_json(info))
+        return
+    lines = list(_facts(info).items())
+    if info.value is None:
+        lines.append(("record", f"hidden: it takes consume on {info.topic}"))
+    else:
+        lines += [("key", readable(info.key or b"-")), ("value", readable(info.value))]
+        lines += [("header", f"{header}={readable(content)}") for header, content in info.headers]
+    for label, text in lines:
+        say(f"{label + ':':<12}{text}")
+
+
+@app.command("delete")
+def delete(
+    name: Name,
+    yes: Annotated[bool, typer.Option("--yes", "-y", metavar=FLAG, help="Do not ask.")] = False,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = _TIMEOUT,
+    as_json: Json = False,
+) -> None:
+    """Delete a schedule. The records that it has published stay."""
+    from holdfast.cli.confirming import confirm
+    from holdfast.cli.session import with_client
+
+    confirm(yes, "this deletes the schedule", f"Delete schedule {name}?", "nothing was deleted")
+    with_client(endpoints, lambda bus: bus.delete_schedule(name, timeout=timeout))
+    if as_json:
+        print_json({"deleted": name})
+    else:
+        say(f"deleted schedule {name}")
+
+
+def _facts(info: ScheduleInfo) -> dict[str, str]:
+    from holdfast.cli.delaying import shown_time
+
+    interval = human_duration(round((info.every or 0) * 1000))
+    return {
+        "name": info.name,
+        "topic": info.topic,
+        "when": f"{info.cron} ({info.timezone})" if info.cron else f"every {interval}",
+        "missed": info.missed,
+        "next": shown_time(info.next_at),
+        "last": shown_time(info.last_at) if info.last_at else "-",
+        "defined by": info.defined_by,
+    }
+
+
+def _json(info: ScheduleInfo) -> dict[str, Any]:
+    from holdfast.cli.delaying import payload_json, shown_time
+
+    fields = ("name", "topic", "cron", "every", "timezone", "missed", "defined_by")
+    return {
+        **{field: getattr(info, field) for field in fields},
+        "next_at": shown_time(info.next_at),
+        "last_at": shown_time(info.last_at) if info.last_at else None,
+        **payload_json(info.key, info.value, info.headers),
+    }

@@ -1,0 +1,190 @@
+"""Provides the client's calls for delayed records and schedules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import datetime, timedelta
+
+from holdfast.client.calls.base import Calls
+from holdfast.client.model.encoding import Value
+from holdfast.client.model.inputs import U32, HeadersInput, check_count
+from holdfast.client.model.timers import (
+    MISSED,
+    Delayed,
+    Missed,
+    ScheduleInfo,
+    delayed_of,
+    schedule_of,
+    to_record,
+    to_text,
+)
+from holdfast.client.model.times import duration_us
+from holdfast.client.publishing.transaction import Transaction
+from holdfast.client.transport.connection import Tries
+from holdfast.client.transport.endpoint import Method
+from holdfast.errors import InvalidArgumentError, UnknownScheduleError
+from holdfast.v1 import timers_pb2
+
+_LIST_DELAYED: Method[timers_pb2.ListDelayedRequest, timers_pb2.ListDelayedResponse] = Method(
+    "Delays", "ListDelayed", timers_pb2.ListDelayedResponse
+)
+_SET: Method[timers_pb2.SetScheduleRequest, timers_pb2.ScheduleInfo] = Method(
+    "Schedules", "SetSchedule", timers_pb2.ScheduleInfo
+)
+_GET: Method[timers_pb2.GetScheduleRequest, timers_pb2.ScheduleInfo] = Method(
+    "Schedules", "GetSchedule", timers_pb2.ScheduleInfo
+)
+_LIST: Method[timers_pb2.ListSchedulesRequest, timers_pb2.ListSchedulesResponse] = Method(
+    "Schedules", "ListSchedules", timers_pb2.ListSchedulesResponse
+)
+_DELETE: Method[timers_pb2.DeleteScheduleRequest, timers_pb2.DeleteScheduleResponse] = Method(
+    "Schedules", "DeleteSchedule", timers_pb2.DeleteScheduleResponse
+)
+
+
+class TimerCalls(Calls):
+    """Publishes records at a later time, once or on a schedule.
+
+    Below feature level 4 every call raises ``FailedPreconditionError``.
+    """
+
+    #: ``Client`` provides this method.
+    transaction: Callable[..., Transaction]
+
+    async def publish_later(
+        self,
+        topic: str,
+        value: Value,
+        key: bytes | str | None = None,
+        *,
+        delay: float | timedelta | None = None,
+        at: datetime | None = None,
+        name: str | None = None,
+        headers: HeadersInput = None,
+        timeout: float | None = None,
+    ) -> Delayed:
+        """Store a record that the cluster appends to its topic once, and not before it is due.
+
+        Args:
+            delay: seconds or a timedelta, counted on the leader's clock. Give either this or ``at``.
+            at: an aware datetime. A time in the past means now.
+            name: replaces the record that waits under this name in the topic; None: a name is made up.
+
+        Raises:
+            InvalidArgumentError: an argument is not valid, or the record is due in more than ten years.
+            LimitExceededError: the cluster holds its maximum of delayed records.
+            HoldfastError: as ``Transaction.commit``.
+        """
+        async with self.transaction(timeout=timeout) as transaction:
+            transaction.publish_later(topic, value, key, delay=delay, at=at, name=name, headers=headers)
+        return transaction.result.delayed[0]
+
+    async def cancel_delayed(self, topic: str, name: str, *, timeout: float | None = None) -> bool:
+        """Cancel a delayed record. True: it will never be delivered. False: no record of this name waits."""
+        async with self.transaction(timeout=timeout) as transaction:
+            transaction.cancel_delayed(topic, name)
+        return transaction.result.cancelled[0]
+
+    async def delayed(
+        self, topic: str, limit: int | None = None, *, timeout: float | None = None
+    ) -> list[Delayed]:
+        """List the records that wait for a topic, in the order of delivery.
+
+        Args:
+            limit: the maximum number of records; None: all.
+            timeout: for each page of up to 1,000 records.
+        """
+        if limit is not None:
+            check_count(limit, "limit", U32)
+        request = timers_pb2.ListDelayedRequest(topic=to_text(topic, "topic"))
+        found: list[Delayed] = []
+        while True:
+            request.limit = 0 if limit is None else limit - len(found)
+            page = await self._connected.call(_LIST_DELAYED, request, timeout)
+            found += [delayed_of(topic, each.name, each.due_at_us, each.record) for each in page.records]
+            if not page.next_page or len(found) == limit:
+                return found
+            request.page = page.next_page
+
+    async def set_schedule(
+        self,
+        name: str,
+        topic: str,
+        value: Value,
+        key: bytes | str | None = None,
+        *,
+        headers: HeadersInput = None,
+        cron: str | None = None,
+        every: float | timedelta | None = None,
+        timezone: str = "UTC",
+        missed: Missed = "once",
+        timeout: float | None = None,
+    ) -> ScheduleInfo:
+        """Create or replace a schedule, which appends a record to a topic at each tick.
+
+        The next tick stays unless the timing changes, so a program can call this at every start.
+
+        Args:
+            cron: five fields, such as "30 2 * * *". Give either this or ``every``.
+            every: seconds or a timedelta; at least a second. The first tick is one interval from now.
+            timezone: the IANA time zone of ``cron``.
+            missed: which ticks fire after an outage. "once": the newest. "all": each, up to the newest 1,000.
+                "skip": the newest, if it is less than a minute late.
+
+        Raises:
+            InvalidArgumentError: an argument is not valid, or the schedule would never fire.
+            UnknownTopicError: the topic does not exist.
+        """
+        if (cron is None) == (every is None):
+            raise InvalidArgumentError("give either cron or every", metadata={"field": "cron"})
+        rule = MISSED.get(to_text(missed, "missed").lower())
+        if rule is None:
+            raise InvalidArgumentError(
+                f"missed must be 'once', 'all' or 'skip', not {missed!r}", metadata={"field": "missed"}
+            )
+        schedule = timers_pb2.Schedule(
+            name=to_text(name, "name"),
+            topic=to_text(topic, "topic"),
+            record=to_record(value, key, headers),
+            cron="" if cron is None else to_text(cron, "cron"),
+            # The wire takes 0 for an absent interval, and the broker must refuse it as too short.
+            every_us=0 if every is None else duration_us(every, "every") or 1,
+            timezone=to_text(getattr(timezone, "key", timezone), "timezone"),
+            missed=rule,
+        )
+        request = timers_pb2.SetScheduleRequest(schedule=schedule)
+        return schedule_of(await self._connected.call(_SET, request, timeout))
+
+    async def schedule(self, name: str, *, timeout: float | None = None) -> ScheduleInfo:
+        """Describe a schedule.
+
+        Raises:
+            UnknownScheduleError: there is none of this name.
+        """
+        request = timers_pb2.GetScheduleRequest(name=to_text(name, "name"))
+        return schedule_of(await self._connected.call(_GET, request, timeout))
+
+    async def schedules(self, *, timeout: float | None = None) -> list[ScheduleInfo]:
+        """List the schedules whose topics the caller has any grant on, by name."""
+        request = timers_pb2.ListSchedulesRequest()
+        found: list[ScheduleInfo] = []
+        while True:
+            page = await self._connected.call(_LIST, request, timeout)
+            found += map(schedule_of, page.schedules)
+            if not page.next_page:
+                return found
+            request.page = page.next_page
+
+    async def delete_schedule(self, name: str, *, timeout: float | None = None) -> None:
+        """Delete a schedule. No tick of it fires after this call has returned.
+
+        Raises:
+            UnknownScheduleError: there is none of this name.
+        """
+        tries = Tries()
+        request = timers_pb2.DeleteScheduleRequest(name=to_text(name, "name"))
+        try:
+            await self._connected.call(_DELETE, request, timeout, tries)
+        except UnknownScheduleError:
+            if not tries.uncertain:  # Otherwise an earlier attempt has deleted it.
+                raise

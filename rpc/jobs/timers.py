@@ -1,0 +1,155 @@
+"""Appends delayed records and the ticks of schedules when they are due."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+
+from holdfast.cluster.ports import Clock, EventSink
+from holdfast.cluster.results import Role
+from holdfast.cluster.state.delays import TIMERS_CHANGED
+from holdfast.cluster.timers.events import DelayedDropped, TicksSkipped
+from holdfast.cluster.timers.planner import Step, TimerPlanner
+from holdfast.cluster.timers.timetable import SECOND_US
+from holdfast.errors import FencedError, HoldfastError, OverloadedError, StorageFullError
+from holdfast.pace import Pace
+from holdfast.priorities import priority_of
+from holdfast.rpc.jobs.retention_clock import SteadyClock
+from holdfast.rpc.node.bridge import EngineBridge, unwrap
+from holdfast.rpc.overload.publish_gate import PublishGate
+from holdfast.storage.port import Store
+
+logger = logging.getLogger(__name__)
+
+_TIMEOUT_S = 10.0
+#: The longest pause, after which a change of the wall clock is noticed.
+_LOOK_S = 1.0
+#: The minimum pause between two runs, in which timers gather for one log entry.
+_REST_S = 0.005
+#: The pause lasts at least this many times as long as planning took, so that the event loop stays free.
+_REST_FACTOR = 4
+#: The pause of a topic whose step failed.
+_RETRY_MS = 250
+#: A large jump of the wall clock counts only when it has lasted this long. Waking from sleep is such a jump.
+_JUMP_WAIT_S = 60.0
+
+
+class Timers:
+    """Drives the ``TimerPlanner`` on the leader. A topic that cannot take records waits alone.
+
+    Args:
+        gate: applies backlog limits and load shedding. It has no quotas, because these count callers only.
+    """
+
+    def __init__(
+        self, store: Store, bridge: EngineBridge, clock: Clock, gate: PublishGate, emit: EventSink | None
+    ) -> None:
+        self._store, self._bridge, self._clock, self._gate, self._emit = store, bridge, clock, gate, emit
+        self._planner = TimerPlanner()
+        self._steady = SteadyClock(_JUMP_WAIT_S)
+        self._watch = bridge.watch()
+        self._planning_s = 0.0
+        self._paces = {kind: Pace(6) for kind in ("late", "skipped", "dropped")}
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Start the job's task."""
+        self._bridge.listen(lambda _: self._watch.wake())
+        self._task = asyncio.create_task(self._run(), name="holdfast-timers")
+
+    async def close(self) -> None:
+        """Stop the task; what it has proposed goes on."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
+
+    async def _run(self) -> None:
+        # The watch fails with this error when the broker stops.
+        with suppress(HoldfastError), self._watch:
+            while True:
+                self._now_us()  # A follower reads the clock too, so that it knows of a jump when it leads.
+                if self._bridge.progress.role is not Role.LEADER:
+                    self._watch.discard([TIMERS_CHANGED])
+                    await self._watch.wait(_LOOK_S)
+                    continue
+                self._watch.add([TIMERS_CHANGED])
+                seconds = await self._run_once()
+                rest = max(_REST_S, _REST_FACTOR * self._planning_s)
+                await asyncio.sleep(rest)
+                if seconds > rest:
+                    await self._watch.wait(min(seconds - rest, _LOOK_S))
+
+    async def _run_once(self) -> float:
+        """Fire what is due, and return the seconds until the next timer."""
+        try:
+            term = self._bridge.progress.term
+            steps = await self._bridge.read_repaired(self._plan, _TIMEOUT_S, needed=True)
+            await asyncio.gather(*(self._fire(step, term) for step in steps))
+            with self._store.read() as reader:
+                return (self._planner.due(reader) - self._now_us()) / SECOND_US
+        except HoldfastError as error:
+            self._warn("late", "delayed records and ticks cannot be read: %s", error)
+        except Exception:
+            logger.exception("firing timers failed, and is retried; please report this traceback")
+        return _LOOK_S
+
+    def _now_us(self) -> int:
+        clock = self._clock
+        return self._steady.read(clock.wall_us(), clock.monotonic())
+
+    def _plan(self) -> list[Step]:
+        began = self._clock.monotonic()
+        with self._store.read() as reader:
+            steps = self._planner.plan(reader, self._now_us())
+        self._planning_s = self._clock.monotonic() - began
+        return steps
+
+    async def _fire(self, step: Step, term: int) -> None:
+        try:
+            pause_ms = await self._commit(step, term)
+        except FencedError:
+            return  # A timer has changed since the plan, and the next plan reads it anew.
+        except HoldfastError as error:
+            pause_ms = min(error.retry_after_ms, _RETRY_MS) or _RETRY_MS
+            if isinstance(error, OverloadedError | StorageFullError) or not error.retriable:
+                step.problem = error.message
+        else:
+            self._report(step)
+        if step.problem:
+            pause_ms = max(pause_ms, _RETRY_MS)
+            name = step.topic.name if step.topic else step.topic_id
+            self._warn("late", "delayed records or ticks of topic %s are late: %s", name, step.problem)
+        if pause_ms:
+            self._planner.hold(step.topic_id, self._now_us() + pause_ms * 1000)
+
+    async def _commit(self, step: Step, term: int) -> int:
+        """Commit a step, wait until the store shows it, and return the pause that its topic asks for."""
+        bridge, pause_ms = self._bridge, 0
+        if step.topic is None or not step.records:
+            done = await bridge.propose(self._planner.encode(step), _TIMEOUT_S, term)
+        else:
+            priority = priority_of(step.topic.priority)
+            pause_ms = await self._gate.enter([(step.topic, step.size)], priority, _TIMEOUT_S, refuse=True)
+            try:
+                self._gate.add_backlog(step.topic, len(step.records))
+                done = await bridge.propose(self._planner.encode(step), _TIMEOUT_S, term)
+            finally:
+                self._gate.leave(step.size, priority)
+        await bridge.wait_applied(done.index, _TIMEOUT_S)
+        unwrap(done)
+        return pause_ms
+
+    def _report(self, step: Step) -> None:
+        for event in step.events:
+            if isinstance(event, TicksSkipped):
+                self._warn("skipped", "schedule %s has skipped ticks that it missed", event.schedule)
+            elif isinstance(event, DelayedDropped):
+                text = "dropped %d delayed records, because their topic (id %d) was deleted"
+                self._warn("dropped", text, event.records, event.topic_id)
+            if self._emit is not None:
+                self._emit(event)
+
+    def _warn(self, kind: str, text: str, *arguments: object) -> None:
+        if self._paces[kind].allows(self._clock.monotonic()):
+            logger.warning(text, *arguments)

@@ -1,0 +1,189 @@
+"""Lists delayed records, and manages schedules. Records are delayed and cancelled by ``TransactService``."""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import dataclass
+
+import grpc
+
+from holdfast.cluster.state.names import check_name
+from holdfast.cluster.state.schedules import find_schedule, read_schedule
+from holdfast.cluster.timers import timetable
+from holdfast.headers import SCHEDULE
+from holdfast.rpc.access.audit import AuditEvent, Auditor
+from holdfast.rpc.access.policy import Need, Permissions
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.caller import CALLER
+from holdfast.rpc.node.feature_level import FeatureLevel
+from holdfast.rpc.node.handlers import unary
+from holdfast.rpc.node.status import invalid
+from holdfast.rpc.node.topic_cache import TopicCache
+from holdfast.rpc.services.publish.delay_request import refuse_audit_topic
+from holdfast.rpc.services.publish.publish_request import PublishEncoder
+from holdfast.storage import definitions, delayed
+from holdfast.storage.definitions import Kind
+from holdfast.storage.port import Store
+from holdfast.v1 import log_pb2, records_pb2, timers_pb2
+
+DELAYS = timers_pb2.DESCRIPTOR.services_by_name["Delays"].full_name
+SCHEDULES = timers_pb2.DESCRIPTOR.services_by_name["Schedules"].full_name
+
+#: The maximum size of a schedule's record. Each tick rewrites the row that holds it.
+MAX_SCHEDULED_BYTES = 64 << 10
+_PAGE_ROWS = 1_000
+_PAGE_BYTES = 1 << 20
+#: The due time and the number of the last record of a page.
+_PAGE = struct.Struct(">QQ")
+
+
+def _set_event(request: timers_pb2.SetScheduleRequest) -> AuditEvent:
+    details = timers_pb2.Schedule()
+    details.CopyFrom(request.schedule)
+    details.ClearField("record")  # Readers of the audit topic need not be allowed to read the payload.
+    return AuditEvent("set schedule", f"schedule:{details.name}", details)
+
+
+@dataclass(slots=True)
+class TimerService:
+    """Serves the gRPC services ``Delays`` and ``Schedules``. Any node takes any call."""
+
+    store: Store
+    bridge: EngineBridge
+    topics: TopicCache
+    encoder: PublishEncoder
+    level: FeatureLevel
+    auditor: Auditor
+    permissions: Permissions
+
+    def handlers(
+        self, transact: grpc.RpcMethodHandler[bytes, bytes], timeout: float
+    ) -> tuple[grpc.GenericRpcHandler[bytes, bytes], ...]:
+        """Return what a server registers; ``transact`` serves ``Delays.Transact``."""
+        delays = {
+            "Transact": transact,
+            "ListDelayed": unary(timers_pb2.ListDelayedRequest, self.list_delayed, timeout),
+        }
+        schedules = {
+            "SetSchedule": unary(timers_pb2.SetScheduleRequest, self.set_schedule, timeout),
+            "GetSchedule": unary(timers_pb2.GetScheduleRequest, self.get_schedule, timeout),
+            "ListSchedules": unary(timers_pb2.ListSchedulesRequest, self.list_schedules, timeout),
+            "DeleteSchedule": unary(timers_pb2.DeleteScheduleRequest, self.delete_schedule, timeout),
+        }
+        return (
+            grpc.method_handlers_generic_handler(DELAYS, delays),
+            grpc.method_handlers_generic_handler(SCHEDULES, schedules),
+        )
+
+    async def list_delayed(
+        self, request: timers_pb2.ListDelayedRequest, timeout: float
+    ) -> timers_pb2.ListDelayedResponse:
+        """List a page of the records that wait for a topic, in the order of delivery."""
+        if len(request.page) not in (0, _PAGE.size):
+            raise invalid("page", "it is not the next_page of a response")
+        await self.level.require(log_pb2.Op(fire=log_pb2.FireOp()))
+        await self.bridge.barrier(timeout)
+        topic = await self.topics.find(request.topic, timeout)
+        after = _PAGE.unpack(request.page) if request.page else (0, 0)
+        limit, size = min(request.limit or _PAGE_ROWS, _PAGE_ROWS), 0
+        response = timers_pb2.ListDelayedResponse()
+        with self.store.read() as reader:
+            for row in delayed.scan(reader, topic.id, after):
+                if len(response.records) >= limit or size >= _PAGE_BYTES:
+                    response.next_page = _PAGE.pack(*after)
+                    break
+                record = records_pb2.Record.FromString(row.record)
+                response.records.add(name=row.name, due_at_us=row.due_us, record=record)
+                after, size = (row.due_us, row.number), size + len(row.record)
+        return response
+
+    async def set_schedule(
+        self, request: timers_pb2.SetScheduleRequest, timeout: float
+    ) -> timers_pb2.ScheduleInfo:
+        """Create or replace a schedule. Replacing one also takes ``manage`` on its present topic."""
+        asked = request.schedule
+        refuse_audit_topic(asked.topic)
+        name = check_name(asked.name, what="schedule", field="name")
+        # Field by field, because this level must not store what a later release adds.
+        schedule = timers_pb2.Schedule(
+            name=name,
+            topic=asked.topic,
+            cron=asked.cron,
+            timezone=asked.timezone,
+            every_us=asked.every_us,
+            missed=asked.missed,
+        )
+        timetable.normalise(schedule)
+        await self._catch_up(timeout)
+        topic = await self.topics.find(asked.topic, timeout)
+        headers = [header for header in asked.record.headers if header.name != SCHEDULE]
+        del asked.record.headers[:]
+        asked.record.headers.extend([*headers, records_pb2.Header(name=SCHEDULE, value=name.encode())])
+        schedule.record.CopyFrom(self.encoder.for_later(asked.record, topic, MAX_SCHEDULED_BYTES))
+        del schedule.record.headers[-1]  # It counted for the limits; the leader adds it to each tick.
+        op = log_pb2.SetScheduleOp(schedule=schedule, topic_id=topic.id, defined_by=CALLER.get().identity)
+        op.next_us = timetable.next_tick(schedule, self.encoder.clock.wall_us())
+        with self.store.read() as reader:
+            old = read_schedule(reader, name)
+        if old is not None:
+            await self.permissions.demand([Need("manage", "topic", old.schedule.topic)])
+            op.old_topic_id = old.topic_id
+        await self.auditor.submit(_set_event(request), log_pb2.Op(set_schedule=op), timeout)
+        return self._info(self._find(name))
+
+    async def get_schedule(
+        self, request: timers_pb2.GetScheduleRequest, timeout: float
+    ) -> timers_pb2.ScheduleInfo:
+        """Describe a schedule to a caller that has any grant on its topic."""
+        await self._catch_up(timeout)
+        row = self._find(request.name)
+        await self.permissions.demand([Need(None, "topic", row.schedule.topic)])
+        return self._info(row)
+
+    async def list_schedules(
+        self, request: timers_pb2.ListSchedulesRequest, timeout: float
+    ) -> timers_pb2.ListSchedulesResponse:
+        """List a page of the schedules whose topics the caller has any grant on."""
+        after = request.page and check_name(request.page, what="schedule", field="page")
+        await self._catch_up(timeout)
+        response, size = timers_pb2.ListSchedulesResponse(), 0
+        with self.store.read() as reader:
+            for _, stored in definitions.scan(reader, Kind.SCHEDULE, after):
+                row = log_pb2.ScheduleRow.FromString(stored)
+                if not self.permissions.may(Need(None, "topic", row.schedule.topic)):
+                    continue
+                if len(response.schedules) >= _PAGE_ROWS or size >= _PAGE_BYTES:
+                    response.next_page = response.schedules[-1].schedule.name
+                    break
+                response.schedules.append(self._info(row))
+                size += len(stored)
+        return response
+
+    async def delete_schedule(
+        self, request: timers_pb2.DeleteScheduleRequest, timeout: float
+    ) -> timers_pb2.DeleteScheduleResponse:
+        """Delete a schedule, which takes ``manage`` on its topic."""
+        await self._catch_up(timeout)
+        row = self._find(request.name)
+        await self.permissions.demand([Need("manage", "topic", row.schedule.topic)])
+        op = log_pb2.DeleteScheduleOp(name=request.name, topic_id=row.topic_id)
+        event = AuditEvent("delete schedule", f"schedule:{request.name}")
+        await self.auditor.submit(event, log_pb2.Op(delete_schedule=op), timeout)
+        return timers_pb2.DeleteScheduleResponse()
+
+    async def _catch_up(self, timeout: float) -> None:
+        await self.level.require(log_pb2.Op(set_schedule=log_pb2.SetScheduleOp()))
+        await self.bridge.barrier(timeout)
+        await self.permissions.catch_up()
+
+    def _find(self, name: str) -> log_pb2.ScheduleRow:
+        with self.store.read() as reader:
+            return find_schedule(reader, name)
+
+    def _info(self, row: log_pb2.ScheduleRow) -> timers_pb2.ScheduleInfo:
+        info = timers_pb2.ScheduleInfo(
+            schedule=row.schedule, defined_by=row.defined_by, next_at_us=row.next_us, last_at_us=row.last_us
+        )
+        if not self.permissions.may(Need("consume", "topic", row.schedule.topic)):
+            info.schedule.ClearField("record")
+        return info

@@ -1,0 +1,126 @@
+"""Delayed records and schedules as programs use them: in virtual time, and on a real broker."""
+
+import asyncio
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+import holdfast
+from holdfast.errors import (
+    FailedPreconditionError,
+    InvalidArgumentError,
+    PermissionDeniedError,
+    RecordTooLargeError,
+    UnknownScheduleError,
+    UnknownTopicError,
+)
+from holdfast.testing import TestBus
+
+from .brokers import single
+
+DAY = 86_400
+
+
+@pytest.mark.slow
+async def test_a_handler_acknowledges_and_is_reminded_in_three_days():
+    async with TestBus() as bus:
+
+        @bus.subscriber("carts", group="shop", semantics="exactly_once")
+        async def remind(record: holdfast.Record, tx: holdfast.Transaction):
+            tx.publish_later("mail", record.value, delay=timedelta(days=3), name="cart-17")
+
+        await bus.publish("carts", b"first")
+        await bus.publish("carts", b"first")
+        await bus.advance(3 * DAY - 1)
+        bus.restart_broker()
+        assert bus.records("mail") == []
+        await bus.advance(2)
+        assert [record.value for record in bus.records("mail")] == [b"first"]
+
+
+async def test_records_are_listed_replaced_and_cancelled_by_name():
+    bus = holdfast.connect("127.0.0.1:1")
+    async with TestBus(bus) as test:
+        await bus.create_topic("mail")
+        # rabbitmq/rabbitmq-delayed-message-exchange#71 delivered a delay of more than 49 days at once.
+        late = await bus.publish_later("mail", b"late", "ada", delay=180 * DAY, headers={"a": "b"})
+        await bus.publish_later("mail", b"old", delay=5, name="x")
+        new = await bus.publish_later("mail", b"new", delay=60, name="x")
+        await bus.publish_later("mail", b"never", delay=5, name="y")
+        assert [await bus.cancel_delayed("mail", "y") for _ in range(2)] == [True, False]
+        assert await bus.delayed("mail") == [new, late]
+        assert await bus.delayed("mail", limit=1) == [new]
+        await bus.publish_later("mail", b"past", at=datetime(2001, 1, 1, tzinfo=UTC))
+        await test.advance(179 * DAY)
+        assert [record.value for record in test.records("mail")] == [b"past", b"new"]
+        await test.advance(2 * DAY)
+        last = test.records("mail")[-1]
+        assert (last.key, last.value, list(last.headers)) == (b"ada", b"late", [("a", b"b")])
+        assert last.timestamp == late.due_at
+
+
+async def test_bad_input_is_refused():
+    bus = holdfast.connect("127.0.0.1:1")
+    async with TestBus(bus):
+        await bus.create_topic("t")
+        for options, field in (
+            ({}, "delay"),
+            ({"delay": float("nan")}, "delay"),
+            ({"delay": 36_500 * DAY}, "delay"),
+            ({"at": datetime(2030, 1, 1)}, "at"),
+            ({"at": 1_900_000_000}, "at"),
+            ({"delay": 1, "name": "x" * 257}, "name"),
+        ):
+            with pytest.raises(InvalidArgumentError) as raised:
+                await bus.publish_later("t", b"", **options)
+            assert raised.value.metadata["field"] == field
+        with pytest.raises(RecordTooLargeError):
+            await bus.set_schedule("s", "t", bytes(65 << 10), every=1)
+        with pytest.raises(UnknownTopicError):
+            await bus.publish_later("none", b"", delay=1)
+        with pytest.raises(PermissionDeniedError):
+            await bus.set_schedule("s", "holdfast.audit", b"", every=1)
+
+
+async def test_a_schedule_ticks_until_it_is_deleted():
+    bus = holdfast.connect("127.0.0.1:1")
+    async with TestBus(bus, start=datetime(2026, 10, 24, tzinfo=UTC)) as test:
+        await bus.create_topic("jobs")
+        info = await bus.set_schedule("noon", "jobs", b"v", cron="0 12 * * *", timezone="Europe/Berlin")
+        assert await bus.schedules() == [info]
+        await test.advance(2 * DAY)
+        assert [record.timestamp.hour for record in test.records("jobs")] == [10, 11]
+        assert list(test.records("jobs")[0].headers) == [("holdfast-schedule", b"noon")]
+        assert (await bus.schedule("noon")).last_at == test.records("jobs")[-1].timestamp
+        with pytest.raises(FailedPreconditionError):
+            await bus.delete_topic("jobs")
+        await bus.delete_schedule("noon")
+        await test.advance(2 * DAY)
+        assert len(test.records("jobs")) == 2
+        with pytest.raises(UnknownScheduleError):
+            await bus.schedule("noon")
+
+
+@pytest.mark.slow
+async def test_timers_outlast_a_restart_of_a_real_broker(tmp_path):
+    async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
+        await bus.create_topic("mail", partitions=1)
+        await bus.create_topic("jobs", partitions=1)
+        await bus.set_schedule("s", "jobs", b"", every=1, missed="all")
+        async with bus.transaction() as tx:
+            for number in range(1_100):
+                tx.publish_later("mail", str(number), delay=2)
+        assert await bus.delayed("mail") == list(tx.result.delayed)
+    async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
+        await bus.publish_later("mail", "1100", delay=2)
+        found = []
+        async with asyncio.timeout(20):
+            async for record in bus.replay("mail", follow=True):
+                assert record.append_time_us >= record.timestamp_us
+                found.append(int(record.value))
+                if found[-1] == 1_100:
+                    break
+        assert found == list(range(1_101))
+        ticks = [record.timestamp_us async for record in bus.replay("jobs")]
+        assert len(ticks) >= 2
+        assert ticks == list(range(ticks[0], ticks[-1] + 1, 1_000_000))
