@@ -47,7 +47,6 @@ def test_true(text):
         ("json.a == 1", subject(b""), "the value is not JSON"),
         ("json == 'a'", subject(b'"\xff"'), "the value is not JSON"),
         ("json.a == 1", subject(b"[" * 100_000), "the value is not JSON"),
-        ("json == json", subject(b'{"a":' * 600 + b"1" + b"}" * 600), "the value is nested too deeply"),
         ("json.a.b == 1", subject(b'{"a": {}}'), "json.a.b is missing"),
         ("json" + ".a" * 1000, subject(), "json.a is missing"),
         ("json['\x1b'] == 1", subject(), r"json['\x1b'] is missing"),
@@ -128,6 +127,16 @@ PIECES = "key json headers . a [ ] ( ) 0 1.5 - ! == < in && || ' '' \\ , has siz
 def test_no_text_and_no_record_raises_another_error(text, data):
     with suppress(InvalidArgumentError, EvaluationError):
         assert Condition(text).test(subject(data, data, [("a", data)])) in (True, False)
+
+
+def test_no_depth_of_a_value_raises_a_recursion_error():
+    causes = set()
+    for depth in (2**power for power in range(18)):
+        try:
+            Condition("json == json").test(subject(b'{"a":' * depth + b"1" + b"}" * depth))
+        except EvaluationError as error:
+            causes.add(str(error))
+    assert causes == {"the value is nested too deeply", "the value is not JSON"}
 
 
 def test_only_named_variables_are_reported():

@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from cel_expr_python import cel
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -64,6 +65,7 @@ CONDITIONS = st.recursive(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=400, deadline=None)
 @given(
     st.lists(CONDITIONS | TESTS, min_size=3, max_size=3),
