@@ -6,11 +6,11 @@ READY := $(VENV)/.ready
 # Parallel test processes; the tests are written for two cores.
 JOBS ?= 2
 PYTEST_ARGS ?=
-# What `make test` runs once more on secure brokers: publishing, groups, replays, transactions, a lost leader.
+# What `make test-slow` runs once more on secure brokers: publishing, groups, replays, transactions, a lost leader.
 SECURE_SAMPLE := $(addprefix tests/integration/test_,broker.py groups.py replay.py sdk.py transact.py)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo sim sim-sabotages drill drills test test-secure check format generate proto bench bench-check bench-delivery bench-growth bench-idle-groups bench-limits bench-security bench-smoke bench-scrapes bench-telemetry compose-test soak clean
+.PHONY: help demo sim sim-sabotages drill drills test test-slow test-secure check format generate proto bench bench-check bench-delivery bench-growth bench-idle-groups bench-limits bench-security bench-smoke bench-scrapes bench-telemetry compose-test soak clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -31,8 +31,11 @@ demo: $(VENV)/.flights ## three brokers, a real event stream, a killed leader, n
 # Tests start many processes. Without cached bytecode, each of them compiles all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-test: check ## all checks, then all tests; some of them again on secure brokers
-	$(BIN)/python -m pytest -n $(JOBS) $(PYTEST_ARGS)
+test: check ## all checks, then the quick tests, with real brokers, a failover, an upgrade and some seeds
+	$(BIN)/python -m pytest -n $(JOBS) -m "not slow" $(PYTEST_ARGS)
+
+test-slow: $(READY) ## all other tests, and some tests again on secure brokers
+	$(BIN)/python -m pytest -n $(JOBS) -m slow $(PYTEST_ARGS)
 	$(if $(PYTEST_ARGS),,$(BIN)/python -m pytest --secure -n $(JOBS) $(SECURE_SAMPLE))
 
 test-secure: $(READY) ## the tests of real brokers, with certificates and permissions for all

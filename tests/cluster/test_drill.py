@@ -17,6 +17,7 @@ from holdfast.chaos.drills.target import LocalTarget
 pytestmark = pytest.mark.timeout(180)
 
 
+@pytest.mark.slow
 def test_leader_kill(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["leader-kill", "--report-dir", str(tmp_path)]) == 0
     (line,) = capsys.readouterr().out.splitlines()
@@ -25,6 +26,7 @@ def test_leader_kill(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None
     assert line in report.read_text()
 
 
+@pytest.mark.slow
 async def test_a_history_that_lacks_a_record_is_not_passed(tmp_path: Path) -> None:
     drill = LeaderKill()
     outcome = await perform(drill, LocalTarget(tmp_path, drill.size), tmp_path, lambda _: None)

@@ -110,6 +110,7 @@ def gone(scratch: Path) -> bool:
     return True
 
 
+@pytest.mark.slow
 def test_an_interrupted_drill_cleans_up(tmp_path: Path) -> None:
     with drill(DISKS, tmp_path) as process:
         assert len(mounts(tmp_path)) == MOUNTS
@@ -133,6 +134,7 @@ def test_work_in_the_background_of_a_script_ends_when_told_to() -> None:
         assert process.communicate(timeout=_SECONDS)[0] == b"left\nunwound\n"
 
 
+@pytest.mark.slow
 def test_a_killed_drill_takes_brokers_and_disks_along(tmp_path: Path) -> None:
     with drill(DISKS, tmp_path) as process:
         process.kill()

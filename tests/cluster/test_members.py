@@ -19,6 +19,7 @@ _LINE = (
 )
 
 
+@pytest.mark.slow
 def test_members_of_every_kind_keep_what_is_promised(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

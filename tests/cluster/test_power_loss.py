@@ -78,6 +78,7 @@ def _store(code: str, data: Path) -> subprocess.Popen[str]:
     return subprocess.Popen([sys.executable, "-c", code, str(data)], stdout=subprocess.PIPE, text=True)
 
 
+@pytest.mark.slow
 def test_what_was_committed_survives_every_cut(disk: Disk) -> None:
     chance = random.Random(os.urandom(8))
     committed = -1
@@ -104,6 +105,7 @@ def test_what_was_committed_survives_every_cut(disk: Disk) -> None:
     assert dropped > 0, "no cut ever met a write that was under way"
 
 
+@pytest.mark.slow
 def test_a_power_cut_during_the_first_start_leaves_a_directory_that_starts(disk: Disk) -> None:
     chance = random.Random(os.urandom(8))
     for attempt in range(10):

@@ -141,6 +141,7 @@ async def check_replicas(cluster: LocalCluster, published: dict[str, int]) -> No
     assert len({cluster.digest(node, index) for node in cluster.brokers}) == 1
 
 
+@pytest.mark.slow
 def test_a_released_process_runs_released_code(released_tree: Path) -> None:
     program = "import holdfast, holdfast.rpc.broker as b; print(holdfast.__file__, b.__file__, sep='\\n')"
     done = subprocess.run(
@@ -190,7 +191,9 @@ def wait_level(cluster: LocalCluster, level: int) -> None:
 
 
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("level", range(FIRST, LATEST))
+@pytest.mark.parametrize(
+    "level", [*(pytest.param(old, marks=pytest.mark.slow) for old in range(FIRST, LATEST - 1)), LATEST - 1]
+)
 async def test_brokers_are_upgraded_one_by_one_and_back(
     tmp_path: Path, released_tree: Path, draw: random.Random, level: int
 ) -> None:
@@ -213,6 +216,7 @@ async def test_brokers_are_upgraded_one_by_one_and_back(
         await check_replicas(cluster, published)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_an_old_broker_that_comes_back_too_late_does_no_harm(
     tmp_path: Path, released_tree: Path

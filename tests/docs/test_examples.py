@@ -26,6 +26,7 @@ def test_every_example_is_run() -> None:
     assert {path.name for path in EXAMPLES.glob("*.py")} == EXPECTED.keys() | SERVED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(EXPECTED))
 def test_example(name: str, environment: dict[str, str], tmp_path: Path) -> None:
     done = subprocess.run(

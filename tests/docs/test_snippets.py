@@ -43,6 +43,7 @@ def snippets(document: Path) -> list[Snippet]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("document", [d for d in DOCUMENTS if snippets(d)], ids=lambda d: d.name)
 def test_snippets_run(document: Path, tmp_path: Path, broker: str, environment: dict[str, str]) -> None:
     for snippet in snippets(document):

@@ -115,6 +115,7 @@ def _pattern(expected: str) -> re.Pattern[str]:
     return re.compile(r"\s*\n\s*".join(lines) + r"\s*")
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", PAGES)
 def test_a_page_can_be_followed(name: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:

@@ -25,6 +25,7 @@ def test_five_nodes(seed: int) -> None:
     Storm(seed, 5).blow()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cure", ["keep_matching_entries", "commit_within_confirmed", "confirm_reads"])
 def test_a_planted_bug_is_found(cure: str) -> None:
     """A checker is trusted only after it has caught one."""

@@ -48,6 +48,7 @@ def test_go_and_java_need_no_options_of_their_own(
         )
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_buf_has_nothing_to_say() -> None:
     if shutil.which("npm") is None:

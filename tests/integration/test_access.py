@@ -167,6 +167,7 @@ async def until_open(calls: dict[str, Any], brokers: list[Broker]) -> None:
         await asyncio.sleep(0.02)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["revoked", "expired", "disallowed"])
 async def test_open_calls_end_on_every_broker(cluster: list[Broker], end: str) -> None:
     admin = Admin(cluster[0])
@@ -193,6 +194,7 @@ async def test_open_calls_end_on_every_broker(cluster: list[Broker], end: str) -
         await each.close()
 
 
+@pytest.mark.slow
 async def test_members_lose_a_group_that_comes_to_read_more(tmp_path: Path) -> None:
     async with single(tmp_path, auth=AUTH) as broker:
         admin, billing = Admin(broker), client(broker, Port.CERTIFICATE, BILLING)

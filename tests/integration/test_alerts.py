@@ -134,6 +134,7 @@ def some(metric: str, wanted: float, label: str = "") -> Callable[[Moment], bool
     )
 
 
+@pytest.mark.slow
 async def test_a_killed_broker(watched: Watched, tmp_path: Path) -> None:
     await watched.stays(10)
     watched.cluster.brokers["n1"].kill()
@@ -141,6 +142,7 @@ async def test_a_killed_broker(watched: Watched, tmp_path: Path) -> None:
     watched.expect("HoldfastBrokerDown", tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_lost_majority(watched: Watched, tmp_path: Path) -> None:
     await watched.stays(10, some("holdfast_leader", 1))
     for node in ("n1", "n2"):
@@ -149,6 +151,7 @@ async def test_a_lost_majority(watched: Watched, tmp_path: Path) -> None:
     watched.expect("HoldfastNoLeader", tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_full_quota(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints, delivery_timeout=5) as bus:
         await bus.create_topic("heap")
@@ -165,6 +168,7 @@ async def test_a_full_quota(watched: Watched, tmp_path: Path) -> None:
     watched.expect("HoldfastStorageFull", tmp_path)
 
 
+@pytest.mark.slow
 async def test_the_first_dead_letter(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         for topic in ("orders", "orders.dead"):
@@ -183,6 +187,7 @@ async def test_the_first_dead_letter(watched: Watched, tmp_path: Path) -> None:
     watched.expect("HoldfastDeadLetters", tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_frozen_consumer(watched: Watched, tmp_path: Path) -> None:
     """Its work stands still at once; after a while it is no member any more."""
     async with holdfast.connect(watched.cluster.endpoints) as bus:

@@ -246,6 +246,7 @@ async def test_a_log_that_does_not_reach_back_gives_a_point_of_its_own(tmp_path:
         restore(backup, tmp_path / "none", index=gap)
 
 
+@pytest.mark.slow
 async def test_backups_taken_under_load_are_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Retention and deletions take entries away while they are copied, and others come in."""
     monkeypatch.setattr("holdfast.rpc.services.admin.backup._LOG_BYTES", 20_000)

@@ -44,6 +44,7 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         server.stop()
 
 
+@pytest.mark.slow
 async def test_a_backup_in_an_object_store_comes_back(tmp_path: Path, bucket: str) -> None:
     place = f"{bucket}/bus/daily"
     async with Broker(make(listen="127.0.0.1:0", data_dir=tmp_path / "live")) as broker:

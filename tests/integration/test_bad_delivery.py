@@ -89,6 +89,7 @@ async def rest(bus: holdfast.Client, group: str, count: int) -> list[tuple[int, 
     return sorted((record.offset, record.attempt) for record in taken)
 
 
+@pytest.mark.slow
 async def test_acks_under_leases_that_are_another_s_or_over(tmp_path: Path) -> None:
     async with asyncio.timeout(2 * PATIENCE), single(tmp_path) as node, client(node) as bus:
         await fill(bus)

@@ -91,6 +91,7 @@ async def test_losing_the_leader_loses_nothing(tmp_path: Path) -> None:
         await client.check()
 
 
+@pytest.mark.slow
 async def test_a_follower_alone_is_not_ready(tmp_path: Path) -> None:
     members = "n1=127.0.0.1:1/2,n2=127.0.0.1:3/4,n3=127.0.0.1:5/6"
     settings = make(members=members, listen="127.0.0.1:0", peer_listen="127.0.0.1:0", data_dir=tmp_path)

@@ -30,6 +30,7 @@ def _lines(done: subprocess.CompletedProcess[str]) -> list[Any]:
 # -- topics ----------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_topic_from_birth_to_death(holdfast: Holdfast) -> None:
     made = _json(holdfast("topic", "create", "life", "-p", "3", "--retention", "7d", "--json"))
     assert made["partitions"] == 3
@@ -55,6 +56,7 @@ def test_a_topic_from_birth_to_death(holdfast: Holdfast) -> None:
     holdfast("topic", "describe", "life", status=1)
 
 
+@pytest.mark.slow
 def test_who_deletes_a_topic_is_told_who_misses_it(holdfast: Holdfast, endpoint: str) -> None:
     with connect_sync(endpoint) as bus:
         for topic in ("wanted", "wanted.dead"):
@@ -71,6 +73,7 @@ def test_who_deletes_a_topic_is_told_who_misses_it(holdfast: Holdfast, endpoint:
 # -- publish, replay, consume ------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_arguments_are_published_and_replayed(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "words")
     assert "published 2 records to words" in holdfast("publish", "words", "one", "two").stdout
@@ -91,6 +94,7 @@ def test_arguments_are_published_and_replayed(holdfast: Holdfast) -> None:
     assert rows[2][1] == "2013-07-04T12:00:00Z"
 
 
+@pytest.mark.slow
 def test_replay_takes_offsets_times_and_limits(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "days")
     rows = "".join(f'{{"n": {n}, "at": "2013-07-0{n}T00:00:00Z"}}\n' for n in range(1, 6))
@@ -109,6 +113,7 @@ def test_replay_takes_offsets_times_and_limits(holdfast: Holdfast) -> None:
     assert numbers("--time-basis", "append", "--from", "-1h") == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.slow
 def test_lines_are_published_from_a_pipe(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "piped")
     assert _json(holdfast("publish", "piped", "-", "--json", stdin="a\n\nb\n"))["published"] == 2
@@ -116,6 +121,7 @@ def test_lines_are_published_from_a_pipe(holdfast: Holdfast) -> None:
     assert [row["value"] for row in _lines(holdfast("replay", "piped", "--json"))] == ["a", "b", "c"]
 
 
+@pytest.mark.slow
 def test_a_csv_file_is_published_by_key(holdfast: Holdfast, tmp_path: Path) -> None:
     holdfast("topic", "create", "flights", "-p", "4")
     (tmp_path / "flights.csv").write_text(
@@ -131,6 +137,7 @@ def test_a_csv_file_is_published_by_key(holdfast: Holdfast, tmp_path: Path) -> N
     assert json.loads(rows[0]["value"])["tail"] == rows[0]["key"]
 
 
+@pytest.mark.slow
 def test_idempotency_keys(holdfast: Holdfast, tmp_path: Path) -> None:
     assert (
         "--idempotency-ttl"
@@ -153,6 +160,7 @@ def test_idempotency_keys(holdfast: Holdfast, tmp_path: Path) -> None:
     assert "bad.ndjson line 2: field 'order' is empty" in error
 
 
+@pytest.mark.slow
 def test_after_a_refused_record_the_rest_is_published_without_loss_or_repeat(
     holdfast: Holdfast, tmp_path: Path
 ) -> None:
@@ -175,6 +183,7 @@ def test_after_a_refused_record_the_rest_is_published_without_loss_or_repeat(
     assert sorted(found) == list(range(1, 3001))
 
 
+@pytest.mark.slow
 def test_a_topic_is_exported_and_imported_as_it_was(holdfast: Holdfast, endpoint: str) -> None:
     for topic in ("old", "new", "small"):
         holdfast("topic", "create", topic, "-p", "1" if topic == "small" else "3")
@@ -202,6 +211,7 @@ def test_a_topic_is_exported_and_imported_as_it_was(holdfast: Holdfast, endpoint
     assert "there already" in holdfast("export", "old", "--file", "old.ndjson.gz", status=1).stderr
 
 
+@pytest.mark.slow
 def test_narrower_limits_ask_before_they_delete(holdfast: Holdfast, endpoint: str) -> None:
     holdfast("topic", "create", "narrow", "-p", "2")
     holdfast("topic", "update", "narrow", "--retention", "1ms")  # it is empty
@@ -215,6 +225,7 @@ def test_narrower_limits_ask_before_they_delete(holdfast: Holdfast, endpoint: st
     holdfast("topic", "update", "narrow", "--retention", "1ms", "--yes")
 
 
+@pytest.mark.slow
 def test_a_group_goes_on_where_it_stopped(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "work")
     holdfast("publish", "work", "a", "b", "c")
@@ -224,6 +235,7 @@ def test_a_group_goes_on_where_it_stopped(holdfast: Holdfast) -> None:
     assert [row["value"] for row in rest] == ["c"]
 
 
+@pytest.mark.slow
 def test_values_that_are_no_text_survive(holdfast: Holdfast, tmp_path: Path) -> None:
     holdfast("topic", "create", "bytes")
     (tmp_path / "x.txt").write_bytes(b"\xff\x00\x1b[31m\n")
@@ -234,6 +246,7 @@ def test_values_that_are_no_text_survive(holdfast: Holdfast, tmp_path: Path) -> 
     assert "\\xff" in shown
 
 
+@pytest.mark.slow
 def test_follow_prints_what_comes_and_stops_at_the_limit(holdfast: Holdfast, endpoint: str) -> None:
     holdfast("topic", "create", "news")
     command = [sys.executable, "-m", "holdfast.cli", "replay", "news", "--follow", "--limit", "2", "--json"]
@@ -246,6 +259,7 @@ def test_follow_prints_what_comes_and_stops_at_the_limit(holdfast: Holdfast, end
         assert follower.wait(30) == 0
 
 
+@pytest.mark.slow
 def test_a_reader_that_leaves_is_no_error(holdfast: Holdfast, endpoint: str) -> None:
     holdfast("topic", "create", "long")
     holdfast("publish", "long", stdin="".join(f"{n}\n" for n in range(20_000)))
@@ -261,6 +275,7 @@ def test_a_reader_that_leaves_is_no_error(holdfast: Holdfast, endpoint: str) -> 
     assert done.stderr == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["publish closed value", "publish closed", "replay closed"])
 def test_closed_streams_lead_nowhere(holdfast: Holdfast, endpoint: str, command: str) -> None:
     holdfast("topic", "create", "closed", "--if-not-exists")
@@ -278,6 +293,7 @@ def test_closed_streams_lead_nowhere(holdfast: Holdfast, endpoint: str, command:
 # -- the cluster -------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_cluster_status_and_digest(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "digested", "--if-not-exists")
     status = _json(holdfast("cluster", "status", "--json"))
@@ -342,6 +358,7 @@ def test_a_port_in_use_is_named(holdfast: Holdfast, endpoint: str) -> None:
     assert "PORT_IN_USE" in error
 
 
+@pytest.mark.slow
 def test_help_and_version_need_no_broker_and_little_time(holdfast: Holdfast) -> None:
     assert holdfast("--version").stdout.startswith("holdfast ")
     for command in ("serve", "up", "publish", "consume", "replay"):
@@ -358,6 +375,7 @@ def test_help_and_version_need_no_broker_and_little_time(holdfast: Holdfast) -> 
 # -- three local brokers -------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.not_with_secure("`holdfast up` starts plain brokers; test_up_secure.py has the others")
 def test_up_and_down(holdfast: Holdfast, tmp_path: Path) -> None:
     port = str(_free_block())
@@ -387,6 +405,7 @@ def test_up_and_down(holdfast: Holdfast, tmp_path: Path) -> None:
     assert "none was running" in holdfast("down").stdout
 
 
+@pytest.mark.slow
 @pytest.mark.not_with_secure("`holdfast up` starts plain brokers; test_up_secure.py has the others")
 def test_up_is_all_or_nothing(holdfast: Holdfast) -> None:
     port = _free_block()
@@ -413,6 +432,7 @@ def _free_block() -> int:
 # -- dead letters ------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_dead_letters_are_listed_redriven_and_discarded(holdfast: Holdfast, endpoint: str) -> None:
     for topic in ("source", "given-up"):
         holdfast("topic", "create", topic)

@@ -20,6 +20,7 @@ def _json(holdfast: Holdfast, *arguments: str) -> Any:
     return json.loads(holdfast("group", *arguments, "--json").stdout)
 
 
+@pytest.mark.slow
 def test_a_group_from_birth_to_death(alone: Holdfast) -> None:
     assert "make one: holdfast group create NAME" in alone("group", "list").stderr
     alone("topic", "create", "orders", "-p", "2")
@@ -67,6 +68,7 @@ def test_a_group_from_birth_to_death(alone: Holdfast) -> None:
     assert _json(alone, "list") == {"groups": []}
 
 
+@pytest.mark.slow
 def test_what_people_see(alone: Holdfast) -> None:
     alone("topic", "create", "shop")
     alone("topic", "create", "shop.dead")
@@ -102,6 +104,7 @@ def test_what_people_see(alone: Holdfast) -> None:
     assert alone("group", "delete", "watch", "-y").stdout == "deleted watch\n"
 
 
+@pytest.mark.slow
 def test_a_group_goes_on_where_it_was_sent(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "work")
     holdfast("publish", "work", "a", "b", "c")
@@ -123,6 +126,7 @@ def test_a_group_goes_on_where_it_was_sent(holdfast: Holdfast) -> None:
     assert [p["floor"] for p in _json(holdfast, "describe", "readers")["partitions"]] == [3]
 
 
+@pytest.mark.slow
 def test_nothing_waits(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "calm")
     holdfast("group", "create", "calm", "-t", "calm")
@@ -132,6 +136,7 @@ def test_nothing_waits(holdfast: Holdfast) -> None:
     assert _json(holdfast, "restore", "calm", "--all") == {"restored": 0}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -153,6 +158,7 @@ def test_errors_are_one_clear_line(holdfast: Holdfast, arguments: list[str], mes
     assert done.stdout == ""
 
 
+@pytest.mark.slow
 def test_a_defined_group_is_consumed_as_a_member(holdfast: Holdfast) -> None:
     def values(*options: str) -> list[str]:
         out = holdfast("consume", "paid", "-g", "ledger", "--json", *options).stdout
@@ -181,6 +187,7 @@ def test_a_defined_group_is_consumed_as_a_member(holdfast: Holdfast) -> None:
 IN_BACKGROUND = ["sh", "-c", 'trap "" INT; exec "$@"', "sh"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("number", "by"), [(signal.SIGINT, []), (signal.SIGTERM, []), (signal.SIGTERM, IN_BACKGROUND)]
 )
@@ -199,6 +206,7 @@ def test_a_consumer_that_is_stopped_leaves_its_group(
     assert _json(holdfast, "lag", topic)["lags"][0]["records"] == 0, "what was printed is acknowledged"
 
 
+@pytest.mark.slow
 def test_a_group_that_settles_before_it_delivers_is_consumed_too(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "ticks")
     holdfast("publish", "ticks", "a", "b")
@@ -218,6 +226,7 @@ def test_a_group_that_settles_before_it_delivers_is_consumed_too(holdfast: Holdf
     assert [json.loads(line)["value"] for line in values.splitlines()] == [str(n) for n in range(2, 250)]
 
 
+@pytest.mark.slow
 def test_why_nothing_comes_is_said(holdfast: Holdfast, endpoint: str) -> None:
     holdfast("topic", "create", "stuck")
     holdfast("publish", "stuck", "a", "b")

@@ -40,6 +40,7 @@ def stored(endpoint: str, topic: str) -> list[bytes]:
 # -- the end of a program ---------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_what_was_sent_arrives_when_a_program_ends_without_closing(program: Program, endpoint: str) -> None:
     done = program("""
 bus = holdfast.connect_sync(A)
@@ -65,6 +66,7 @@ asyncio.run(main())
     assert "2000 records are not acknowledged and may be lost" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_program_ends_soon_when_the_cluster_is_away(program: Program) -> None:
     done = program("""
 from holdfast.chaos.processes import LocalCluster
@@ -139,6 +141,7 @@ asyncio.run(main())
     assert done.stderr.count("FailedPreconditionError: this process was forked while a Holdfast client") == 2
 
 
+@pytest.mark.slow
 def test_a_process_pool_works_beside_an_open_client(program: Program) -> None:
     """gRPC's fork handlers ended every other worker by SIGSEGV."""
     done = program("""

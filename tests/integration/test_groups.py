@@ -172,6 +172,7 @@ async def test_a_subscriber_of_a_defined_group_has_to_agree_with_it() -> None:
             await bus.subscribe("other", "g").take(1)
 
 
+@pytest.mark.slow
 async def test_more_groups_than_a_page_has() -> None:
     async with holdfast.testing.embedded() as bus:
         await bus.create_topic("t")
@@ -221,6 +222,7 @@ async def test_parked_records_are_seen_and_restored(
         assert json.loads(line)["errors"][0]["error"] == "no price"
 
 
+@pytest.mark.slow
 def test_without_an_event_loop(tmp_path: Path) -> None:
     with (
         LocalCluster(tmp_path, size=1) as cluster,

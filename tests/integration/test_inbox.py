@@ -100,6 +100,7 @@ def lives(kind: str, target: str, folder: Path, *more: str) -> None:
     assert run(kind, target, folder, "", 0, *more) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["sqlite", "sqlalchemy"])
 def test_a_killed_consumer_has_each_effect_once_in_sqlite(kind: str, tmp_path: Path) -> None:
     target = str(tmp_path / "db") if kind == "sqlite" else f"sqlite:///{tmp_path / 'db'}"
@@ -107,6 +108,7 @@ def test_a_killed_consumer_has_each_effect_once_in_sqlite(kind: str, tmp_path: P
     assert effects(kind, target) == (list(range(RECORDS)), sum(range(RECORDS)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["postgres", "sqlalchemy"])
 def test_a_killed_consumer_has_each_effect_once_in_postgres(
     kind: str, tmp_path: Path, clean: postgres.Postgres
@@ -116,6 +118,7 @@ def test_a_killed_consumer_has_each_effect_once_in_postgres(
     assert effects(kind, target) == (list(range(RECORDS)), sum(range(RECORDS)))
 
 
+@pytest.mark.slow
 def test_without_the_inbox_effects_are_repeated(tmp_path: Path) -> None:
     """That the kills hit where it matters."""
     target = str(tmp_path / "db")
@@ -124,6 +127,7 @@ def test_without_the_inbox_effects_are_repeated(tmp_path: Path) -> None:
     assert {7, 11} <= {off for off in found if found.count(off) > 1}
 
 
+@pytest.mark.slow
 def test_a_killed_database_keeps_marks_and_effects_together(tmp_path: Path, clean: postgres.Postgres) -> None:
     command = [sys.executable, str(WORKER), "postgres", clean.dsn, str(tmp_path / "acked"), str(RECORDS), ""]
     for kill_after in (10, 15, 0):
@@ -166,6 +170,7 @@ asyncio.run(main(*sys.argv[1:]))
 """
 
 
+@pytest.mark.slow
 async def test_handlers_that_are_killed_have_each_effect_once(tmp_path: Path) -> None:
     """Real brokers deliver again what was committed and not acknowledged."""
     path = str(tmp_path / "db")

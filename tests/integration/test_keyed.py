@@ -75,6 +75,7 @@ async def test_a_restart_keeps_them(tmp_path: Path) -> None:
     assert offsets == [[0], [0, 1], [0, 1, 2]]
 
 
+@pytest.mark.slow
 async def test_a_publisher_that_starts_over_while_leaders_are_killed(tmp_path: Path) -> None:
     """Each life begins with what the one before had sent; in the end all of it is there once."""
     with LocalCluster(tmp_path) as cluster:

@@ -99,6 +99,7 @@ async def test_more_partitions_than_a_page_has() -> None:
         assert [(lag.group, lag.partition) for lag in lags] == [(g, n) for g in "ab" for n in range(600)]
 
 
+@pytest.mark.slow
 def test_without_an_event_loop(tmp_path: Path) -> None:
     with LocalCluster(tmp_path, size=1) as cluster, holdfast.connect_sync(cluster.endpoints) as bus:
         bus.create_topic("t")
@@ -107,6 +108,7 @@ def test_without_an_event_loop(tmp_path: Path) -> None:
         assert [lag.records for lag in bus.lag("g", linearizable=True)] == [1]
 
 
+@pytest.mark.slow
 def test_on_the_command_line(alone: Holdfast) -> None:
     assert "no group has begun" in alone("group", "lag").stderr
     alone("topic", "create", "shop")

@@ -8,6 +8,8 @@ from collections import Counter
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+import pytest
+
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.groups import GroupDefinition
 from holdfast.cluster.commands import check_op
@@ -65,6 +67,7 @@ class Rebalances:
         return total
 
 
+@pytest.mark.slow
 async def test_many_groups_and_members_cost_next_to_nothing_when_nothing_happens(tmp_path: Path) -> None:
     """Groups without members are no more than rows; members without records are their heartbeats."""
     async with single(tmp_path) as node, AsyncExitStack() as stack, asyncio.timeout(60):

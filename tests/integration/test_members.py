@@ -73,6 +73,7 @@ async def test_everything_is_handled_once_and_settled(tmp_path: Path, ordering: 
                 await asyncio.sleep(0.01)
 
 
+@pytest.mark.slow
 async def test_what_is_settled_before_it_comes_needs_no_ack_and_outlives_the_leader(tmp_path: Path) -> None:
     async with three(tmp_path) as nodes:
         leader = await leader_of(nodes)
@@ -181,6 +182,7 @@ async def test_two_members_share_a_partition_by_key(tmp_path: Path) -> None:
         assert min(by.values()) > 0, by
 
 
+@pytest.mark.slow
 async def test_acks_and_retries_outlive_the_leader(tmp_path: Path) -> None:
     async with three(tmp_path) as nodes:
         leader = await leader_of(nodes)
@@ -282,6 +284,7 @@ async def _until_it_ends(member: holdfast.Membership) -> None:
         pass
 
 
+@pytest.mark.slow
 async def test_what_a_member_had_begun_when_it_vanished_is_charged(tmp_path: Path) -> None:
     async with single(tmp_path) as node, client(node) as bus:
         await fill(bus, 2, keys=1, partitions=1)
@@ -369,6 +372,7 @@ async def test_a_topic_deleted_under_its_members(tmp_path: Path, caplog: pytest.
     assert said == ["group g: topic 'gone' is not there; it is read once it is"]
 
 
+@pytest.mark.slow
 async def test_a_stream_that_ends_without_a_leave_is_broken(tmp_path: Path) -> None:
     """So a killed process looks that a follower passed on, or whose connection was closed for it."""
     async with single(tmp_path) as node, client(node) as bus:
@@ -461,6 +465,7 @@ async def test_a_brokers_bounds_are_its_settings(tmp_path: Path) -> None:
                 await call.read()
 
 
+@pytest.mark.slow
 async def test_what_a_killed_process_had_begun_is_charged(tmp_path: Path) -> None:
     async with single(tmp_path) as node, client(node) as bus:
         await fill(bus, 2, keys=1, partitions=1)
@@ -481,6 +486,7 @@ async def test_what_a_killed_process_had_begun_is_charged(tmp_path: Path) -> Non
         await second.close()
 
 
+@pytest.mark.slow
 async def test_a_frozen_process_keeps_its_partitions_for_20_seconds_at_most(tmp_path: Path) -> None:
     """Its machine still confirms what is sent to it; nobody but its process can answer a ping."""
     async with single(tmp_path) as node, client(node) as bus:

@@ -71,6 +71,7 @@ def voters(status: holdfast.ClusterInfo) -> set[str]:
     return {member.node_id for member in status.members if not member.learner}
 
 
+@pytest.mark.slow
 async def test_one_broker_becomes_three_and_two_again(tmp_path: Path) -> None:
     async with fleet(tmp_path) as brokers:
         await brokers.start("n1")
@@ -106,6 +107,7 @@ async def test_one_broker_becomes_three_and_two_again(tmp_path: Path) -> None:
             assert isinstance(brokers.brokers["n1"].failed, RemovedError)
 
 
+@pytest.mark.slow
 async def test_brokers_that_cannot_be_added(tmp_path: Path) -> None:
     async with fleet(tmp_path) as brokers:
         await brokers.start("n1")

@@ -134,6 +134,7 @@ async def test_a_topic_without_a_window_is_refused(tmp_path: Path, caplog: pytes
     watch.close()
 
 
+@pytest.mark.slow
 async def test_postgres_and_its_one_relay(clean: postgres.Postgres, watch: psycopg.Connection) -> None:
     outbox = Guarded()
 

@@ -92,6 +92,7 @@ async def test_what_fails_comes_again_and_others_wait_for_its_key(tmp_path: Path
         assert list(await worker.receive()) == [b"a2"]
 
 
+@pytest.mark.slow
 async def test_the_records_of_an_expired_answer_come_again_one_at_a_time(tmp_path):
     """Any of them may have killed the caller, and must not take the others with it."""
     async with single(tmp_path) as (_, client):
@@ -182,6 +183,7 @@ async def test_as_many_tokens_as_allowed_are_settled_at_once(tmp_path: Path) -> 
         assert list(await worker.receive()) == [b"b"]
 
 
+@pytest.mark.slow
 async def test_tokens_of_a_group_are_worth_nothing_in_another(tmp_path: Path) -> None:
     """A group that is made anew begins anew, and one that is gone keeps no other from its acks."""
     async with single(tmp_path) as (_, client):
@@ -204,6 +206,7 @@ async def test_tokens_of_a_group_are_worth_nothing_in_another(tmp_path: Path) ->
         assert await worker.settle(old) == [(old, "FENCED")]
 
 
+@pytest.mark.slow
 async def test_callers_that_wait_are_told_of_a_change_of_leader(tmp_path: Path) -> None:
     async with three(tmp_path) as (brokers, clients):
         leader = next(

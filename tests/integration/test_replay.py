@@ -273,6 +273,7 @@ async def test_bad_requests_are_named(tmp_path: Path) -> None:
         assert await offsets(node, start=at(19)) == [19]
 
 
+@pytest.mark.slow
 async def test_a_deleted_topic_ends_its_followers(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         await node.create()
@@ -337,6 +338,7 @@ async def test_a_restart_hides_nothing(tmp_path: Path) -> None:
             await node.publish([b"a", b"b", b"c"])
 
 
+@pytest.mark.slow
 async def test_reads_go_on_without_a_majority(tmp_path: Path) -> None:
     async with three(tmp_path) as nodes:
         leader = await leader_of(nodes)

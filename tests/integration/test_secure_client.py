@@ -60,6 +60,7 @@ class Person:
         return done.stdout if status == 0 else done.stderr
 
 
+@pytest.mark.slow
 def test_contexts_lead_commands_and_programs(cluster: LocalCluster, tmp_path: Path) -> None:
     person = Person(tmp_path)
     files = cluster.security.client_files()
@@ -86,6 +87,7 @@ def test_contexts_lead_commands_and_programs(cluster: LocalCluster, tmp_path: Pa
     assert "127.0.0.1:7450" in person.run("context", "show")
 
 
+@pytest.mark.slow
 def test_a_context_with_a_token(cluster: LocalCluster, tmp_path: Path) -> None:
     person = Person(tmp_path)
     files = cluster.security.client_files()
@@ -160,6 +162,7 @@ async def test_a_token_finds_all_brokers_and_ends(cluster: LocalCluster) -> None
         await holdfast.connect(cluster.endpoints[0], ca=files["ca"], token=token).start()
 
 
+@pytest.mark.slow
 async def test_all_certificates_are_renewed_under_load(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

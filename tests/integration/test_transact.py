@@ -213,6 +213,7 @@ async def test_the_synchronous_client(tmp_path: Path) -> None:
 # -- dead letters ------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_dead_letters_through_any_node(tmp_path: Path) -> None:
     async with three(tmp_path) as (brokers, clients):
         _, here, there = await leader_first(clients)
@@ -266,6 +267,7 @@ async def copy(bus: holdfast.Client, member: holdfast.Membership, until: int, se
             return
 
 
+@pytest.mark.slow
 async def test_members_consume_by_their_leases(tmp_path: Path) -> None:
     """Through followers: the stream is piped, the transaction passed on."""
     async with three(tmp_path) as (_, clients):
@@ -298,6 +300,7 @@ async def test_members_consume_by_their_leases(tmp_path: Path) -> None:
             assert [part.floor for part in group.partitions] == [60]
 
 
+@pytest.mark.slow
 async def test_members_over_a_change_of_leader(tmp_path: Path) -> None:
     """Each record is copied once, though its transaction's answer may be lost with the leader."""
     async with three(tmp_path) as (brokers, clients):

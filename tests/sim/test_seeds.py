@@ -19,7 +19,9 @@ from holdfast.chaos.sim.run import Outcome
 from holdfast.chaos.sim.seeds import run_plan, run_seed
 
 FRESH = 200
-CHUNK = 25
+CHUNK = 10
+#: `make test` runs the first chunk, and `make test-slow` the others.
+CHUNKS = [0, *(pytest.param(chunk, marks=pytest.mark.slow) for chunk in range(1, FRESH // CHUNK))]
 FIRST_SEED = "HOLDFAST_SIM_SEED"
 CORPUS = read_plans((Path(holdfast.chaos.sim.__file__).parent / "corpus.txt").read_text())
 ONCE_FAILED = [
@@ -32,7 +34,7 @@ def told(outcome: Outcome, repeat: str) -> str:
     return f"seed {outcome.seed} breaks:\n{violations}\n\n{outcome.timeline}\n\nrepeat with: {repeat}"
 
 
-@pytest.mark.parametrize("chunk", range(FRESH // CHUNK))
+@pytest.mark.parametrize("chunk", CHUNKS)
 def test_fresh_seeds(chunk: int) -> None:
     given = os.environ.get(FIRST_SEED)
     first = random.SystemRandom().randrange(10**6, 10**9) if given is None else int(given) + chunk * CHUNK
@@ -42,6 +44,7 @@ def test_fresh_seeds(chunk: int) -> None:
             pytest.fail(told(outcome, f"make sim SEED={seed}"), pytrace=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plans", ONCE_FAILED)
 def test_what_once_failed(plans: list[Plan]) -> None:
     for plan in plans:

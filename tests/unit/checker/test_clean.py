@@ -315,6 +315,7 @@ def long_history(publishes: int, readers: int) -> History:
     return History(events)
 
 
+@pytest.mark.slow
 def test_it_is_fast_enough_for_many_seeds() -> None:
     """Far from the true figures (about 1 ms and 1 s), so that a busy machine does not fail it."""
     small = long_history(400, 3)

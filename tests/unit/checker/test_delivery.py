@@ -138,6 +138,7 @@ def long_history(records: int, ordering: str) -> History:
     return History([*events, *at_rest(records)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordering", ["key", "partition", "none"])
 def test_it_is_fast_enough_for_long_histories(ordering: str) -> None:
     """Far from the true figures (about 2 s each), so that a busy machine does not fail it."""

@@ -52,6 +52,7 @@ class Limited(Model):
         self.ahead.clear()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))

@@ -521,6 +521,7 @@ class Administered(Model):
         super().finish()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
@@ -541,6 +542,7 @@ def test_any_run_with_a_leader_that_is_wrong(ordering: int, seed: int) -> None:
     model.finish()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
@@ -551,6 +553,7 @@ def test_any_run_with_seeks(ordering: int, seed: int) -> None:
     model.finish()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
@@ -561,6 +564,7 @@ def test_any_run(ordering: int, seed: int) -> None:
     model.finish()
 
 
+@pytest.mark.slow
 def test_the_model_sees_retries_letters_and_losses() -> None:
     """Runs in which nothing happens prove nothing."""
     seen: Counter[str] = Counter()

@@ -697,6 +697,7 @@ def test_a_member_does_not_go_on_with_what_cannot_be_settled_yet(ordering: int) 
     assert world.settled() == {1, 2}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 def test_what_a_member_claims_to_work_on_costs_a_new_leader_no_more_than_it_may(ordering: int) -> None:
     """Nobody knows whether it was ever given that; what is left out comes again."""
@@ -754,6 +755,7 @@ def test_a_static_member_that_comes_back_with_empty_hands_may_have_died() -> Non
     assert {at: row.losses for at, row in world.retries().items()} == {0: 1}
 
 
+@pytest.mark.slow
 def test_who_says_too_much_at_once_is_refused() -> None:
     """Every item may have to be refused by itself, and everybody else waits meanwhile."""
     world, a = one(KEY)
@@ -1394,6 +1396,7 @@ def tick_after(world: World, seconds: float) -> float:
     return time.process_time() - began
 
 
+@pytest.mark.slow
 def test_a_member_that_dies_with_many_records_and_handlers_holds_up_nobody() -> None:
     world, a = many(10_000, concurrency=10_000)
     a.disconnect()
@@ -1401,6 +1404,7 @@ def test_a_member_that_dies_with_many_records_and_handlers_holds_up_nobody() -> 
     assert world.group.settling.charged() == {(world.topics["t"], 0): set(range(10_000))}
 
 
+@pytest.mark.slow
 def test_a_silent_member_that_has_extended_many_records_holds_up_nobody() -> None:
     world, a = many(10_000)
     of = bus_pb2.OffsetRuns(slot=a.slot("t", 0), base=0, runs=[0, 10_000])

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from functools import wraps
 from typing import Any, ClassVar
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -898,10 +899,10 @@ class InNoOrder(GroupModel):
 
 _SETTINGS = settings(max_examples=60, stateful_step_count=50, deadline=None)
 
-TestByKey = ByKey.TestCase
-TestFairByKey = FairByKey.TestCase
-TestFairInNoOrder = FairInNoOrder.TestCase
-TestByPartition = ByPartition.TestCase
-TestInNoOrder = InNoOrder.TestCase
+TestByKey = pytest.mark.slow(ByKey.TestCase)
+TestFairByKey = pytest.mark.slow(FairByKey.TestCase)
+TestFairInNoOrder = pytest.mark.slow(FairInNoOrder.TestCase)
+TestByPartition = pytest.mark.slow(ByPartition.TestCase)
+TestInNoOrder = pytest.mark.slow(InNoOrder.TestCase)
 TestFairByKey.settings = TestFairInNoOrder.settings = _SETTINGS
 TestByKey.settings = TestByPartition.settings = TestInNoOrder.settings = _SETTINGS

@@ -89,7 +89,7 @@ class SettledAgainstSets(RuleBasedStateMachine):
             assert (offset in self.window) == (offset in self.model)
 
 
-TestSettled = SettledAgainstSets.TestCase
+TestSettled = pytest.mark.slow(SettledAgainstSets.TestCase)
 
 
 def test_a_window_without_gaps_holds_no_bits() -> None:
@@ -103,6 +103,7 @@ def test_a_window_without_gaps_holds_no_bits() -> None:
     assert (window.floor, window._chunks) == (100_003, {})
 
 
+@pytest.mark.slow
 @given(st.sets(st.integers(0, 60)), st.integers(0, 5))
 def test_runs_mean_the_same_offsets_there_and_back(offsets: set[int], split: int) -> None:
     ranges = ranges_from(sorted(offsets))
@@ -198,7 +199,7 @@ class LeasesAgainstDicts(RuleBasedStateMachine):
             assert self.runs.next_from(offset) == min(later, default=None)
 
 
-TestLeases = LeasesAgainstDicts.TestCase
+TestLeases = pytest.mark.slow(LeasesAgainstDicts.TestCase)
 
 
 def test_delivery_order_is_that_of_the_leases() -> None:

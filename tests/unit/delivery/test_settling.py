@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from functools import partial
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -153,6 +154,7 @@ def test_the_floor_may_be_all_there_is() -> None:
     assert not flow.runs
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.sets(st.integers(0, 9_000), max_size=40), min_size=1, max_size=8),
     st.integers(1, 12),

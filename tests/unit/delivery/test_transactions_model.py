@@ -342,6 +342,7 @@ def consumed_by(op: log_pb2.TransactOp) -> list[Place]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
@@ -352,6 +353,7 @@ def test_any_run(ordering: int, seed: int) -> None:
     model.finish()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))

@@ -276,6 +276,7 @@ def _newer(receiver: str, frame) -> bool:
     return receiver == "n5" and any(b"n5" in entry.command for entry in frame.append.entries)
 
 
+@pytest.mark.slow
 def test_members_change_while_an_upgrade_waits() -> None:
     """For a day after the last broker got the new release, or longer."""
     settings = replace(NEWEST, max_level=3, upgrade_wait=60.0)
@@ -317,6 +318,7 @@ def test_a_lost_disk_of_two_is_made_good_before_the_level_rises() -> None:
     assert votes(cluster, "n1", "n2")
 
 
+@pytest.mark.slow
 def test_a_lost_disk_needs_a_majority_of_the_others_only() -> None:
     cluster = born(5)
     assert cluster.publish(b"kept").ok

@@ -10,6 +10,7 @@ from holdfast.cluster import events
 MB = 1_000_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "count"), [(100_000, 60), (1 * MB, 6), (4 * MB, 2), (12 * MB, 1)])
 def test_large_frames_on_a_slow_link_make_no_election(size: int, count: int) -> None:
     sim = SimCluster(3, seed=1)

@@ -43,6 +43,7 @@ PLANTED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cure", PLANTED)
 def test_storm_finds_a_planted_bug(cure: str) -> None:
     cures = dataclasses.replace(ALL, **{cure: False})

@@ -71,6 +71,7 @@ def test_they_arrive_again_as_they_were_sent(came: Came) -> None:
     sim.check_nothing_lost()
 
 
+@pytest.mark.slow
 def test_plans_go_both_ways(came: Came) -> None:
     plan = next(plan for plan in map(make_plan, range(1, 100)) if SETTINGS[plan.settings].apart_bytes < 1000)
     assert not run(plan).violations

@@ -27,11 +27,13 @@ OPTIONS = ClientOptions(trace_context=False)
 DEFINITION = bus_pb2.GroupDefinition(topics=["t"], ordering=bus_pb2.ORDERING_KEY, ack_timeout_ms=5_000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_what_callers_are_promised_holds(seed: int) -> None:
     assert run(replace(make_plan(seed), guests=("callers",))).violations == ()
 
 
+@pytest.mark.slow
 def test_callers_repeat_calls_fail_and_are_late() -> None:
     """A run that asks nothing of the calls would pass as well."""
     events: list[Any] = []

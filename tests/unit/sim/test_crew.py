@@ -21,6 +21,7 @@ def _plan(seed: int) -> Plan:
     return replace(make_plan(seed, changes=False), guests=("crew",))
 
 
+@pytest.mark.slow
 def test_what_handlers_are_promised_holds_and_there_is_something_to_judge() -> None:
     seen: Counter[str] = Counter()
     for seed in SEEDS:
@@ -49,6 +50,7 @@ def test_what_handlers_are_promised_holds_and_there_is_something_to_judge() -> N
     assert {"ack", "nack", "park", "release"} <= set(seen)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [13, 24])
 def test_a_run_is_the_same_again(seed: int) -> None:
     assert run(_plan(seed)).trace == run(_plan(seed)).trace

@@ -20,11 +20,13 @@ def _plan(seed: int) -> Plan:
     return replace(make_plan(seed, changes=False), guests=("operator",))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_what_a_group_is_promised_holds(seed: int) -> None:
     assert run(_plan(seed)).violations == ()
 
 
+@pytest.mark.slow
 def test_everything_is_done_to_the_group() -> None:
     """A run in which the operator looks on would pass as well."""
     done: Counter[str] = Counter()
@@ -44,10 +46,12 @@ def test_everything_is_done_to_the_group() -> None:
     assert sum(times > 1 for times in together.values()) > 50
 
 
+@pytest.mark.slow
 def test_a_run_with_an_operator_is_the_same_again() -> None:
     assert run(_plan(3)).trace == run(_plan(3)).trace
 
 
+@pytest.mark.slow
 def test_a_node_that_counts_otherwise_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     stock = LagReader._flow
     calls = 0

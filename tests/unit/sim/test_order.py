@@ -129,6 +129,7 @@ def test_some_plans_have_an_order_and_what_was_drawn_before_it_does_not_change()
     assert (plan.storm, len(plan.faults)) == (8.781076064776347, 70)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("share", [0.5, 1.0])
 def test_a_run_in_a_drawn_order_is_the_same_again(share: float) -> None:
     plan = replace(make_plan(2, kinds=("crash", "isolate"), nodes=3, settings=1), order=Order(share))

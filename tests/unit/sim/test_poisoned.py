@@ -19,12 +19,14 @@ def _plan(seed: int, guest: str) -> Plan:
     return replace(make_plan(seed, changes=False), guests=(guest,))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("guest", ["poisoned", "once"])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_what_members_are_promised_holds(seed: int, guest: str) -> None:
     assert run(_plan(seed, guest)).violations == ()
 
 
+@pytest.mark.slow
 def test_records_kill_their_handlers_and_die_of_it() -> None:
     """A run in which nobody dies would pass as well."""
     deaths = letters = 0
@@ -43,6 +45,7 @@ def test_records_kill_their_handlers_and_die_of_it() -> None:
     assert attempts[2] > 5
 
 
+@pytest.mark.slow
 def test_nothing_is_handled_twice_where_once_is_asked_for() -> None:
     """A run in which nothing is handed out would pass as well."""
     handed = 0
@@ -54,6 +57,7 @@ def test_nothing_is_handled_twice_where_once_is_asked_for() -> None:
     assert handed > 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("guest", ["poisoned", "once"])
 def test_a_run_is_the_same_again(guest: str) -> None:
     assert run(_plan(3, guest)).trace == run(_plan(3, guest)).trace

@@ -26,11 +26,13 @@ def _found(*seeds: int) -> set[str]:
     return {violation.promise for seed in seeds for violation in run(_plan(seed)).violations}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_what_transactions_promise_holds(seed: int) -> None:
     assert run(_plan(seed)).violations == ()
 
 
+@pytest.mark.slow
 def test_transactions_are_made_refused_and_asked_for_again() -> None:
     """A run that asks nothing of them would pass as well."""
     outcomes: Counter[str] = Counter()
@@ -52,10 +54,12 @@ def test_transactions_are_made_refused_and_asked_for_again() -> None:
     assert together > 2
 
 
+@pytest.mark.slow
 def test_a_run_with_transactors_is_the_same_again() -> None:
     assert run(_plan(7)).trace == run(_plan(7)).trace
 
 
+@pytest.mark.slow
 def test_records_that_only_the_broker_counts_as_leased_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Behind one that its member gave back, not knowing that its transaction had settled it."""
     monkeypatch.setattr(OrderedFlow, "nack", Flow.nack)

@@ -21,11 +21,13 @@ from holdfast.storage.port import Writer
 SEEDS = (1, 2, 7, 32, 41, 57, 246, 263, 291)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_what_members_are_promised_holds(seed: int) -> None:
     assert run(replace(make_plan(seed, changes=False), guests=("workers",))).violations == ()
 
 
+@pytest.mark.slow
 def test_members_fail_and_die_and_come_back() -> None:
     """A run that asks nothing of the group would pass as well."""
     told: Counter[str] = Counter()
@@ -42,11 +44,13 @@ def test_members_fail_and_die_and_come_back() -> None:
     assert {"ack", "nack", "park", "reject", "release"} <= set(told)
 
 
+@pytest.mark.slow
 def test_a_run_with_workers_is_the_same_again() -> None:
     plan = replace(make_plan(7, changes=False), guests=("workers",))
     assert run(plan).trace == run(plan).trace
 
 
+@pytest.mark.slow
 def test_claims_that_are_not_looked_at_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without them a new leader gives a second member what a first one still works on."""
 
@@ -62,6 +66,7 @@ def test_claims_that_are_not_looked_at_are_found(monkeypatch: pytest.MonkeyPatch
     assert found & {"key-overlap", "partition-order"}
 
 
+@pytest.mark.slow
 def test_failures_that_are_forgotten_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """A record that waits is remembered by every replica, with its attempts."""
     stock = retries.write

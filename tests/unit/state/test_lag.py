@@ -232,6 +232,7 @@ def test_damage_is_said() -> None:
         lags(replica)
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.data())
 def test_against_sets_and_another_replica(data: st.DataObject) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -160,7 +161,7 @@ class MarksAgainstADictionary(RuleBasedStateMachine):
         assert second.dump() == self.replica.dump()
 
 
-TestMarksAgainstADictionary = MarksAgainstADictionary.TestCase
+TestMarksAgainstADictionary = pytest.mark.slow(MarksAgainstADictionary.TestCase)
 TestMarksAgainstADictionary.settings = settings(max_examples=80, stateful_step_count=40, deadline=None)
 
 

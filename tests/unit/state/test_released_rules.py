@@ -61,6 +61,7 @@ def released_level(request: pytest.FixtureRequest, released_tree: Path) -> tuple
     return request.param, released.source(released.OF_LEVEL[request.param])
 
 
+@pytest.mark.slow
 def test_every_row_and_result_is_that_of_the_release(released_level: tuple[int, Path]) -> None:
     level, tree = released_level
     histories = []

@@ -522,7 +522,7 @@ class Comparison(RuleBasedStateMachine):
 
 
 Comparison.TestCase.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
-TestComparison = Comparison.TestCase
+TestComparison = pytest.mark.slow(Comparison.TestCase)
 
 
 # -- determinism -----------------------------------------------------------------

@@ -69,6 +69,7 @@ rows = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(rows)
 def test_a_retry_comes_back_but_for_what_is_cut(row: retries.RetryRow) -> None:
     w = MemoryStore().writer()

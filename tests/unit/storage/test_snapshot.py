@@ -484,6 +484,7 @@ store.close()
 """
 
 
+@pytest.mark.slow
 def test_a_crash_at_any_step_leaves_the_old_or_the_new(tmp_path: Path) -> None:
     new_stream = tmp_path / "stream"
     new_stream.write_bytes(STREAM)

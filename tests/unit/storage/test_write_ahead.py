@@ -423,6 +423,7 @@ def test_the_file_has_its_size_from_the_start(store: LmdbStore) -> None:
     assert os.stat(store.path / "ahead.wal").st_size == AHEAD_FILE
 
 
+@pytest.mark.slow
 def test_readers_see_one_moment_whatever_the_writer_does(store: LmdbStore) -> None:
     """Shows, records and commits beside threads that read: all rows of a moment, or none."""
     stop = threading.Event()

@@ -21,6 +21,7 @@ async def fill(bus: holdfast.Client, count: int, partitions: int = 2) -> None:
     await bus.publish_many("t", [b"%d" % n for n in numbers], [f"k{n % 7}" for n in numbers])
 
 
+@pytest.mark.slow
 @settings(max_examples=20, deadline=None)
 @given(
     cuts=st.lists(st.one_of(st.none(), st.integers(0, 30)), max_size=4),
@@ -191,6 +192,7 @@ async def test_closing_the_client_closes_subscriptions() -> None:
             bus.subscribe("t", group="g")
 
 
+@pytest.mark.slow
 async def test_who_goes_on_asking_after_the_end_does_not_stop_the_program() -> None:
     """``while not done: await take()``: the task that would set ``done`` gets its turn."""
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:

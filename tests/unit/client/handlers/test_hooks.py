@@ -520,6 +520,7 @@ async def test_a_thread_that_fails_while_the_group_is_left_is_not_asked_again(
     assert "called again" not in caplog.text
 
 
+@pytest.mark.slow
 async def test_what_a_hook_raises_as_all_ends_is_nobodys() -> None:
     """Its task must not be found by the garbage collector, with an exception that nobody has looked at."""
     loop = asyncio.get_running_loop()

@@ -98,6 +98,7 @@ def test_handlers_are_called_with_what_was_published(payload: Any) -> None:
     assert type(decoded) is type(payload)
 
 
+@pytest.mark.slow
 @given(
     st.recursive(
         st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats(allow_nan=False) | st.text(),

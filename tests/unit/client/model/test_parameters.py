@@ -63,6 +63,7 @@ number: int = good(b"1")
 """
 
 
+@pytest.mark.slow
 def test_type_checkers_find_misspelt_arguments(tmp_path: Path) -> None:
     sample = tmp_path / "sample.py"
     sample.write_text(SAMPLE)

@@ -65,6 +65,7 @@ async def test_what_is_handed_in_together_travels_together_and_one_call_is_under
         assert [ack.result().offset for ack in [*first, *more]] == list(range(105))
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(
     faults=st.lists(st.sampled_from(FAULTS), max_size=12),
@@ -155,6 +156,7 @@ async def test_it_is_not_repeated_when_the_topic_may_have_forgotten_it() -> None
         assert (await bus.publish("t", b"v", idempotency_key="b")).offset == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "outcome"), [("overloaded", "nothing was stored"), ("lost", "it may be stored or not")]
 )
@@ -170,6 +172,7 @@ async def test_the_delivery_timeout_ends_with_a_reason(fault: str, outcome: str)
         assert again.duplicate == (fault == "lost")
 
 
+@pytest.mark.slow
 async def test_what_is_late_before_it_could_leave_is_not_sent() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints, delivery_timeout=0.5) as bus:
         await bus.create_topic("t")
@@ -211,6 +214,7 @@ async def test_what_waits_is_bounded() -> None:
         assert (await bus.publish("t", bytes(200), idempotency_key="3")).offset == 3
 
 
+@pytest.mark.slow
 async def test_closing_sends_what_waits_and_an_abort_does_not() -> None:
     async with FakeCluster() as cluster:
         async with holdfast.connect(cluster.endpoints) as bus:

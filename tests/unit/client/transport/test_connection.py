@@ -89,6 +89,7 @@ async def test_the_others_are_learnt_from_one() -> None:
         assert isinstance(statuses[cluster.endpoints[0]], UnavailableError)
 
 
+@pytest.mark.slow
 async def test_a_client_at_rest_follows_members_that_come_and_go() -> None:
     async with FakeCluster(3) as cluster:
         first, second, third = cluster.nodes

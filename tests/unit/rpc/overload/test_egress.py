@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+import pytest
+
 from holdfast.rpc.overload.egress import Egress, EgressStream
 
 MIB = 1 << 20
@@ -83,6 +85,7 @@ async def test_messages_shrink_as_the_room_does() -> None:
     assert part.allowance(4 * MIB) == 2 * MIB
 
 
+@pytest.mark.slow
 async def test_a_stream_that_stands_still_is_ended_for_those_that_wait() -> None:
     egress = Egress(2 * MIB, 2 * MIB, 0.0)
     stalled = [Stream(egress, "a", MIB) for _ in range(2)]

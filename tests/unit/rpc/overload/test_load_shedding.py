@@ -127,6 +127,7 @@ def slowest(took: list[float], part: float = 0.99) -> float:
     return sorted(took)[int(len(took) * part)]
 
 
+@pytest.mark.slow
 def test_ten_times_the_load_that_fits_costs_neither_throughput_nor_time() -> None:
     fits = Load()
     fits.add(7, NORMAL, every=0.002)  # about half of what the log can store
@@ -143,6 +144,7 @@ def test_ten_times_the_load_that_fits_costs_neither_throughput_nor_time() -> Non
     assert max(over.refused[NORMAL]) <= 5_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others", [NORMAL, BULK])
 def test_critical_records_pass_a_flood_of_others(others: Priority) -> None:
     load = Load()
@@ -200,6 +202,7 @@ def test_a_load_that_fits_has_its_room_again_soon_after_a_flood() -> None:
     assert not load.refused[NORMAL]
 
 
+@pytest.mark.slow
 def test_the_room_stays_small_while_refused_clients_are_away() -> None:
     """Nobody waits for it then, but they come back together."""
     load = Load()
@@ -221,6 +224,7 @@ def test_bulk_is_refused_before_normal_records() -> None:
     assert len(load.refused[BULK]) > 10 * len(load.refused[NORMAL])
 
 
+@pytest.mark.slow
 def test_when_all_are_critical_they_are_refused_like_any_others() -> None:
     load = Load()
     load.add(600, CRITICAL)

@@ -45,6 +45,7 @@ def node(closing: ExitStack, name: str, port: int, host: Host) -> Node:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("knows", ["a", "b"])
 def test_one_that_knows_the_other_is_enough(closing: ExitStack, knows: str) -> None:
     ports = dict(zip("ab", free_ports(2), strict=True))

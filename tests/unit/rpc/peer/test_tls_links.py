@@ -149,6 +149,7 @@ def test_a_bad_certificate_is_refused_and_both_sides_say_so_once(
     assert len(said) <= 4
 
 
+@pytest.mark.slow
 def test_who_does_not_finish_a_handshake_is_sent_away(
     start: Callable[..., Node], issue: Issue, tmp_path: Path
 ) -> None:
