@@ -101,6 +101,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         #: The members but this node, and strangers with whom there is a link.
         self.followers = {}
         self.greeting = Greeting(self)
+        self.journal.directory = self.greeting.own.directory
         self.roster = Roster(self, founding)
         self.shipper = Shipper(self)
         self.snapshots = Snapshots(self)

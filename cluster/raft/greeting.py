@@ -72,7 +72,7 @@ class Greeting:
             history=core.journal.history,
             configuration_index=core.journal.configuration_index if self._was_member() else 0,
             last_index=core.journal.durable_index,
-            commit_index=core.commit_index,
+            commit_index=core.histories.commit_without_id,
             joining=core.rejoin.joining,
             term=core.term,
         )

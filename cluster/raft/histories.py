@@ -48,6 +48,11 @@ class Histories:
             b"%s %d %d" % (core.greeting.own.directory, core.term, core.journal.last_index)
         )
 
+    @property
+    def commit_without_id(self) -> int:
+        """Return the commit index of a log that has no configuration; 0 for any other log."""
+        return self._core.commit_index if self._core.journal.configuration is None else 0
+
     def differs(self, hello: peer_pb2.Hello) -> bool:
         """Tell whether a peer certainly has another history."""
         log = self._core.journal
@@ -57,7 +62,7 @@ class Histories:
         # the other log has a configuration, for it would have that configuration and its id otherwise.
         if log.history:
             return hello.commit_index >= log.configuration_index
-        return bool(hello.history) and 0 < hello.configuration_index <= self._core.commit_index
+        return bool(hello.history) and 0 < hello.configuration_index <= self.commit_without_id
 
     def explain(self, hello: peer_pb2.Hello) -> str:
         """Return the text that both brokers log when they refuse each other."""

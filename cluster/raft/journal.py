@@ -71,6 +71,9 @@ class StoreJournal:
     def __init__(self, store: Store, cache_bytes: int) -> None:
         self._store = store
         self._cache_limit = cache_bytes
+        #: The name of the data directory, once the node has read or drawn it.
+        self.directory: bytes | None = None
+        self._history = b""
         self.reload()
 
     def reload(self) -> None:
@@ -88,7 +91,6 @@ class StoreJournal:
                 self._take_terms(reader, runs)
             self._notes = configuration.read_notes(reader)
         self._take_configuration()
-        self._history = b""
         self._current_term = meta.term
         self._voted_for = meta.voted_for
         self.applied_index = meta.applied_index
@@ -126,13 +128,17 @@ class StoreJournal:
 
     @property
     def history(self) -> bytes:
-        """Return the id of this log's history; empty until a configuration is committed.
+        """Return the id of this log's history; empty until a committed configuration names this directory.
 
         An uncommitted configuration does not count: two leaders may each have drawn an id, and the entry of
-        one of them will be truncated. A committed id never changes.
+        one of them will be truncated. Nor does one from before this broker's time: a recovered log begins
+        with configurations of the history before. Once known, the id never changes.
         """
-        if not self._history and self._notes and self._notes[0].index <= self._commit:
-            self._history = Configuration.decode(self._notes[0].content).history
+        if not self._history:
+            for note in self._notes:
+                found = Configuration.decode(note.content)
+                if note.index <= self._commit and any(m.directory == self.directory for m in found.members):
+                    self._history = found.history
         return self._history
 
     def _note_configurations(self, notes: list[StoredConfiguration]) -> None:

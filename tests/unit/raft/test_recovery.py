@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from holdfast.cluster.configuration import Member
@@ -9,7 +11,7 @@ from holdfast.cluster.recovery import examine, recover
 from holdfast.errors import StorageError
 from holdfast.storage.memory_store import MemoryStore
 
-from .test_members import born, configuration, votes
+from .test_members import NEWEST, add, born, configuration, votes
 
 
 def test_a_survivor_leads_a_cluster_of_one_and_refuses_the_others() -> None:
@@ -53,8 +55,6 @@ def test_a_directory_without_data_is_no_survivor() -> None:
 def test_a_node_of_the_first_level_can_go_on_too() -> None:
     from holdfast.chaos.sim.cluster import SimCluster
 
-    from .test_members import NEWEST
-
     cluster = SimCluster(3)
     cluster.elect()
     assert cluster.publish(b"1").ok
@@ -70,3 +70,27 @@ def test_a_node_of_the_first_level_can_go_on_too() -> None:
     assert cluster.run_until(lambda: cluster.leader() is not None)
     assert cluster.publish(b"2").ok
     assert votes(cluster, "n3")
+
+
+@pytest.mark.parametrize("reconnects", [False, True])
+def test_a_new_broker_replays_a_recovered_log_without_taking_its_old_id(reconnects: bool) -> None:
+    cluster = born(3, spares=1, settings=replace(NEWEST, message_entries=1, window_messages=1))
+    for number in range(20):
+        assert cluster.publish(b"%d" % number).ok
+    cluster.settle()
+    for node_id in cluster.founders:
+        cluster.crash(node_id)
+    store = cluster.nodes["n1"].store
+    store.power = "on"
+    recover(store.writer(), Member("n1", directory=b"d" * 16), b"h" * 16)
+    store.commit()
+    cluster.start("n1")
+    add(cluster, "n4")
+    new = cluster.nodes["n4"].engine
+    assert new is not None
+    assert cluster.run_until(lambda: new.status().applied_index > 5)
+    assert new.status().history == b""
+    if reconnects:
+        cluster.network.reconnect("n1", "n4")
+    cluster.settle()
+    assert new.status().history == b"h" * 16
