@@ -23,6 +23,8 @@ from holdfast.v1 import log_pb2
 
 #: Brokers of one cluster. Each gets the whole log from the leader: more of them make no cluster faster.
 MAX_MEMBERS = 32
+#: From this level on a configuration names the brokers that were removed last, at most ``MAX_MEMBERS``.
+_REMOVED_SINCE = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,12 +54,14 @@ class Configuration:
     Attributes:
         history: names the history of the log: an index means nothing in another one.
         release: the first release that knows the level.
+        removed: ids of former members, oldest first. They tell a repeated removal from a misspelt name.
     """
 
     members: tuple[Member, ...]
     level: int = FIRST
     release: str = ""
     history: bytes = b""
+    removed: tuple[str, ...] = ()
     #: Ids of the members that vote.
     voters: frozenset[str] = field(init=False, compare=False)
 
@@ -75,11 +79,15 @@ class Configuration:
     def with_member(self, member: Member) -> Configuration:
         """The configuration with a member added, or in the place of the one of its id."""
         others = [other for other in self.members if other.node_id != member.node_id]
-        return replace(self, members=(*others, member))
+        removed = tuple(node_id for node_id in self.removed if node_id != member.node_id)
+        return replace(self, members=(*others, member), removed=removed)
 
     def without(self, node_id: str) -> Configuration:
         """The configuration without a member."""
-        return replace(self, members=tuple(m for m in self.members if m.node_id != node_id))
+        removed = self.removed
+        if node_id in self and self.level >= _REMOVED_SINCE:
+            removed = (*removed, node_id)[-MAX_MEMBERS:]
+        return replace(self, members=tuple(m for m in self.members if m.node_id != node_id), removed=removed)
 
     def encode(self) -> bytes:
         """The content of a configuration entry."""
@@ -87,6 +95,7 @@ class Configuration:
             level=self.level,
             release=self.release,
             history=self.history,
+            removed=self.removed,
             members=[_to_proto(member) for member in self.members],
         ).SerializeToString(deterministic=True)
 
@@ -101,9 +110,8 @@ class Configuration:
             found = log_pb2.Configuration.FromString(data)
         except DecodeError as error:
             raise StorageError(f"a configuration entry does not parse: {error}") from error
-        return cls(
-            tuple(_from_proto(member) for member in found.members), found.level, found.release, found.history
-        )
+        members = tuple(_from_proto(member) for member in found.members)
+        return cls(members, found.level, found.release, found.history, tuple(found.removed))
 
 
 def check_step(old: Configuration, new: Configuration) -> None:

@@ -266,6 +266,8 @@ class Settings(Section, frozen=True):
     members: dict[str, Member] = {}
     #: An empty data directory waits to be added to a cluster (`holdfast cluster add`), and founds none.
     join: bool = False
+    #: Empty brokers found a cluster by themselves. False: only `holdfast cluster found` does.
+    auto_found: bool = True
     data_dir: str = "./holdfast-data"
     #: Publishes are refused when the data would grow past this. The minimum is 64 MiB.
     quota_bytes: int = 64 * GIB

@@ -34,6 +34,7 @@ ORDER = (
     "reconnect-storm",
     "many-clients",
     "wiped-node",
+    "two-disks-lost",
     "delivery",
     "exactly-once",
     "exactly-once-postgres",

@@ -1,4 +1,4 @@
-"""Planted bugs of membership and feature levels (``cluster/raft/{roster,changes}.py``)."""
+"""Planted bugs of membership, histories and feature levels (``cluster/raft``)."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from holdfast.cluster.configuration import Configuration, applied_level
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.changes import Changes
 from holdfast.cluster.raft.core import RaftCore
+from holdfast.cluster.raft.founding import Founding
+from holdfast.cluster.raft.histories import Histories
 from holdfast.cluster.raft.roster import Roster
 from holdfast.cluster.state import machine
 from holdfast.cluster.state.machine import Applied, StateMachine
@@ -96,7 +98,28 @@ def _any_directory() -> AbstractContextManager[None]:
     return replaced(Roster, "accepts_directory", lambda *_: True)
 
 
+def _any_history() -> AbstractContextManager[None]:
+    """Brokers link with and follow a broker of any history."""
+    return together(
+        replaced(Histories, "differs", lambda *_: False), replaced(Histories, "may_follow", lambda *_: True)
+    )
+
+
+def _writes_before_id() -> AbstractContextManager[None]:
+    """A new cluster takes records first, and gets its id when its feature level rises."""
+    cores: dict[object, RaftCore] = {}
+    stock = Founding.tick
+
+    def tick(self: Founding, now: float) -> None:
+        if not cores[self].leading:
+            stock(self, now)
+
+    return together(_noting_cores(Founding, cores), replaced(Founding, "tick", tick))
+
+
 PLANTED = (
+    Planted("any_history", "brokers replicate to those of another history", _any_history),
+    Planted("writes_before_id", "a new cluster takes records before it has an id", _writes_before_id),
     Planted("rule_without_level", "new brokers apply new rules below their level", _rule_without_level),
     Planted("two_changes", "members change again before the last change is committed", _two_changes),
     Planted("votes_of_old", "votes are counted by the members before the last change", _votes_of_old),

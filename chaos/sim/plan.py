@@ -111,6 +111,11 @@ _LATER: dict[str, float] = {
 }
 GUESTS |= _LATER
 
+#: Scenarios, and the kinds of faults in their plans.
+SCENARIOS: dict[str, tuple[str, ...]] = {"lost_disks": ("lose_majority", "lose_majority", "lose_all")}
+#: How many seeds play each scenario.
+_SCENARIO_SHARE = 0.03
+
 #: No run is longer, seconds.
 LONGEST = 300.0
 #: How often a run has moments in an order of their own, and which share of them.
@@ -201,6 +206,7 @@ class Plan:
         guests: clients beside the usual ones, of ``GUESTS``; they draw from streams of their own.
         level: the highest feature level that the founders know at first: 1 for the first release.
         spares: brokers that wait to be added, in a run whose members and releases change; None: all stay.
+        scenario: of ``SCENARIOS``, for a run in which the history ends (``scenario.py``); empty: it goes on.
     """
 
     seed: int
@@ -212,6 +218,7 @@ class Plan:
     guests: tuple[str, ...] = ()
     level: int = FIRST
     spares: int | None = None
+    scenario: str = ""
 
     def without(self, drop: set[int]) -> Plan:
         """The same without the faults at these places."""
@@ -222,6 +229,8 @@ class Plan:
             f"seed {self.seed}: {self.nodes} nodes, settings {self.settings}, level {self.level}, "
             f"{self.storm:.1f} s of storm"
         ]
+        if self.scenario:
+            lines.append(f"  scenario {self.scenario}")
         if self.order is not None:
             lines.append(f"  {self.order}")
         if self.guests:
@@ -241,6 +250,8 @@ def make_plan(
         kinds: draw from these only, and no changes of members.
         nodes, settings: instead of drawing them; with ``nodes`` members stay, too.
     """
+    if changes and not kinds and not nodes and (scenario := _scenario_plan(seed, settings)):
+        return scenario
     rng = random.Random(f"plan/{seed}")
     count = nodes or rng.choices((1, 3, 5), (0.05, 0.77, 0.18))[0]
     choice = rng.randrange(len(SETTINGS))
@@ -281,3 +292,22 @@ def make_plan(
     if plan.level < TENANTS.level:
         return replace(plan, guests=tuple(name for name in plan.guests if name != "tenants"))
     return plan
+
+
+def _scenario_plan(seed: int, settings: int) -> Plan | None:
+    """Draw the plan of a scenario for a few seeds, from a stream of its own; None for all others."""
+    rng = random.Random(f"scenarios/{seed}")
+    place = int(rng.random() / _SCENARIO_SHARE)
+    if place >= len(SCENARIOS):
+        return None
+    name = list(SCENARIOS)[place]
+    nodes = rng.choice((3, 3, 5))
+    faults = []
+    for number in range(rng.randint(1, 3)):
+        target, other = rng.sample([f"n{each + 1}" for each in range(nodes)], 2)
+        # Empty brokers wait a second for the missing ones, and found their cluster just after that.
+        span = rng.choice((3 * rng.random(), 1 + 0.3 * rng.random()))
+        kind = rng.choice(SCENARIOS[name])
+        faults.append(Fault(number, kind, target, other, round(span, 4), round(rng.random(), 3)))
+    choice = rng.randrange(len(SETTINGS)) if settings < 0 else settings
+    return Plan(seed, nodes, choice, len(faults), tuple(faults), level=LATEST, scenario=name)

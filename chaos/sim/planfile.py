@@ -8,7 +8,7 @@
 A fault is its time, kind, target, other node, span and amount; see ``plan.Fault``. A plan may
 have an ``"order": [share, begin, end, rounds]``; see ``plan.Order``; ``"guests": [name, ...]``; the
 ``"level"`` that its brokers know, if that is not the first; and if members and releases change, ``"spares"``,
-the number of brokers that wait to be added.
+the number of brokers that wait to be added; and the ``"scenario"`` that it plays, if any.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import msgspec
 
 from holdfast.chaos.sim.changes import CHANGES
 from holdfast.chaos.sim.fault import Fault
-from holdfast.chaos.sim.plan import GUESTS, KINDS, LONGEST, SETTINGS, Order, Plan
+from holdfast.chaos.sim.plan import GUESTS, KINDS, LONGEST, SCENARIOS, SETTINGS, Order, Plan
 from holdfast.cluster.levels import FIRST, LATEST
 
 
@@ -33,6 +33,7 @@ class _Line(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     guests: tuple[str, ...] = ()
     level: int = FIRST
     spares: int | None = None
+    scenario: str = ""
 
 
 #: More brokers than this are no test of anything new.
@@ -53,6 +54,7 @@ def to_line(plan: Plan) -> str:
         plan.guests,
         plan.level,
         plan.spares,
+        plan.scenario,
     )
     return msgspec.json.encode(line).decode()
 
@@ -73,7 +75,9 @@ def from_line(text: str) -> Plan:
         raise ValueError(f"not a plan: no settings {line.settings}; there are 0 to {len(SETTINGS) - 1}")
     if not 0 <= (line.spares or 0) <= _MOST_SPARES:
         raise ValueError(f"not a plan: {line.spares} spares; at most {_MOST_SPARES} brokers wait to be added")
-    known = KINDS if line.spares is None else KINDS | CHANGES
+    if line.scenario and line.scenario not in SCENARIOS:
+        raise ValueError(f"not a plan: no scenario {line.scenario!r}")
+    known = SCENARIOS.get(line.scenario) or (KINDS if line.spares is None else KINDS | CHANGES)
     count = line.nodes + (line.spares or 0)
     nodes = {f"n{number}" for number in range(1, count + 1)}
     faults = []
@@ -105,6 +109,7 @@ def from_line(text: str) -> Plan:
         line.guests,
         line.level,
         line.spares,
+        line.scenario,
     )
 
 

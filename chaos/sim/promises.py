@@ -21,6 +21,9 @@ PROMISES: dict[str, str] = {
     "leader-silent": "A leader gives its followers signs of life in time, however much it has to do.",
     "node-halted": "A node halts for a fault of its own disk only.",
     "unhandled-error": "No error of ours ends in a loop's handler.",
+    "history-unnamed": "A new cluster has its history id before it applies an operation.",
+    "histories-mixed": "Different histories have different ids, and do not change each other's logs.",
+    "founded-unasked": "Without auto_found, empty brokers elect no leader before an operator asks for it.",
     # After the last fault.
     "no-recovery": "The cluster is whole again within its time, and its replicas the same.",
     "state-rows": "At rest all members hold the same state, row by row.",

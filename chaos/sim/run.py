@@ -19,6 +19,7 @@ from holdfast.chaos.sim.groups_at_rest import read_group
 from holdfast.chaos.sim.liveness import Progress
 from holdfast.chaos.sim.load_watch import LoadWatch
 from holdfast.chaos.sim.loop import Spinning
+from holdfast.chaos.sim.lost_disks import LostDisks
 from holdfast.chaos.sim.nemesis import Nemesis
 from holdfast.chaos.sim.network import address_of
 from holdfast.chaos.sim.oracle import Oracle
@@ -29,6 +30,7 @@ from holdfast.chaos.sim.promises import violation
 from holdfast.chaos.sim.replicas import differing_rows, read_replicas
 from holdfast.chaos.sim.reshaping import Rebalance
 from holdfast.chaos.sim.sabotage import NONE, Sabotage
+from holdfast.chaos.sim.scenario import Scenario
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.timeline import Timeline
 from holdfast.chaos.sim.work_progress import WorkProgress
@@ -64,6 +66,8 @@ _UPGRADE_WAIT_S = 0.7
 _SPOILING = frozenset(("rot", "torn", "wipe", "bad_snapshot", "foreign"))
 #: Passes over all rows within which damage must be gone: a node may need a new disk in between.
 _SCRUBS = 8
+#: What plays the scenarios that plans name.
+_SCENARIOS: dict[str, type[Scenario]] = {"lost_disks": LostDisks}
 
 
 @dataclass(frozen=True, slots=True)
@@ -435,6 +439,11 @@ class Run:
     def _violate(self, promise: str, detail: str) -> None:
         self.violations.append(violation(promise, detail, self.cluster.world.now))
 
+    def abort(self, promise: str, detail: str) -> None:
+        """Record why the run cannot go on, and what was found until then."""
+        self._violate(promise, detail)
+        self.violations += self._met()
+
     def _fault(self, kind: str, what: str) -> None:
         self.oracle.disturbed()
         self.timeline.note(kind, what)
@@ -459,17 +468,15 @@ class Run:
 def run(plan: Plan, sabotage: Sabotage = NONE) -> Outcome:
     """Run a plan to its end and judge it."""
     _prepare()
-    began = Run(plan, sabotage)
+    began = _SCENARIOS[plan.scenario](plan, sabotage) if plan.scenario else Run(plan, sabotage)
     try:
         with sabotage.planted():
             try:
                 began.execute()
             except (Divergence, Spinning) as error:
-                began._violate("simulation-diverged", str(error))
-                began.violations += began._met()
+                began.abort("simulation-diverged", str(error))
             except HoldfastError as error:
-                began._violate("unhandled-error", repr(error))
-                began.violations += began._met()
+                began.abort("unhandled-error", repr(error))
         return Outcome(
             plan.seed,
             tuple(began.violations),

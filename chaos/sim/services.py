@@ -57,6 +57,10 @@ class _Asked:
         self._node.touched = True
         self._engine.raise_level(without, token, deadline)
 
+    def found(self, token: object, deadline: float) -> None:
+        self._node.touched = True
+        self._engine.found(token, deadline)
+
     def hand_over(self, node_id: str, timeout: float) -> None:
         self._node.touched = True
         self._engine.hand_over(node_id, timeout)

@@ -107,7 +107,7 @@ class AutomaticChanges:
         # From level 2 on the log knows the members' directories: another one is another broker.
         members = tuple(map(self.introduced, old.members)) if old.level == FIRST else old.members
         history = old.history or core.histories.new_id()
-        return Configuration(members, highest, level(highest).release, history)
+        return Configuration(members, highest, level(highest).release, history, old.removed)
 
     def introduced(self, member: Member) -> Member:
         """Return a member of the settings with the addresses and the data directory that it reports."""

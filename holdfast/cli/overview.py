@@ -14,7 +14,7 @@ from holdfast.client.model.options import CHANNEL_OPTIONS, ClientOptions
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.target import PLAIN, Target
 from holdfast.client.transport.trust import TrustCheck, is_about_trust
-from holdfast.errors import UnavailableError, UnknownTopicError
+from holdfast.errors import FailedPreconditionError, UnavailableError, UnknownTopicError
 from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
 
 _DIGEST_ROUNDS = 5
@@ -32,15 +32,19 @@ class Node:
     problem: str = ""
     lag: int | None = None
     standby: bool = False
+    foreign: bool = False
 
     @property
     def role(self) -> str:
-        """``leader``, ``follower``, ``candidate``, ``joining``, ``standby``, ``waiting`` or ``unreachable``.
+        """Return ``leader``, ``follower`` or ``candidate``, or why the broker is none of them.
 
-        Both ``joining`` and ``standby`` do not vote; the latter has all data. ``waiting``: to be added.
+        ``joining`` and ``standby`` do not vote; the latter has all data. ``waiting``: to be added, or for
+        ``holdfast cluster found``. ``foreign``: it has another history than the leader. ``unreachable``.
         """
+        if self.status is not None and self.foreign and self.status.role != cluster_pb2.ROLE_LEADER:
+            return "foreign"
         if self.status is not None and self.status.joining:
-            if not self.status.members:
+            if not self.status.members or self.status.waits_for_founding:
                 return "waiting"
             return "standby" if self.standby else "joining"
         return _ROLES.get(self.status.role, "starting") if self.status is not None else "unreachable"
@@ -75,9 +79,27 @@ class StatusView:
         known = [node.status for node in self.nodes if node.status is not None and node.status.leader_id]
         return max(known, key=lambda s: (s.highest_level, s.node_id == self.leader_id), default=None)
 
+    @property
+    def newest(self) -> cluster_pb2.ClusterStatus:
+        """Return the answer with the newest members: the leader's, if it has answered."""
+        answers = [node.status for node in self.nodes if node.status is not None]
+        return self.leader or max(answers, key=lambda status: status.configuration_index)
+
+    @property
+    def may_fail(self) -> int | None:
+        """Return how many more voters may fail before writes stop; None when no leader has answered."""
+        leader = self.leader
+        if leader is None or not any(member.connected for member in leader.members):
+            return None  # callers without credentials are not told who is connected
+        voters = [member for member in leader.members if not member.learner]
+        idle = {node.node_id for node in self.nodes if node.foreign or (node.status and node.status.joining)}
+        up = sum(member.connected and member.node_id not in idle for member in voters)
+        return max(0, up - (len(voters) // 2 + 1))
+
     def as_dict(self) -> dict[str, Any]:
         found: dict[str, Any] = {
             "leader": self.leader_id,
+            "may_fail": self.may_fail,
             "nodes": [_node_dict(node) for node in self.nodes],
         }
         told = self.level
@@ -190,20 +212,29 @@ def gather_status(endpoints: list[str], timeout: float, target: Target = PLAIN) 
     if leader is not None and leader.status is not None:
         # Those that were removed still answer for a while, and those that wait to be added do so already.
         present = {member.node_id for member in leader.status.members}
-        view.strangers = [node.node_id for node in view.nodes if _leads_another_cluster(node, leader.status)]
-        if not view.strangers:
+        for node in view.nodes:
+            node.foreign = _has_another_history(node, leader.status)
+        view.strangers = [node.node_id for node in view.nodes if node.foreign and node.role == "leader"]
+        if not any(node.foreign for node in view.nodes):
             view.nodes = [node for node in view.nodes if node.node_id in present]
         for member in leader.status.members:
             node = nodes[member.node_id]
+            if node.foreign:
+                continue
             node.lag = 0 if member.node_id == leader.node_id else member.lag_entries
             node.standby = member.learner and member.match_index > 0 and not member.lag_entries
     return view
 
 
-def _leads_another_cluster(node: Node, leader: cluster_pb2.ClusterStatus) -> bool:
+def _has_another_history(node: Node, leader: cluster_pb2.ClusterStatus) -> bool:
     status = node.status
-    histories = {leader.history} if status is None else {leader.history, status.history}
-    return node.role == "leader" and len(histories - {b""}) == 2
+    if status is not None and status.history and leader.history:
+        return status.history != leader.history
+    if status is not None and status.joining:
+        return False  # it was emptied since the leader last heard it
+    return node.node_id in leader.other_histories or (
+        status is not None and not status.leader_id and leader.node_id in status.other_histories
+    )
 
 
 def gather_digests(endpoints: list[str], topic: str, timeout: float, target: Target = PLAIN) -> DigestView:
@@ -213,6 +244,7 @@ def gather_digests(endpoints: list[str], topic: str, timeout: float, target: Tar
 
     Raises:
         UnavailableError: a broker of the cluster could not be asked.
+        FailedPreconditionError: a broker has another history.
         UnknownTopicError: no such topic.
     """
     for _ in range(_DIGEST_ROUNDS):
@@ -224,6 +256,11 @@ def gather_digests(endpoints: list[str], topic: str, timeout: float, target: Tar
 
 def _compare(endpoints: list[str], topic: str, timeout: float, target: Target) -> DigestView:
     nodes = gather_status(endpoints, timeout, target).nodes
+    if foreign := [node.node_id for node in nodes if node.foreign]:
+        raise FailedPreconditionError(
+            f"the replicas cannot be compared: the leader has another history than {', '.join(foreign)}; "
+            "see `holdfast cluster status`"
+        )
     index = max(node.status.commit_index for node in nodes if node.status is not None)
     request = cluster_pb2.GetDigestRequest(topic=topic, min_applied_index=index)
 
@@ -244,6 +281,16 @@ def _compare(endpoints: list[str], topic: str, timeout: float, target: Target) -
             row = rows.setdefault(key, DigestRow(*key, replicas={}, expected=len(nodes)))
             row.replicas[node.node_id] = Replica(answer.applied_index, part.end_offset, part.digest)
     return DigestView([node.node_id for node in nodes], [rows[key] for key in sorted(rows)])
+
+
+def request_founding(address: str, timeout: float, target: Target = PLAIN) -> str:
+    """Ask one broker to found its cluster; return why it has not, or an empty text."""
+
+    def ask(stub: Any, options: Mapping[str, Any]) -> Any:
+        return stub.FoundCluster.future(cluster_pb2.FoundClusterRequest(), timeout=timeout, **options)
+
+    answer = _ask_all([address], ask, timeout, Credentials(ClientOptions(**target.security)))[address]
+    return answer if isinstance(answer, str) else ""
 
 
 def _get_status(stub: Any, options: Mapping[str, Any]) -> Any:
@@ -307,4 +354,4 @@ def _node_dict(node: Node) -> dict[str, Any]:
         *("last_log_index", "uptime_seconds", "data_bytes", "quota_bytes", "accepting_writes", "joining"),
     ):
         found[name] = getattr(status, name)
-    return found | {"lag_entries": node.lag}
+    return found | {"lag_entries": node.lag, "history": status.history.hex()}

@@ -27,7 +27,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self, wait_ms: _Optional[int] = ..., after_term: _Optional[int] = ...) -> None: ...
 
 class ClusterStatus(_message.Message):
-    __slots__ = ("cluster_id", "node_id", "version", "role", "leader_id", "leader_address", "term", "commit_index", "applied_index", "first_log_index", "last_log_index", "members", "uptime_seconds", "data_bytes", "quota_bytes", "accepting_writes", "joining", "level", "highest_level", "level_blockers", "level_rises_at_us", "configuration_index", "history", "directory")
+    __slots__ = ("cluster_id", "node_id", "version", "role", "leader_id", "leader_address", "term", "commit_index", "applied_index", "first_log_index", "last_log_index", "members", "uptime_seconds", "data_bytes", "quota_bytes", "accepting_writes", "joining", "level", "highest_level", "level_blockers", "level_rises_at_us", "configuration_index", "history", "directory", "other_histories", "waits_for_founding", "removed")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -52,6 +52,9 @@ class ClusterStatus(_message.Message):
     CONFIGURATION_INDEX_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    OTHER_HISTORIES_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FOR_FOUNDING_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node_id: str
     version: str
@@ -76,7 +79,10 @@ class ClusterStatus(_message.Message):
     configuration_index: int
     history: bytes
     directory: bytes
-    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., leader_id: _Optional[str] = ..., leader_address: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., uptime_seconds: _Optional[float] = ..., data_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., accepting_writes: _Optional[bool] = ..., joining: _Optional[bool] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_blockers: _Optional[_Iterable[_Union[LevelBlocker, _Mapping]]] = ..., level_rises_at_us: _Optional[int] = ..., configuration_index: _Optional[int] = ..., history: _Optional[bytes] = ..., directory: _Optional[bytes] = ...) -> None: ...
+    other_histories: _containers.RepeatedScalarFieldContainer[str]
+    waits_for_founding: bool
+    removed: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., leader_id: _Optional[str] = ..., leader_address: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., uptime_seconds: _Optional[float] = ..., data_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., accepting_writes: _Optional[bool] = ..., joining: _Optional[bool] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_blockers: _Optional[_Iterable[_Union[LevelBlocker, _Mapping]]] = ..., level_rises_at_us: _Optional[int] = ..., configuration_index: _Optional[int] = ..., history: _Optional[bytes] = ..., directory: _Optional[bytes] = ..., other_histories: _Optional[_Iterable[str]] = ..., waits_for_founding: _Optional[bool] = ..., removed: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class LevelBlocker(_message.Message):
     __slots__ = ("node_id", "reason")
@@ -105,6 +111,10 @@ class Member(_message.Message):
     learner: bool
     replaces: str
     def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., connected: _Optional[bool] = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., learner: _Optional[bool] = ..., replaces: _Optional[str] = ...) -> None: ...
+
+class FoundClusterRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class AddBrokersRequest(_message.Message):
     __slots__ = ("brokers",)

@@ -49,6 +49,11 @@ class ClusterStub:
                 request_serializer=holdfast_dot_v1_dot_cluster__pb2.BackupRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_cluster__pb2.BackupPart.FromString,
                 _registered_method=True)
+        self.FoundCluster = channel.unary_unary(
+                '/holdfast.v1.Cluster/FoundCluster',
+                request_serializer=holdfast_dot_v1_dot_cluster__pb2.FoundClusterRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.FromString,
+                _registered_method=True)
         self.AddBrokers = channel.unary_unary(
                 '/holdfast.v1.Cluster/AddBrokers',
                 request_serializer=holdfast_dot_v1_dot_cluster__pb2.AddBrokersRequest.SerializeToString,
@@ -94,6 +99,14 @@ class ClusterServicer:
     def Backup(self, request, context):
         """Copies the state at one log index: log entries first, then the tables, then what was copied. Any
         member answers. A call that breaks off is begun again behind the last entry that arrived.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FoundCluster(self, request, context):
+        """Founds the cluster of brokers that run without `auto_found`. Any of them takes the call; all members have
+        to be up and empty. It changes nothing in a cluster that was founded before.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -156,6 +169,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.Backup,
                     request_deserializer=holdfast_dot_v1_dot_cluster__pb2.BackupRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_cluster__pb2.BackupPart.SerializeToString,
+            ),
+            'FoundCluster': grpc.unary_unary_rpc_method_handler(
+                    servicer.FoundCluster,
+                    request_deserializer=holdfast_dot_v1_dot_cluster__pb2.FoundClusterRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.SerializeToString,
             ),
             'AddBrokers': grpc.unary_unary_rpc_method_handler(
                     servicer.AddBrokers,
@@ -264,6 +282,33 @@ class Cluster:
             '/holdfast.v1.Cluster/Backup',
             holdfast_dot_v1_dot_cluster__pb2.BackupRequest.SerializeToString,
             holdfast_dot_v1_dot_cluster__pb2.BackupPart.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FoundCluster(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Cluster/FoundCluster',
+            holdfast_dot_v1_dot_cluster__pb2.FoundClusterRequest.SerializeToString,
+            holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -593,16 +593,18 @@ class MarkedRecord(_message.Message):
     def __init__(self, batch: _Optional[int] = ..., index: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class Configuration(_message.Message):
-    __slots__ = ("level", "release", "history", "members")
+    __slots__ = ("level", "release", "history", "members", "removed")
     LEVEL_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_FIELD_NUMBER: _ClassVar[int]
     level: int
     release: str
     history: bytes
     members: _containers.RepeatedCompositeFieldContainer[ClusterMember]
-    def __init__(self, level: _Optional[int] = ..., release: _Optional[str] = ..., history: _Optional[bytes] = ..., members: _Optional[_Iterable[_Union[ClusterMember, _Mapping]]] = ...) -> None: ...
+    removed: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, level: _Optional[int] = ..., release: _Optional[str] = ..., history: _Optional[bytes] = ..., members: _Optional[_Iterable[_Union[ClusterMember, _Mapping]]] = ..., removed: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ClusterMember(_message.Message):
     __slots__ = ("node_id", "directory", "role", "addresses", "zone", "replaces")

@@ -97,6 +97,7 @@ _RULES: Mapping[Any, Mapping[str, Rule | Free]] = {
         "GetStatus": Free.EVERYBODY,
         "GetDigest": Rule(cluster_pb2.GetDigestRequest, _digest),
         "Backup": Rule(cluster_pb2.BackupRequest, _administer),
+        "FoundCluster": Rule(cluster_pb2.FoundClusterRequest, _administer),
         "AddBrokers": Rule(cluster_pb2.AddBrokersRequest, _administer),
         "RemoveBroker": Rule(cluster_pb2.RemoveBrokerRequest, _administer),
         "TransferLeadership": Rule(cluster_pb2.TransferLeadershipRequest, _administer),

@@ -489,14 +489,15 @@ class TcpTransport:
         """End a handshake, and tell a broker of this cluster why."""
         if refusal.reason != FOREIGN:
             link.write(self._handshake.hello(refusal))
-        self._note_refusal(
-            node_id, link.host, f"refused a link with {node_id or 'a stranger'}: {refusal.message}"
-        )
+        what = f"refused a link with {node_id or 'a stranger'}: {refusal.message}"
+        self._note_refusal(node_id, link.host, what, cause=refusal.message)
         self._drop(link, gone=False, why=refusal.message)
 
     def _refused_by(self, link: Link, hello: peer_pb2.Hello) -> None:
         reason, message = hello.refusal.reason, hello.refusal.message
-        self._note_refusal(hello.node_id, link.host, f"{hello.node_id} refuses a link: {message}")
+        self._note_refusal(
+            hello.node_id, link.host, f"{hello.node_id} refuses a link: {message}", cause=message
+        )
         is_known = self._handshake.is_proven(hello.node_id, link.names)
         self._drop(link, gone=False, why=message)
         if is_known:
@@ -534,13 +535,17 @@ class TcpTransport:
                 "give it tls.cert, tls.key and tls.ca",
             )
 
-    def _note_refusal(self, node_id: str, host: str, what: str) -> None:
-        """Say it once, and try again later."""
+    def _note_refusal(self, node_id: str, host: str, what: str, cause: str = "") -> None:
+        """Log a refusal once, and dial again later.
+
+        Args:
+            cause: is the same whichever side dialled; empty: ``what`` is.
+        """
         peer = self._peers.known.get(node_id)
         is_news = (
             self._strangers.is_news(host, what, self._clock.monotonic())
             if peer is None
-            else peer.refuses(what)
+            else peer.refuses(cause or what)
         )
         if is_news:
             logger.warning("%s", plain(what), extra={"peer": node_id} if node_id else {"address": host})

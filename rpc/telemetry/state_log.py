@@ -11,6 +11,7 @@ import contextlib
 import logging
 from collections.abc import Callable
 
+from holdfast.cluster.configuration import short_id
 from holdfast.cluster.delivery.events import CopiesSkipped, OffsetsTrimmed, RecordsDied, RecordsLost
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.results import EngineStatus, Progress, Role
@@ -167,7 +168,19 @@ def _say_leaderless(status: EngineStatus, seconds: float) -> None:
     away = sorted(voters - there)
     fields["unreachable"] = away
     needed = len(voters) // 2 + 1
-    if len(voters & there) < needed:
+    if status.other_histories:
+        what = (
+            f"this broker has history {short_id(status.history) or 'without an id'}, and another one is on "
+            f"{_names(sorted(status.other_histories))}. If the others started on empty data directories, "
+            "this broker may hold the only copy of the earlier records: do not empty its data directory. "
+            "`holdfast cluster status` says how to go on"
+        )
+    elif status.waits_for_founding:
+        what = (
+            "this broker is empty, and auto_found is off. If the cluster is new, run "
+            "`holdfast cluster found`. If it is not, check that its disk is mounted, and start the others"
+        )
+    elif len(voters & there) < needed:
         what = (
             f"{_names(away)} cannot be reached, and {needed} of {len(voters)} brokers have to be connected. "
             "Start them, or repair the network between the brokers"

@@ -126,6 +126,7 @@ CALLS: dict[str, Call] = {
     "Cluster/AddBrokers": Call(cluster_pb2.AddBrokersRequest(), ADMINISTER),
     "Cluster/RemoveBroker": Call(cluster_pb2.RemoveBrokerRequest(node_id="n9"), ADMINISTER),
     "Cluster/TransferLeadership": Call(cluster_pb2.TransferLeadershipRequest(node_id="n9"), ADMINISTER),
+    "Cluster/FoundCluster": Call(cluster_pb2.FoundClusterRequest(), ADMINISTER),
     "Cluster/RaiseLevel": Call(cluster_pb2.RaiseLevelRequest(), ADMINISTER),
     "Cluster/RewindClock": Call(cluster_pb2.RewindClockRequest(), ADMINISTER),
     "Access/Allow": Call(access_pb2.AllowRequest(grants=[GRANT]), ADMINISTER),

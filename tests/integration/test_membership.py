@@ -12,6 +12,7 @@ import pytest
 
 import holdfast
 from holdfast.chaos.processes import free_ports
+from holdfast.cli.commands import cluster_changes
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import (
     BrokerExistsError,
@@ -127,3 +128,66 @@ async def test_brokers_that_cannot_be_added(tmp_path: Path) -> None:
             with pytest.raises(FailedPreconditionError, match="the only broker that votes"):
                 await bus.remove_broker("n1")
             assert voters(await bus.status()) == {"n1"}
+
+
+@pytest.mark.slow
+@pytest.mark.not_with_secure("the commands are given no context")
+async def test_commands_check_first_can_be_repeated_and_say_what_is_left(tmp_path, capsys, monkeypatch):
+    async with fleet(tmp_path) as brokers:
+        endpoint = (await brokers.start("n1")).client_address
+        await brokers.start("n9")  # a cluster of its own
+        for node_id in ("n2", "n3", "n4"):
+            await brokers.start(node_id, join=True)
+        at = {node: f"{node}={each['client']}/{each['peer']}" for node, each in brokers.addresses.items()}
+
+        async def run(command, *arguments):
+            await asyncio.to_thread(command, *arguments, endpoints=endpoint)
+            return capsys.readouterr().err
+
+        def members():
+            return brokers.brokers["n1"].topology.node_ids
+
+        with pytest.raises(FailedPreconditionError, match="n9 has a cluster of its own"):
+            await run(cluster_changes.add, [at["n2"], at["n9"]])
+        assert members() == ("n1",)
+        await run(cluster_changes.add, [at["n2"], at["n3"]])
+        assert "n3 is a member already" in await run(cluster_changes.add, [at["n2"], at["n3"]])
+
+        with pytest.raises(UnknownBrokerError, match="no member 'n33'"):
+            await run(cluster_changes.replace, "n33", at["n4"])
+        await run(cluster_changes.replace, "n3", at["n4"])
+        assert "in the place of n3 already" in await run(cluster_changes.replace, "n3", at["n4"])
+
+        with pytest.raises(UnknownBrokerError, match="no member 'n44'"):
+            await run(cluster_changes.remove, ["n2", "n44"])
+        assert "n2" in members()
+
+        remove_broker = holdfast.SyncClient.remove_broker
+
+        def ctrl_c_before_n4(bus, node_id):
+            if node_id == "n4":
+                raise KeyboardInterrupt
+            remove_broker(bus, node_id)
+
+        def interrupted(*arguments, **options):
+            with pytest.raises(KeyboardInterrupt):
+                cluster_changes.remove(*arguments, **options)
+
+        with monkeypatch.context() as patched:
+            patched.setattr(holdfast.SyncClient, "remove_broker", ctrl_c_before_n4)
+            said = await run(interrupted, ["n2", "n4"])
+        assert "n4 is still a member" in said
+        assert "the loss of either stops the cluster" in said
+        assert "n2 was removed already" in await run(cluster_changes.remove, ["n2", "n4"])
+        assert members() == ("n1",)
+
+
+@pytest.mark.not_with_secure("the command is given no context")
+async def test_a_broker_without_auto_found_waits_for_the_command(tmp_path, capsys):
+    async with fleet(tmp_path) as brokers:
+        broker = await brokers.start("n1", auto_found=False)
+        assert broker.engine.status().waits_for_founding
+        for said in ("the cluster is founded", "the cluster was founded before"):
+            await asyncio.to_thread(cluster_changes.found, endpoints=broker.client_address)
+            assert said in capsys.readouterr().out
+        assert broker.engine.status().level.level == LATEST

@@ -1,8 +1,9 @@
-"""``holdfast cluster add | remove | replace | lead | upgrade``: changes of a running cluster."""
+"""``holdfast cluster found | add | remove | replace | lead | upgrade``: changes of a running cluster."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -11,9 +12,13 @@ from holdfast.cli.options import DEFAULT_ENDPOINTS, FLAG, Endpoints, Timeout, fi
 
 if TYPE_CHECKING:
     from holdfast.client.blocking.client import SyncClient
+    from holdfast.v1.cluster_pb2 import ClusterStatus
 
 #: How often the cluster is asked how far it is, seconds.
 _LOOK_S = 0.25
+#: How long a broker may take to tell its status, seconds.
+_STATUS_S = 2.0
+_BROKER_HINT = "'ID=HOST:PORT/PEERPORT'"
 _CATCHES_UP = "catches up"
 #: That a new broker catches up is worth a line after so long, seconds.
 _SOON_S = 5.0
@@ -33,6 +38,7 @@ _TIMEOUT = 30.0
 def register(app: typer.Typer) -> None:
     """Add the commands to ``holdfast cluster``."""
     for name, command in (
+        ("found", found),
         ("add", add),
         ("remove", remove),
         ("replace", replace),
@@ -41,6 +47,39 @@ def register(app: typer.Typer) -> None:
         ("rewind-clock", rewind_clock),
     ):
         app.command(name)(command)
+
+
+def found(endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT) -> None:
+    """Found a new cluster whose brokers run with auto_found=false. All members have to be up and empty."""
+    import time
+
+    from holdfast.cli.overview import gather_status, request_founding
+    from holdfast.errors import FailedPreconditionError, UnavailableError
+
+    addresses, target = find_target(endpoints)
+    deadline = time.monotonic() + timeout
+    while True:
+        try:
+            view = gather_status(addresses, _STATUS_S, target)
+        except UnavailableError as error:
+            problem = error.message  # the brokers may still be starting
+        else:
+            if view.leader_id is not None:
+                print(f"the cluster was founded before; {view.leader_id} leads")
+                return
+            if with_data := [node.node_id for node in view.nodes if node.status and node.status.history]:
+                raise FailedPreconditionError(
+                    f"the cluster was founded before, and its data is on {', '.join(with_data)}; "
+                    "`holdfast cluster status` says why it has no leader"
+                )
+            address = next(node.address for node in view.nodes if node.status is not None)
+            problem = request_founding(address, max(deadline - time.monotonic(), _STATUS_S), target)
+            if not problem:
+                print("the cluster is founded")
+                return
+        if time.monotonic() >= deadline:
+            raise FailedPreconditionError(f"the cluster was not founded within {timeout:g} s: {problem}")
+        time.sleep(_LOOK_S)
 
 
 def add(
@@ -56,15 +95,21 @@ def add(
 
     They get all data first, and vote once that makes the number of voters odd: add two to one, or to three.
     """
+    from holdfast.cli.member_checks import still_to_add
     from holdfast.cli.output import note
 
-    new = [entry for text in brokers for entry in _parse(text).items()]
+    wanted = _parse(brokers)
     with _connect(endpoints, timeout) as bus:
-        for node_id, addresses in new:
-            bus.add_broker(node_id, client=addresses["client"], peer=addresses["peer"])
-            note(f"{node_id} was added and gets all data")
-        if not no_wait:
-            _follow(endpoints, [node_id for node_id, _ in new])
+        new = still_to_add(_status(endpoints), wanted)
+        with _reporting_progress(endpoints, adding=new):
+            if new:
+                bus.add_brokers(new)
+            for node_id in wanted:
+                note(
+                    f"{node_id} {'was added and gets all data' if node_id in new else 'is a member already'}"
+                )
+            if not no_wait:
+                _follow(endpoints, list(wanted))
 
 
 def replace(
@@ -75,14 +120,32 @@ def replace(
     no_wait: NoWait = False,
 ) -> None:
     """Put a new broker, started with `holdfast serve --join`, in the place of another one, dead or alive."""
+    from holdfast.cli.member_checks import check_names, still_to_add
     from holdfast.cli.output import note
+    from holdfast.errors import BrokerExistsError
 
-    ((node_id, addresses),) = _parse(new).items()
+    wanted = _parse([new])
+    if len(wanted) != 1:
+        raise typer.BadParameter("name one new broker.", param_hint=_BROKER_HINT)
+    ((node_id, (client, peer)),) = wanted.items()
     with _connect(endpoints, timeout) as bus:
-        bus.replace_broker(old, node_id, client=addresses["client"], peer=addresses["peer"])
-        note(f"{node_id} was added and gets all data; {old} goes once it votes")
-        if not no_wait:
-            _follow(endpoints, [node_id], gone=old)
+        status = _status(endpoints)
+        check_names(status, [old])
+        is_new = bool(still_to_add(status, wanted))
+        begun = any(each.node_id == node_id and each.replaces == old for each in status.members)
+        if not is_new and not begun and old not in status.removed:
+            raise BrokerExistsError(
+                f"{node_id} is a member of this cluster, and does not replace {old}; take {old} out with "
+                "`holdfast cluster remove`. Nothing was changed"
+            )
+        with _reporting_progress(endpoints, adding=[node_id], removing=[old]):
+            if is_new:
+                bus.replace_broker(old, node_id, client=client, peer=peer)
+                note(f"{node_id} was added and gets all data; {old} goes once it votes")
+            else:
+                note(f"{node_id} was added in the place of {old} already")
+            if not no_wait:
+                _follow(endpoints, [node_id], gone=old)
 
 
 def remove(
@@ -91,16 +154,21 @@ def remove(
     timeout: Timeout = _TIMEOUT,
 ) -> None:
     """Remove brokers, one after the other; their processes end. To go from three to one, name two."""
+    from holdfast.cli.member_checks import fragile_pair, still_to_remove
     from holdfast.cli.output import note
 
     with _connect(endpoints, timeout) as bus:
-        for node_id in brokers:
-            bus.remove_broker(node_id)
-            note(f"{node_id} was removed; its data directory is of no use any more")
-        members = bus.status().members  # of a broker that may not have heard of the last change yet
-        voters = [each.node_id for each in members if not each.learner and each.node_id not in brokers]
-    if len(voters) == 2:
-        note(f"{voters[0]} and {voters[1]} are left: the loss of either stops the cluster")
+        status = _status(endpoints)
+        leaving = still_to_remove(status, brokers)
+        for node_id in dict.fromkeys(brokers):
+            if node_id not in leaving:
+                note(f"{node_id} was removed already")
+        with _reporting_progress(endpoints, removing=leaving):
+            for node_id in leaving:
+                bus.remove_broker(node_id)
+                note(f"{node_id} was removed; its data directory is of no use any more")
+    for line in fragile_pair(status, without=brokers):
+        note(line)
 
 
 def lead(
@@ -125,7 +193,11 @@ def upgrade(
     timeout: Timeout = _TIMEOUT,
 ) -> None:
     """Finish an upgrade now: follow the new release's rules. Brokers cannot go back to the old one then."""
+    from holdfast.cli.member_checks import check_names
+
     with _connect(endpoints, timeout) as bus:
+        if without:
+            check_names(_status(endpoints), without)
         bus.upgrade_cluster(without=without or ())
         print(f"the cluster is at feature level {bus.status().level}")
 
@@ -169,16 +241,52 @@ def _connect(endpoints: str, timeout: float) -> SyncClient:
     return connect_sync(addresses, context="", timeout=timeout, **target.security)
 
 
-def _parse(text: str) -> dict[str, dict[str, str]]:
+def _parse(texts: list[str]) -> dict[str, tuple[str, str]]:
+    """Return the client and the peer address of each broker, by node id."""
     from holdfast.errors import ConfigurationError
     from holdfast.rpc.settings import parse_members
 
     try:
-        return parse_members(text)
+        members = parse_members(",".join(texts))
     except ConfigurationError as error:
-        raise typer.BadParameter(
-            f"{error.message.removeprefix('members: ')}.", param_hint="'ID=HOST:PORT/PEERPORT'"
-        ) from None
+        problem = error.message.removeprefix("members: ")
+        raise typer.BadParameter(f"{problem}.", param_hint=_BROKER_HINT) from None
+    return {node_id: (member["client"], member["peer"]) for node_id, member in members.items()}
+
+
+def _status(endpoints: str) -> ClusterStatus:
+    """Return the leader's view of the members, or the newest one of another broker."""
+    from holdfast.cli.overview import gather_status
+
+    addresses, target = find_target(endpoints)
+    return gather_status(addresses, _STATUS_S, target).newest
+
+
+@contextmanager
+def _reporting_progress(
+    endpoints: str, adding: Collection[str] = (), removing: Collection[str] = ()
+) -> Iterator[None]:
+    """Say what is done and what is left after Ctrl-C, and after an error in the middle of a change."""
+    from holdfast.cli.member_checks import describe_progress
+    from holdfast.cli.output import note
+    from holdfast.errors import HoldfastError
+
+    try:
+        yield
+    except (KeyboardInterrupt, HoldfastError) as error:
+        try:
+            status = _status(endpoints)
+        except HoldfastError:
+            note("the change may be incomplete; `holdfast cluster status` shows the members")
+            raise error from None
+        members = {member.node_id for member in status.members}
+        if isinstance(error, KeyboardInterrupt):
+            note("interrupted; the leader may still finish the step that was in flight")
+        elif members.isdisjoint(adding) and members.issuperset(removing):
+            raise  # nothing was changed, and the error says why
+        for line in describe_progress(status, adding, removing):
+            note(line)
+        raise
 
 
 def _follow(endpoints: str, node_ids: list[str], gone: str = "") -> None:
@@ -198,7 +306,7 @@ def _follow(endpoints: str, node_ids: list[str], gone: str = "") -> None:
     began = time.monotonic()
     seen = dict.fromkeys(node_ids, began)
     while True:
-        leader = gather_status(addresses, _LOOK_S * 8, target).leader
+        leader = gather_status(addresses, _STATUS_S, target).leader
         members = {} if leader is None else {member.node_id: member for member in leader.members}
         now = time.monotonic()
         seen |= {node_id: now for node_id in node_ids if node_id not in members or members[node_id].connected}

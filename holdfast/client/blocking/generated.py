@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
@@ -60,6 +60,17 @@ class BlockingCalls:
         self._inner.run(
             self._client.add_broker(node_id, client=client, peer=peer, replaces=replaces, timeout=timeout)
         )
+
+    def add_brokers(self, brokers: Mapping[str, tuple[str, str]], *, timeout: float | None = None) -> None:
+        """Add several brokers as ``add_broker`` does. The leader checks all of them before it adds the first.
+
+        Args:
+            brokers: the client address and the peer address of each broker, by node id.
+
+        Raises:
+            HoldfastError: as ``add_broker``.
+        """
+        self._inner.run(self._client.add_brokers(brokers, timeout=timeout))
 
     def allow(self, identity: str, action: Action, pattern: str, *, timeout: float | None = None) -> None:
         """Grant somebody something, at once and on every broker.

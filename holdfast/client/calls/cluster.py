@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import Any, TypeVar
 
 from holdfast.client.calls.base import Calls
@@ -57,12 +57,26 @@ class ClusterCalls(Calls):
         broker = cluster_pb2.NewBroker(
             node_id=node_id, client_address=client, peer_address=peer, replaces=replaces
         )
-        tries = Tries()
-        try:
-            await self._change(_ADD, cluster_pb2.AddBrokersRequest(brokers=[broker]), timeout, tries)
-        except BrokerExistsError:
-            if not tries.uncertain:
-                raise  # else an earlier try has done it
+        await self._add([broker], timeout)
+
+    async def add_brokers(
+        self, brokers: Mapping[str, tuple[str, str]], *, timeout: float | None = None
+    ) -> None:
+        """Add several brokers as ``add_broker`` does. The leader checks all of them before it adds the first.
+
+        Args:
+            brokers: the client address and the peer address of each broker, by node id.
+
+        Raises:
+            HoldfastError: as ``add_broker``.
+        """
+        await self._add(
+            [
+                cluster_pb2.NewBroker(node_id=node_id, client_address=client, peer_address=peer)
+                for node_id, (client, peer) in brokers.items()
+            ],
+            timeout,
+        )
 
     async def replace_broker(
         self, old: str, node_id: str, *, client: str, peer: str, timeout: float | None = None
@@ -123,6 +137,21 @@ class ClusterCalls(Calls):
         connection = self._connected
         request = cluster_pb2.RewindClockRequest(now_us=connection.effects.wall_us())
         await connection.call(_REWIND, request, timeout, try_seconds=_REWIND_SECONDS)
+
+    async def _add(self, brokers: list[cluster_pb2.NewBroker], timeout: float | None) -> None:
+        tries = Tries()
+        while True:
+            try:
+                await self._change(_ADD, cluster_pb2.AddBrokersRequest(brokers=brokers), timeout, tries)
+            except BrokerExistsError as error:
+                if not tries.uncertain:
+                    raise
+                # An earlier attempt has added that broker, and perhaps not the others.
+                exists = error.metadata.get("node", brokers[0].node_id)
+                brokers = [broker for broker in brokers if broker.node_id != exists]
+                if brokers:
+                    continue
+            return
 
     async def _change(
         self, method: Method[Any, Any], request: Any, timeout: float | None, tries: Tries | None = None

@@ -114,6 +114,9 @@ class ClusterService:
             configuration_index=status.configuration_index,
             history=status.history,
             directory=status.directory,
+            other_histories=sorted(status.other_histories),
+            waits_for_founding=status.waits_for_founding,
+            removed=topology.configuration.removed,
         )
         peers = {peer.node_id: peer for peer in status.peers}
         leading = status.role is Role.LEADER

@@ -31,6 +31,7 @@ from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_cha
 from holdfast.rpc.forwarding.leader_call import LeaderCall
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.feature_level import FeatureLevel
+from holdfast.rpc.node.handlers import unary
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.settings import Address, is_node_id
@@ -65,6 +66,8 @@ class ChangeableEngine(Protocol):
     def reconfigure(self, change: Change, token: object, deadline: float) -> None: ...
 
     def raise_level(self, without: Collection[str], token: object, deadline: float) -> None: ...
+
+    def found(self, token: object, deadline: float) -> None: ...
 
     def hand_over(self, node_id: str, timeout: float) -> None: ...
 
@@ -110,7 +113,28 @@ class MembershipService:
             "RaiseLevel": (cluster_pb2.RaiseLevelRequest, self.raise_level),
             "RewindClock": (cluster_pb2.RewindClockRequest, self.rewind_clock),
         }
-        return {name: self._handler(name, *call, default_timeout) for name, call in calls.items()}
+        handlers = {name: self._handler(name, *call, default_timeout) for name, call in calls.items()}
+        return handlers | {
+            "FoundCluster": unary(cluster_pb2.FoundClusterRequest, self.found, default_timeout)
+        }
+
+    async def found(
+        self, request: cluster_pb2.FoundClusterRequest, timeout: float
+    ) -> cluster_pb2.ChangeClusterResponse:
+        """Found the cluster, on whichever broker is called, and wait until its history has an id.
+
+        Raises:
+            FailedPreconditionError: a member has data, or this broker waits to be added.
+            UnavailableError: a member does not answer.
+            DeadlineExceededError: no leader has committed the first configuration in time.
+        """
+        if self._bridge.progress.leader_id is not None:
+            return self._answer()
+        await self._bridge.ask(self._engine.found, timeout)
+        if not await self._comes_about(lambda: bool(self._bridge.progress.history), timeout):
+            raise DeadlineExceededError("the brokers may found the cluster now, but have no leader yet")
+        await self._auditor.note(AuditEvent("found cluster", "cluster", request))
+        return self._answer()
 
     def _handler(
         self,

@@ -8,9 +8,11 @@ from itertools import count
 import pytest
 
 from holdfast.cli import overview
+from holdfast.cli.cluster_health import check_health
 from holdfast.cli.commands import cluster_changes
+from holdfast.cli.member_checks import still_to_remove
 from holdfast.cli.overview import Node, StatusView, gather_status
-from holdfast.errors import UnavailableError
+from holdfast.errors import FailedPreconditionError, NoLeaderError, UnavailableError
 from holdfast.v1 import cluster_pb2
 
 LEADER, FOLLOWER = 3, 1
@@ -63,3 +65,53 @@ def test_nobody_waits_for_ever_for_a_new_broker_that_died(monkeypatch: pytest.Mo
     monkeypatch.setattr(time, "sleep", lambda _: None)
     with pytest.raises(UnavailableError, match="has not reached n2 for 10 s"):
         cluster_changes._follow("n1:1", ["n2"])
+
+
+def three(answers, history_of_n1=b"same") -> None:
+    members = ("n1", "n2", "n3")
+    answers |= {
+        node: status(node, LEADER if node == "n2" else FOLLOWER, b"same", 1, *members) for node in members
+    }
+    answers["n1"].history = history_of_n1
+
+
+def test_the_status_counts_the_voters_that_may_still_fail(answers) -> None:
+    three(answers)
+    assert gather_status(["n1"], 1.0).may_fail == 1
+    answers["n3"].joining = True
+    assert gather_status(["n1"], 1.0).may_fail == 0
+    answers["n3"].joining, answers["n2"].members[2].connected = False, False
+    assert gather_status(["n1"], 1.0).may_fail == 0
+
+
+@pytest.mark.parametrize("history", [b"old", b""])
+def test_the_status_names_the_broker_that_has_the_only_copy(answers, history) -> None:
+    three(answers, history)
+    answers["n1"].leader_id = ""
+    answers["n2"].other_histories.append("n1")
+    view = gather_status(["n2"], 1.0)
+    assert [node.role for node in view.nodes] == ["foreign", "leader", "follower"]
+    with pytest.raises(
+        FailedPreconditionError, match="only copy of the earlier records is on n1: stop n2, n3"
+    ):
+        check_health(view)
+    with pytest.raises(FailedPreconditionError, match="another history than n1"):
+        overview.gather_digests(["n2"], "", 1.0)
+
+
+def test_the_status_says_what_to_do_when_empty_brokers_wait_for_a_survivor(answers) -> None:
+    three(answers)
+    for node, answer in answers.items():
+        answer.role, answer.leader_id = FOLLOWER, ""
+        if node != "n1":
+            answer.joining, answer.history = True, b""
+    with pytest.raises(NoLeaderError, match=r"only copy of the records is on n1.*holdfast recover"):
+        check_health(gather_status(["n1"], 1.0))
+
+
+def test_a_removal_begins_with_the_dead_and_keeps_a_majority() -> None:
+    five = status("n1", LEADER, b"h", 1, "n1", "n2", "n3", "n4", "n5")
+    five.members[3].connected = five.members[4].connected = False
+    assert still_to_remove(five, ["n2", "n5", "n2"]) == ["n5", "n2"]
+    with pytest.raises(FailedPreconditionError, match="n4, n5 cannot be reached"):
+        still_to_remove(five, ["n2", "n3"])

@@ -90,6 +90,7 @@ def test_what_a_client_can_do() -> None:
     methods = {name for name in dir(holdfast.Client) if not name.startswith("_")}
     assert methods == {
         "add_broker",
+        "add_brokers",
         "allow",
         "backup",
         "check_access",

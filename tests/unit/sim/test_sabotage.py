@@ -65,6 +65,7 @@ WANTED: dict[str, set[str]] = {
     "what runs handlers": {"lane_freed_early", "stop_charges", "let_go_early", "open_unhooked"},
     "a new leader does not know what an old one does": {"lease_outlives_term"},
     "members change": {"two_changes", "votes_of_old", "any_directory"},
+    "histories are mixed up": {"any_history", "writes_before_id"},
     "releases apply one log by different rules": {"rule_without_level"},
     "a record is used up twice": {"settle_twice", "transaction_forgets"},
     "grants and tokens": {"snapshot_without_access"},

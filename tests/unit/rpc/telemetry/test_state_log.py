@@ -234,3 +234,18 @@ async def test_a_fault_of_the_log_is_said_once(caplog: pytest.LogCaptureFixture)
     await asyncio.sleep(0)
     assert caplog.messages == ["the broker's state is not logged any more; please report this traceback"]
     await log.close()
+
+
+@pytest.mark.parametrize(
+    ("state", "advice"),
+    [
+        ({"other_histories": frozenset({"n2", "n3"}), "history": b"old!"}, "may hold the only copy"),
+        ({"waits_for_founding": True, "joining": True}, "run `holdfast cluster found`"),
+    ],
+)
+def test_a_broker_that_needs_an_operator_says_so(caplog: pytest.LogCaptureFixture, state, advice) -> None:
+    log = LeaderLog(5.0)
+    for now in range(20):
+        log.look(progress(None), status(leader=None, **state), now)
+    (said,) = caplog.messages
+    assert advice in said
