@@ -38,6 +38,7 @@ ORDER = (
     "delivery",
     "exactly-once",
     "exactly-once-postgres",
+    "delays",
     "power-loss-one",
     "power-loss-all",
     "bit-flip",

@@ -17,7 +17,7 @@ PROMISED = (
     "leader-kill", "follower-kill", "rolling-restart", "rolling-upgrade", "pause-leader",
     "partition-majority", "partition-one-way", "partition-bridge", "slow-network", "slow-disk", "full-disk",
     "clock-skew", "slow-consumer", "wiped-node", "power-loss-one", "power-loss-all", "bit-flip",
-    "exactly-once", "exactly-once-postgres", "delivery", "grow-and-shrink", "replace-broker",
+    "exactly-once", "exactly-once-postgres", "delivery", "delays", "grow-and-shrink", "replace-broker",
     "restore", "overload", "noisy-neighbour", "retry-storm", "reconnect-storm", "many-clients",
     "two-disks-lost",
 )  # fmt: skip
