@@ -73,6 +73,11 @@ def earliest(r: Reader, table: Table = Table.DELAYED) -> Iterator[tuple[int, int
         start = _TOPIC.pack(topic_id + 1)
 
 
+def count_due(r: Reader, now_us: int) -> int:
+    """Count the records of all topics that are due at a time. This reads every key."""
+    return sum(_KEY.unpack(key)[1] <= now_us for key in r.scan_keys(Table.DELAYED))
+
+
 def totals(r: Reader, topic_id: int = ALL_TOPICS) -> Totals:
     """Return how much waits for a topic."""
     value = r.get(Table.CURSORS, _TOTALS_PREFIX + _TOPIC.pack(topic_id))

@@ -107,6 +107,20 @@ groups:
         annotations:
           summary: 'Group {{ $labels.group }} has {{ $value }} unsettled records and no members'
 
+      - alert: HoldfastTimersOverdue
+        expr: max by (topic) (holdfast_timers_overdue_seconds) > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Delayed records or ticks of topic {{ $labels.topic }} are {{ $value | humanizeDuration }} late'
+
+      - alert: HoldfastDelayedNearlyFull
+        expr: sum(max by (topic) (holdfast_timers_waiting)) > 800000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The cluster holds {{ $value }} delayed records; its limit is 1,000,000'
+
       - alert: HoldfastRetryStorm
         expr: >-
           sum by (group) (rate(holdfast_settle_nacks_total[5m]))

@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
+from time import time_ns
 
 from holdfast.backup.catalog import Catalog, Digest, Point
 from holdfast.backup.segments import Entry, read_log, read_tables
@@ -25,7 +26,7 @@ from holdfast.cluster.recovery import begin_history
 from holdfast.cluster.state.digest import read_digests
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import ConfigurationError, DataDirectoryError, StorageError
-from holdfast.storage import access, configuration, identity, journal, partitions, snapshot
+from holdfast.storage import access, configuration, delayed, identity, journal, partitions, snapshot
 from holdfast.storage.configuration import StoredConfiguration
 from holdfast.storage.data_directory import finish_restore
 from holdfast.storage.directory_lock import holds_restore
@@ -56,6 +57,8 @@ class Restored:
         records: how many they hold.
         cluster: the id of the cluster that the data belongs to now.
         tokens: that work again, those among them that were revoked since.
+        delayed: the delayed records that wait.
+        overdue: the delayed records that are due by now, which the broker delivers when it starts.
     """
 
     index: int
@@ -65,6 +68,8 @@ class Restored:
     records: int
     cluster: str
     tokens: int = 0
+    delayed: int = 0
+    overdue: int = 0
 
 
 def restore(
@@ -115,7 +120,12 @@ def restore(
         if not keep_tokens:
             for token_id, _ in list(access.scan_tokens(w)):
                 access.delete_token(w, token_id)
-        restored = replace(restored, tokens=access.count_tokens(w))
+        restored = replace(
+            restored,
+            tokens=access.count_tokens(w),
+            delayed=delayed.totals(w).records,
+            overdue=delayed.count_due(w, time_ns() // 1_000),
+        )
         identity.write_identity(w, cluster, node_id)
         own = Member(node_id, directory=secrets.token_bytes(16))
         begin_history(w, own, secrets.token_bytes(16), index)

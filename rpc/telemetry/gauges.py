@@ -67,6 +67,15 @@ class BacklogUse:
 
 
 @dataclass(frozen=True, slots=True)
+class TopicTimers:
+    """Holds the number of a topic's delayed records, and the seconds by which its earliest timer is late."""
+
+    topic: str
+    waiting: int
+    overdue: float
+
+
+@dataclass(frozen=True, slots=True)
 class GroupsMoment:
     """A moment of the groups.
 
@@ -113,6 +122,7 @@ class BrokerGauges:
     groups: GroupsMoment = GroupsMoment()
     topics: TopicsMoment = TopicsMoment()
     marks: int = 0
+    timers: tuple[TopicTimers, ...] = ()
     open_files: int = 0
     max_open_files: int = 0
     memory_bytes: int | None = None
@@ -281,6 +291,20 @@ GAUGES = (
         "Log entries that a follower is behind the leader",
         ("peer",),
         lambda g: [((lag.peer,), lag.entries) for lag in g.followers],
+    ),
+    Gauge(
+        "holdfast.timers.waiting",
+        "{record}",
+        "Delayed records that wait for a topic",
+        ("topic",),
+        lambda g: [((each.topic,), each.waiting) for each in g.timers],
+    ),
+    Gauge(
+        "holdfast.timers.overdue",
+        "s",
+        "Time by which the earliest delayed record or tick of a topic is late",
+        ("topic",),
+        lambda g: [((each.topic,), each.overdue) for each in g.timers],
     ),
     Gauge(
         "holdfast.topic.bytes",

@@ -61,9 +61,6 @@ _STATE_CHANGES: dict[type, str] = {
     state.GroupCreated: "group_created",
     state.GroupDeleted: "group_deleted",
     state.PartitionTrimmed: "partition_trimmed",
-    timers.TimersFired: "timers_fired",
-    timers.TicksSkipped: "ticks_skipped",
-    timers.DelayedDropped: "delayed_dropped",
     delivery.OffsetsTrimmed: "group_passed_trimmed",
     delivery.DeliveryResumed: "delivery_resumed",
 }
@@ -256,6 +253,15 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
     def on_change(event: object) -> None:
         changes.add(1, {"kind": _STATE_CHANGES[type(event)]})
 
+    fired = counter("holdfast.timers.fired", "{record}", "Delayed records and ticks that were appended")
+    lateness = latency("holdfast.timers.late", "Time from the due time of a step's oldest record to the step")
+    skips = counter("holdfast.timers.skips", "{skip}", "Times that a schedule skipped ticks that it missed")
+    dropped = counter("holdfast.timers.dropped", "{record}", "Delayed records whose topic was deleted")
+
+    def on_fired(event: timers.TimersFired) -> None:
+        fired.add(event.records, {"topic": event.topic, "kind": event.kind})
+        lateness.record(event.late)
+
     def on_backup(event: rpc.BackupSent) -> None:
         backups.add(1)
         backup_bytes.add(event.bytes)
@@ -353,6 +359,9 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         engine.RowRepaired: lambda e: repaired.add(1, {"table": e.table}),
         engine.RepairFailed: lambda e: failed.add(1, {"table": e.table}),
         engine.ScrubStepped: on_scrub,
+        timers.TimersFired: on_fired,
+        timers.TicksSkipped: lambda e: skips.add(1, {"topic": e.topic}),
+        timers.DelayedDropped: lambda e: dropped.add(e.records),
         engine.ClockJumped: lambda e: clock.add(1),
         state.ProducersExpired: lambda e: expired.add(e.count),
         state.OperationRefused: lambda e: rejections.add(1, {"call": "apply", "reason": e.reason}),

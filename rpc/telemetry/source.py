@@ -12,6 +12,7 @@ from pathlib import Path
 
 from holdfast.cluster.results import EngineStatus, Role
 from holdfast.cluster.state import backlog_limits
+from holdfast.cluster.timers.planner import earliest_timers
 from holdfast.errors import HoldfastError
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.overload.admission import Admission
@@ -24,9 +25,10 @@ from holdfast.rpc.telemetry.gauges import (
     GroupsMoment,
     TopicSize,
     TopicsMoment,
+    TopicTimers,
 )
+from holdfast.storage import delayed, marks, partitions, topics
 from holdfast.storage import groups as group_rows
-from holdfast.storage import marks, partitions, topics
 from holdfast.storage.port import Reader, Store, Table
 from holdfast.v1 import topics_pb2
 
@@ -133,6 +135,7 @@ def read_gauges(
         groups=moment,
         topics=of_topics,
         marks=known,
+        timers=_timers(store) if leading else (),
         open_files=descriptors.in_use(),
         max_open_files=descriptors.limit(),
         memory_bytes=memory_bytes(),
@@ -163,6 +166,21 @@ def memory_bytes() -> int | None:
         if line.startswith("RssAnon:"):
             return int(line.split()[1]) * 1024
     return None
+
+
+def _timers(store: Store) -> tuple[TopicTimers, ...]:
+    now_us = _wall_us()
+    try:
+        with store.read() as reader:
+            return tuple(
+                TopicTimers(
+                    topic.name, delayed.totals(reader, topic.id).records, max(0, now_us - due_us) / 1e6
+                )
+                for topic_id, due_us in earliest_timers(reader).items()
+                if (topic := topics.read(reader, topic_id)) is not None
+            )
+    except HoldfastError:
+        return ()  # The store is closing.
 
 
 def _of_topics(store: Store, sizes: Callable[[Reader], TopicsMoment]) -> tuple[int, TopicsMoment]:

@@ -14,6 +14,9 @@ from holdfast.errors import (
     UnknownScheduleError,
     UnknownTopicError,
 )
+from holdfast.rpc.overload.admission import Admission
+from holdfast.rpc.telemetry.gauges import GroupsMoment, text
+from holdfast.rpc.telemetry.source import read_gauges
 from holdfast.testing import TestBus
 
 from .brokers import single
@@ -124,3 +127,12 @@ async def test_timers_outlast_a_restart_of_a_real_broker(tmp_path):
         ticks = [record.timestamp_us async for record in bus.replay("jobs")]
         assert len(ticks) >= 2
         assert ticks == list(range(ticks[0], ticks[-1] + 1, 1_000_000))
+
+
+async def test_gauges_show_the_timers_of_a_topic(tmp_path):
+    async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
+        await bus.create_topic("mail")
+        await bus.publish_later("mail", b"", delay=DAY)
+        shown = text(read_gauges(broker.store, broker.engine.status, Admission(1, 1), GroupsMoment))
+        assert 'holdfast_timers_waiting{topic="mail"} 1.0' in shown
+        assert 'holdfast_timers_overdue_seconds{topic="mail"} 0.0' in shown

@@ -225,6 +225,8 @@ def restore(
                 "time": format_time(done.time_us),
                 "checked_index": done.checked,
                 "tokens": done.tokens,
+                "delayed": done.delayed,
+                "overdue": done.overdue,
                 "partitions": done.partitions,
                 "records": done.records,
                 "data_dir": str(data_dir),
@@ -238,6 +240,11 @@ def restore(
         f"{done.records:,} records in {done.partitions} partitions"
     )
     print(f"the digests are those of the cluster at log index {done.checked}")
+    if done.delayed:
+        print(
+            f"{done.delayed:,} delayed records wait; {done.overdue:,} are overdue and will be delivered at "
+            "once, even if the old cluster has delivered them"
+        )
     if done.tokens:
         print(
             f"{done.tokens:,} tokens work again, those too that were revoked since; "
