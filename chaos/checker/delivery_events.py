@@ -56,6 +56,7 @@ class GroupDefined(msgspec.Struct, tag=True, gc=False):
         start: where it begins; "earliest" lets the checker ask for the very first record.
         rejoin_ms, handover_ms: the brokers' settings.
         fair_by: "key": each key is a tenant; others are not judged.
+        rejected_keys: the keys that the group's filter rejects; "" stands for records without a key.
         tenant_concurrency: records of one tenant that members have at once; 0: any number.
     """
 
@@ -79,6 +80,7 @@ class GroupDefined(msgspec.Struct, tag=True, gc=False):
     handover_ms: int = 30_000
     fair_by: str = ""
     tenant_concurrency: int = 0
+    rejected_keys: list[str] = []
 
 
 class GroupDeleted(msgspec.Struct, tag=True, gc=False):

@@ -15,6 +15,7 @@ DELIVERY: dict[str, str] = {
     "key-overlap": "Two records of one key are never in two handlers at once, nor is one record.",
     "key-order": "Of a key, the first record that is not settled is handed out, and no other.",
     "partition-order": "Where partitions are handled in order, so are they handed out, and by one member.",
+    "handed-filtered": "No member is handed a record that its group's filter rejects.",
     "tenant-limit": "A tenant has no more records at once than its group allows, with all members together.",
     "retry-early": "A failed record comes again no sooner than asked for, or than the policy says.",
     "retry-forgotten": "A failed record comes again in time, and is remembered until it is settled.",

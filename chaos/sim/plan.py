@@ -14,7 +14,7 @@ from holdfast.chaos.sim.changes import with_changes
 from holdfast.chaos.sim.fault import Fault
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.settings import EngineSettings
-from holdfast.cluster.state.later_fields import TENANTS
+from holdfast.cluster.state.later_fields import FILTERS, TENANTS
 
 #: Kinds of faults, and how often each is drawn.
 KINDS: dict[str, float] = {
@@ -108,6 +108,7 @@ _LATER: dict[str, float] = {
     "gatekeepers": 0.25,  # programs that give and take grants and tokens
     "tenants": 0.12,  # members of a group whose keys are tenants with limits
     "floods": 0.04,  # publishers that send more than brokers may hold, and a consumer that is too slow
+    "filtered": 0.15,  # members of a group with a filter
 }
 GUESTS |= _LATER
 
@@ -289,6 +290,8 @@ def make_plan(
     choice = choice if settings < 0 else settings
     plan = Plan(seed, count, choice, storm, tuple(faults), order, tuple(guests), level)
     plan = with_changes(plan) if changes and not kinds and not nodes else plan
+    if plan.level < FILTERS.level:
+        plan = replace(plan, guests=tuple(name for name in plan.guests if name != "filtered"))
     if plan.level < TENANTS.level:
         return replace(plan, guests=tuple(name for name in plan.guests if name != "tenants"))
     return plan

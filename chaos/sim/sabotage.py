@@ -21,7 +21,15 @@ from dataclasses import dataclass
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from holdfast.chaos.sim import access_bugs, delivery_bugs, handler_bugs, load_bugs, member_bugs, receive_bugs
+from holdfast.chaos.sim import (
+    access_bugs,
+    delivery_bugs,
+    filters,
+    handler_bugs,
+    load_bugs,
+    member_bugs,
+    receive_bugs,
+)
 from holdfast.chaos.sim.disk import SimStore
 from holdfast.chaos.sim.planting import replaced, together
 from holdfast.cluster.delivery.fetching.fetched import Fetched
@@ -306,6 +314,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *handler_bugs.PLANTED,
                 *member_bugs.PLANTED,
                 *receive_bugs.PLANTED,
+                *filters.PLANTED,
                 *access_bugs.PLANTED,
                 *load_bugs.PLANTED,
             )

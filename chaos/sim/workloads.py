@@ -11,6 +11,7 @@ from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.callers import Caller, Calls
 from holdfast.chaos.sim.consumers import Consumer
 from holdfast.chaos.sim.crew import Crew, Hand
+from holdfast.chaos.sim.filters import Filtered
 from holdfast.chaos.sim.floods import Flood, Plodder
 from holdfast.chaos.sim.gatekeepers import Gatekeeper
 from holdfast.chaos.sim.keyed_publishers import KeyedPublisher, KeyedTopic
@@ -40,6 +41,7 @@ _WORKS: dict[
     "crew": (Crew, Hand, "h"),
     "callers": (Calls, Caller, "f"),
     "tenants": (Shared, Worker, "m"),
+    "filtered": (Filtered, Worker, "v"),
 }
 
 

@@ -23,6 +23,9 @@ TENANTS = Feature(3, "fair_by needs", "fair_by")
 #: Updates of a topic that leave some of its limits unchanged.
 PARTIAL_UPDATES = Feature(4, "partial updates need", "unchanged")
 
+#: Groups that are sent only the records that match a condition.
+FILTERS = Feature(4, "filters of groups need", "where", ("",))
+
 #: The feature of each, by the full name of the field. Operations declare theirs in ``operations.py``.
 SINCE: Mapping[str, Feature] = {
     **{f"holdfast.v1.Op.{name}": each.since for name, each in OPERATIONS.items() if each.since},
@@ -34,7 +37,7 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.GroupDefinition.tenant_rate": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_rate_seconds": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_concurrency": TENANTS,
-    "holdfast.v1.GroupDefinition.where": Feature(4, "filters of groups need", "where", ("",)),
+    "holdfast.v1.GroupDefinition.where": FILTERS,
     "holdfast.v1.TransactOp.delays": DELAYS,
 }
 

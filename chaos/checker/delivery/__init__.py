@@ -34,6 +34,8 @@ def check(view: View, findings: Findings) -> None:
     fates = transactions.Fates(view)
     landed = pauses.landings(view)
     for group in found:
+        for flow in group.flows:
+            flow.find_filtered(view)
         handed.check(view, group, findings)
         order.check(view, group, findings)
         tenants.check(view, group, findings)

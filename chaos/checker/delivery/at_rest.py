@@ -96,6 +96,8 @@ def _unasked(
     for offset in settled.within(start, int(min(end, _top(rest)))):
         if offset in reasons or (flow.log.known and flow.log.at(offset) is None):
             continue
+        if offset in flow.filtered:
+            continue
         story = flow.stories.get(offset)
         if story is None:
             findings.add(

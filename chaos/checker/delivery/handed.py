@@ -13,6 +13,7 @@ def check(view: View, group: Group, findings: Findings) -> None:
     for flow in group.flows:
         _mismatch(view, flow, findings)
         _settled(flow, findings)
+        _filtered(flow, findings)
         if group.semantics == "at_most_once":
             _twice(flow, findings)
 
@@ -41,6 +42,18 @@ def _mismatch(view: View, flow: Flow, findings: Findings) -> None:
             fault = view.origin_fault(flow.topic, handed.value)
             if fault is not None:
                 findings.add(fault[0], f"{what}: {fault[1]}", handed.at)
+
+
+def _filtered(flow: Flow, findings: Findings) -> None:
+    """Judge *handed-filtered*: no member is handed a record that the group's filter rejects."""
+    for handed in flow.handed:
+        if (handed.key or "") in flow.group.rejected_keys:
+            findings.add(
+                "handed-filtered",
+                f"{flow.where}: session {handed.session} was handed offset {handed.offset} with key "
+                f"{handed.key!r}, which the filter rejects",
+                handed.at,
+            )
 
 
 def settled_since(story: Timeline) -> float | None:

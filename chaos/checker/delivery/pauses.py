@@ -88,6 +88,7 @@ def _full(flow: Flow, landed: Landed, ended: float) -> Iterator[tuple[float, flo
         since = possibly_settled(flow, story)
         if since is not None:
             turns.append((since, _SETTLED, story.offset))
+    turns += [(-math.inf, _SETTLED, offset) for offset in flow.filtered]
     turns.sort()
     settled = Covered(flow.start)
     top, log_end, since_full = flow.start, 0, math.inf

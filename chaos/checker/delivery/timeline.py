@@ -111,6 +111,7 @@ class Flow:
         self.pauses: list[PauseTold] = []
         self.discards: list[Restored] = []
         self.unsure: dict[int, float] = {}
+        self.filtered: set[int] = set()
         self.rest: list[FlowAtRest] = []
         # Ranges that members of the protocol without leases have acknowledged.
         self.acked: list[Acked] = []
@@ -143,6 +144,12 @@ class Flow:
         publish = view.by_value.get(value) if value is not None else None
         return publish.key if publish is not None else None
 
+    def find_filtered(self, view: View) -> None:
+        """Note which records of the log at rest the group's filter rejects."""
+        if rejected := self.group.rejected_keys:
+            offsets = range(self.log.start, self.log.end)
+            self.filtered = {offset for offset in offsets if (self.key(view, offset) or "") in rejected}
+
 
 class Group:
     """One defined group.
@@ -171,6 +178,7 @@ class Group:
         self.max_retrying = max(d.max_retrying for d in definitions)
         limits = [d.tenant_concurrency if d.fair_by == "key" else 0 for d in definitions]
         self.tenant_concurrency = max(limits) if all(limits) else 0
+        self.rejected_keys = frozenset(key for d in definitions for key in d.rejected_keys)
         self.sessions = sessions
         self.shapes: list[Reshaped] = []
         self.flows: list[Flow] = []

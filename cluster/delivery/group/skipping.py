@@ -66,7 +66,7 @@ class Skipping:
         end = min(columns.end, first + flow.room, first + STEP)
         verdicts = self._judge(record_filter, flow, columns, first, end)
         flow.judged = end
-        self._skip(flow, first, verdicts, now)
+        self.skip(flow, first, verdicts, now)
         self._report(flow, verdicts, record_filter, now)
         reading = _BATCH_COST + columns.row.length // _BYTES_PER_COST if first == columns.base else 0
         return reading + record_filter.cost * (end - first)
@@ -101,7 +101,8 @@ class Skipping:
                 left[offset - first] = Verdict.DELIVER
         return bytes(left)
 
-    def _skip(self, flow: Flow, first: int, verdicts: bytes, now: float) -> None:
+    def skip(self, flow: Flow, first: int, verdicts: bytes, now: float) -> None:
+        """Settle the records from offset ``first`` on whose verdict is not to deliver them."""
         ranges = [(first + run.start(), first + run.end()) for run in _SKIPPED_RUN.finditer(verdicts)]
         if not ranges:
             return

@@ -37,7 +37,19 @@ G = group("none")
 A, B = joined("a1"), joined("b1")
 DONE = [handed(0, 2), told(0, 3)]
 
+FILTERED = group("none", rejected_keys=["x"])
+
 BROKEN: dict[str, Broken] = {
+    "handed, though the filter rejects it": (
+        "handed-filtered",
+        "offset 0 with key 'x'",
+        [FILTERED, *log("a", "x"), A, handed(0, 2, key="x")],
+    ),
+    "skipped, though the filter accepts it": (
+        "handed-lost",
+        "offset 1 is settled, and nobody was ever handed it",
+        [FILTERED, *log("ab", "xy"), A, *at_rest(2)],
+    ),
     "left beside a parked one": (
         "handed-lost",
         "offset 1 is not settled, waits for nothing, and was never handed out",
@@ -184,6 +196,7 @@ BROKEN: dict[str, Broken] = {
 }
 
 ALLOWED: dict[str, list[Event]] = {
+    "skipped by the filter": [FILTERED, *log("a", "x"), A, *at_rest(1), calm()],
     "settled above one that waits": [
         *(G, *log("ab"), A, handed(0, 2), told(0, 3, "nack", delay_ms=200_000), handed(1, 2), told(1, 3)),
         *(*at_rest(0, [(1, 2)], [row(0)]), calm()),

@@ -1,0 +1,76 @@
+"""Defines a simulated group with a filter, and the planted bugs of filters."""
+
+from __future__ import annotations
+
+import random
+from contextlib import AbstractContextManager
+from dataclasses import replace
+
+import msgspec
+
+from holdfast.chaos.checker.delivery_events import GroupDefined
+from holdfast.chaos.sim.planting import Planted, replaced
+from holdfast.chaos.sim.workers import Work
+from holdfast.client.model.groups import GroupDefinition
+from holdfast.cluster.delivery.fetching.record_filter import RecordFilter
+from holdfast.cluster.delivery.group.skipping import Skipping
+from holdfast.cluster.delivery.log.batch_cache import Columns
+from holdfast.cluster.delivery.partition.flow import Flow
+
+#: What publishers draw from; the empty key stands for records without one.
+_KEYS = ("", *(f"k{number}" for number in range(6)))
+
+
+class Filtered(Work):
+    """Describes a group whose filter rejects some keys, or nearly all."""
+
+    group = "filtered"
+    topic, dead = "mixed", "mixed.dead"
+    topics = {topic: 2, dead: 1}
+
+    def __init__(self, rng: random.Random) -> None:
+        super().__init__(rng)
+        self.rejected = sorted(rng.sample(_KEYS, rng.choice((2, 4, 6))))
+        self.kept = 0
+
+    def definition(self) -> GroupDefinition:
+        """Return the definition of ``Work`` with the filter."""
+        return replace(super().definition(), where=f"!(key in {self.rejected!r})")
+
+    def defined(self, at: float) -> GroupDefined:
+        """Tell the checker the definition, with the keys that the filter rejects."""
+        return msgspec.structs.replace(super().defined(at), rejected_keys=self.rejected)
+
+
+def _first_unjudged() -> AbstractContextManager[None]:
+    stock = RecordFilter.judge
+
+    def judge(self: RecordFilter, topic: str, columns: Columns, first: int, end: int) -> bytes:
+        return b"\0" + stock(self, topic, columns, first, end)[1:]
+
+    return replaced(RecordFilter, "judge", judge)
+
+
+def _whole_batch_skipped() -> AbstractContextManager[None]:
+    stock = RecordFilter.judge
+
+    def judge(self: RecordFilter, topic: str, columns: Columns, first: int, end: int) -> bytes:
+        verdicts = stock(self, topic, columns, first, end)
+        return verdicts[:1] * len(verdicts) if verdicts[0] else verdicts
+
+    return replaced(RecordFilter, "judge", judge)
+
+
+def _skips_in_memory() -> AbstractContextManager[None]:
+    def skip(self: Skipping, flow: Flow, first: int, verdicts: bytes, now: float) -> None:
+        if ranges := [(at, at + 1) for at, verdict in enumerate(verdicts, first) if verdict]:
+            flow.skip(ranges)
+
+    return replaced(Skipping, "skip", skip)
+
+
+PLANTED = (
+    Planted("first_unjudged", "the first record of a batch passes every filter", _first_unjudged),
+    Planted("whole_batch_skipped", "a batch is skipped if its first record is", _whole_batch_skipped),
+    Planted("skips_in_memory", "skipped records are not settled in the log", _skips_in_memory),
+)
