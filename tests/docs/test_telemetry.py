@@ -48,6 +48,7 @@ QUIET = {
     'holdfast_storage_damage_found_total{instance="n1",table="log"}': "0x480",
     'holdfast_clock_jumps_total{instance="n1"}': "0x480",
     'holdfast_clock_ahead_seconds{instance="n1"}': "0x480",
+    'holdfast_group_skipped_total{group="f",reason="filter_error"}': "0x480",
     'holdfast_open_files{instance="n1"}': "100x480",
     'holdfast_open_files_limit{instance="n1"}': "65536x480",
     'holdfast_rejections_total{call="publish",reason="OVERLOADED"}': "0x480",
