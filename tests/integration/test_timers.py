@@ -6,6 +6,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import holdfast
+from holdfast import backup
+from holdfast.chaos import released
+from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
@@ -136,3 +139,44 @@ async def test_gauges_show_the_timers_of_a_topic(tmp_path):
         shown = text(read_gauges(broker.store, broker.engine.status, Admission(1, 1), GroupsMoment))
         assert 'holdfast_timers_waiting{topic="mail"} 1.0' in shown
         assert 'holdfast_timers_overdue_seconds{topic="mail"} 0.0' in shown
+
+
+@pytest.mark.slow
+async def test_a_restore_counts_and_keeps_timers(tmp_path):
+    async with single(tmp_path / "old") as (broker, _), holdfast.connect(broker.client_address) as bus:
+        await bus.create_topic("mail")
+        waiting = await bus.publish_later("mail", b"v", delay=DAY)
+        schedule = await bus.set_schedule("s", "mail", b"", every=DAY)
+        await bus.backup(tmp_path / "backup")
+    cluster_id = broker.settings.cluster_id
+    restored = backup.restore(tmp_path / "backup", tmp_path / "new", node_id=broker.settings.node_id)
+    assert (restored.delayed, restored.overdue) == (1, 0)
+    async with (
+        single(tmp_path / "new", cluster_id=cluster_id) as (broker, _),
+        holdfast.connect(broker.client_address) as bus,
+    ):
+        assert (await bus.delayed("mail"), await bus.schedules()) == ([waiting], [schedule])
+
+
+@pytest.mark.slow
+@pytest.mark.not_with_secure("starts released brokers")
+@pytest.mark.parametrize("upgraded", [False, True])
+async def test_below_level_4_a_delay_is_refused_and_not_dropped(tmp_path, upgraded):
+    cluster = LocalCluster(tmp_path, size=1)
+    (broker,) = cluster.brokers.values()
+    broker.release = released.source(released.THIRD_LEVEL)
+    with cluster:
+        async with holdfast.connect(cluster.endpoints) as bus:
+            await bus.create_topic("t", priority="critical")  # This waits for level 3.
+            if upgraded:
+                broker.stop()
+                broker.release = None
+                broker.start()
+            transaction = bus.transaction()
+            transaction.publish("t", b"now")
+            transaction.publish_later("t", b"later", delay=1)
+            with pytest.raises(FailedPreconditionError, match="level 4" if upgraded else "older release"):
+                await transaction.commit()
+            with pytest.raises(FailedPreconditionError):
+                await bus.set_schedule("s", "t", b"", every=1)
+            assert [record async for record in bus.replay("t")] == []
