@@ -50,6 +50,7 @@ class Timers:
         self._steady = SteadyClock(_JUMP_WAIT_S)
         self._watch = bridge.watch()
         self._planning_s = 0.0
+        self._behind = False
         self._paces = {kind: Pace(6) for kind in ("late", "skipped", "dropped")}
         self._task: asyncio.Task[None] | None = None
 
@@ -75,13 +76,15 @@ class Timers:
                     continue
                 self._watch.add([TIMERS_CHANGED])
                 seconds = await self._run_once()
-                rest = max(_REST_S, _REST_FACTOR * self._planning_s)
+                # A full step leaves due timers behind, and a pause would only make them later.
+                rest = 0.0 if self._behind else max(_REST_S, _REST_FACTOR * self._planning_s)
                 await asyncio.sleep(rest)
                 if seconds > rest:
                     await self._watch.wait(min(seconds - rest, _LOOK_S))
 
     async def _run_once(self) -> float:
         """Fire what is due, and return the seconds until the next timer."""
+        self._behind = False
         try:
             term = self._bridge.progress.term
             steps = await self._bridge.read_repaired(self._plan, _TIMEOUT_S, needed=True)
@@ -115,6 +118,7 @@ class Timers:
             if isinstance(error, OverloadedError | StorageFullError) or not error.retriable:
                 step.problem = error.message
         else:
+            self._behind |= step.full
             self._report(step)
         if step.problem:
             pause_ms = max(pause_ms, _RETRY_MS)
