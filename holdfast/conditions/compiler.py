@@ -9,7 +9,7 @@ from typing import Any
 from holdfast.conditions import values
 from holdfast.conditions.parser import Call, Constant, Node, Path, Variable
 from holdfast.conditions.subject import VARIABLES, Subject
-from holdfast.conditions.values import EvaluationError, element, unsupported
+from holdfast.conditions.values import EvaluationError, Spend, element, unsupported
 
 Evaluate = Callable[[Subject], Any]
 
@@ -22,14 +22,17 @@ def _negate(value: Any) -> bool:
 
 _UNARY: Mapping[str, Callable[[Any], Any]] = {"!": _negate, **values.FUNCTIONS}
 _BINARY: Mapping[str, Callable[[Any, Any], bool]] = {
-    "==": values.equal,
-    "!=": lambda left, right: not values.equal(left, right),
     "<": values.ordering("<", operator.lt),
     "<=": values.ordering("<=", operator.le),
     ">": values.ordering(">", operator.gt),
     ">=": values.ordering(">=", operator.ge),
-    "in": values.is_in,
     "has": values.has_field,
+}
+#: The time of these operators grows with their operands, so they count their steps.
+_COUNTED: Mapping[str, Callable[[Any, Any, Spend], bool]] = {
+    "==": values.equal,
+    "!=": lambda left, right, spend: not values.equal(left, right, spend),
+    "in": values.is_in,
     **values.METHODS,
 }
 
@@ -54,6 +57,9 @@ def compile_tree(node: Node) -> Evaluate:
             # This is the most common condition, and Python compares with a string as CEL does.
             inner = compile_tree(operand)
             return lambda subject: inner(subject) == text
+        case Call(name, [first, second]) if name in _COUNTED:
+            counted, left, right = _COUNTED[name], compile_tree(first), compile_tree(second)
+            return lambda subject: counted(left(subject), right(subject), subject.spend)
         case _:
             binary, (left, right) = _BINARY[node.name], map(compile_tree, node.operands)
             return lambda subject: binary(left(subject), right(subject))

@@ -94,6 +94,7 @@ class Condition(_Expression):
         Raises:
             EvaluationError: the condition is neither, for example because a field is missing.
         """
+        subject.steps = 0
         try:
             result = self._evaluate(subject)
         except RecursionError:
@@ -115,6 +116,7 @@ class KeyExpression(_Expression):
         Raises:
             EvaluationError: the expression gives neither.
         """
+        subject.steps = 0
         try:
             result = self._evaluate(subject)
         except RecursionError:

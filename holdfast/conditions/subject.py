@@ -10,15 +10,22 @@ import msgspec
 
 from holdfast.conditions.values import EvaluationError, Timestamp
 
+#: One evaluation may take this many steps. A list in a record of 1 MiB has half as many items or fewer.
+MAX_STEPS = 1_000_000
+
 _UNDECODED: Any = object()
 _NOT_JSON: Any = object()
 _decode_json = msgspec.json.Decoder().decode
 
 
 class Subject:
-    """Holds the record that expressions are evaluated on. Its value is decoded once for all of them."""
+    """Holds the record that expressions are evaluated on. Its value is decoded once for all of them.
 
-    __slots__ = ("_json", "headers", "key", "timestamp_us", "topic", "value")
+    Attributes:
+        steps: how many steps the running evaluation has taken. Each evaluation sets it to 0 first.
+    """
+
+    __slots__ = ("_json", "_key_text", "headers", "key", "steps", "timestamp_us", "topic", "value")
 
     def __init__(
         self,
@@ -33,7 +40,18 @@ class Subject:
         self.value = value
         self.headers = headers
         self.timestamp_us = timestamp_us
-        self._json = _UNDECODED
+        self.steps = 0
+        self._json = self._key_text = _UNDECODED
+
+    def spend(self, steps: int) -> None:
+        """Count steps before they are taken. They measure work, not time, so that every leader decides alike.
+
+        Raises:
+            EvaluationError: the evaluation would exceed its maximum.
+        """
+        if self.steps + steps > MAX_STEPS:
+            raise EvaluationError(f"the evaluation needs more than {MAX_STEPS:,} steps")
+        self.steps += steps
 
     def json(self) -> Any:
         """Return the value, decoded as JSON."""
@@ -50,10 +68,16 @@ class Subject:
 
     def key_text(self) -> str:
         """Return the key as a string, which is empty for a record without a key."""
-        try:
-            return self.key.decode() if self.key else ""
-        except UnicodeDecodeError:
-            raise EvaluationError("the key is not UTF-8") from None
+        found: str | None = self._key_text
+        if found is _UNDECODED:
+            try:
+                found = self.key.decode() if self.key else ""
+            except UnicodeDecodeError:
+                found = None
+            self._key_text = found
+        if found is None:
+            raise EvaluationError("the key is not UTF-8")
+        return found
 
     def header_map(self) -> dict[str, str | bytes]:
         """Return the first header of each name. A value that is not UTF-8 stays bytes."""

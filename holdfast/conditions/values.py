@@ -8,11 +8,20 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
+from itertools import repeat
 from typing import Any
 
 from holdfast.plain_text import plain
 
 INT_MIN, INT_MAX = -(1 << 63), (1 << 63) - 1
+
+#: Counts steps of an evaluation, and raises ``EvaluationError`` when they are too many.
+Spend = Callable[[int], None]
+
+#: A search in a string costs one step for this many characters.
+_CHARACTERS_PER_STEP = 64
+#: A longer string is no number, so that a conversion takes little time whatever a record holds.
+_MAX_NUMBER_LENGTH = 400
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _INTEGER = re.compile(r"\s*([+-]?)0*(\d{1,19})\s*", re.ASCII)
@@ -72,15 +81,21 @@ def parse_timestamp(text: str) -> Timestamp | None:
     return Timestamp(seconds * 1_000_000_000 + int((found[2] or "").ljust(9, "0")))
 
 
-def equal(left: Any, right: Any) -> bool:
+def equal(left: Any, right: Any, spend: Spend) -> bool:
     """Tell whether two values are equal. Values of unlike types are not, except integers and doubles."""
     kind = type(left)
     if kind is not type(right):
         return kind in _NUMBERS and type(right) in _NUMBERS and left == right
     if kind is list:
-        return len(left) == len(right) and all(map(equal, left, right))
+        if len(left) != len(right):
+            return False
+        spend(len(left))
+        return all(map(equal, left, right, repeat(spend)))
     if kind is dict:
-        return left.keys() == right.keys() and all(equal(left[name], right[name]) for name in left)
+        if len(left) != len(right):
+            return False
+        spend(len(left))
+        return all(name in right and equal(value, right[name], spend) for name, value in left.items())
     same: bool = left == right
     return same
 
@@ -97,11 +112,14 @@ def ordering(symbol: str, compare: Callable[[Any, Any], bool]) -> Callable[[Any,
     return ordered
 
 
-def is_in(item: Any, container: Any) -> bool:
+def is_in(item: Any, container: Any, spend: Spend) -> bool:
     """Tell whether a list has an item, or a map has a key."""
     if type(container) is list:
-        # Only a string equals a string, so Python's faster search gives CEL's answer.
-        return item in container if type(item) is str else any(equal(item, each) for each in container)
+        spend(len(container))
+        if type(item) is str:
+            # Only a string equals a string, so Python's faster search gives CEL's answer.
+            return item in container
+        return any(map(equal, repeat(item), container, repeat(spend)))
     if type(container) is dict and type(item) in (str, int, float, bool):
         return item in container
     raise unsupported("'in'", item, container)
@@ -142,7 +160,7 @@ def _to_int(value: Any) -> int:
     if kind is Timestamp:
         return int(value) // 1_000_000_000
     if kind is str:
-        found = _INTEGER.fullmatch(value)
+        found = _INTEGER.fullmatch(value) if len(value) <= _MAX_NUMBER_LENGTH else None
         if found is None:
             raise EvaluationError("int() got a string that is no integer of 64 bits")
         value = int(found[1] + found[2])
@@ -155,7 +173,7 @@ def _to_int(value: Any) -> int:
 
 def _to_double(value: Any) -> float:
     if type(value) is str:
-        if _DOUBLE.fullmatch(value) is None:
+        if len(value) > _MAX_NUMBER_LENGTH or _DOUBLE.fullmatch(value) is None:
             raise EvaluationError("double() got a string that is no number")
     elif type(value) not in _NUMBERS:
         raise unsupported("double()", value)
@@ -171,10 +189,11 @@ def _to_string(value: Any) -> str:
     return str(value)
 
 
-def _of_strings(name: str, method: Callable[[str, str], bool]) -> Callable[[Any, Any], bool]:
-    def call(text: Any, part: Any) -> bool:
+def _of_strings(name: str, method: Callable[[str, str], bool]) -> Callable[[Any, Any, Spend], bool]:
+    def call(text: Any, part: Any, spend: Spend) -> bool:
         if type(text) is not str or type(part) is not str:
             raise unsupported(f"{name}()", text, part)
+        spend(len(text if name == "contains" else part) // _CHARACTERS_PER_STEP)
         return method(text, part)
 
     return call
@@ -189,7 +208,7 @@ FUNCTIONS: Mapping[str, Callable[[Any], Any]] = {
 }
 
 #: These are called as ``s.contains(t)``.
-METHODS: Mapping[str, Callable[[Any, Any], bool]] = {
+METHODS: Mapping[str, Callable[[Any, Any, Spend], bool]] = {
     "startsWith": _of_strings("startsWith", str.startswith),
     "endsWith": _of_strings("endsWith", str.endswith),
     "contains": _of_strings("contains", str.__contains__),

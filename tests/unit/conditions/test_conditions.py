@@ -1,5 +1,6 @@
 """What conditions do beyond CEL's rules: variables, limits, and the messages for mistakes."""
 
+import json
 import pickle
 from contextlib import suppress
 
@@ -55,6 +56,8 @@ def test_true(text):
         ("headers[key] == 'a'", subject(key=b"a", headers=[("a", b"\xff")]), "headers[key] is not UTF-8"),
         ("headers.a > 5", subject(headers=[("a", b"7")]), "'>' does not take a string and an integer"),
         ("int(key) > 5", subject(key=b"9" * 10_000), "int() got a string that is no integer of 64 bits"),
+        ("int(key) == 0", subject(key=b"0" * 401), "int() got a string that is no integer of 64 bits"),
+        ("double(key) > 5", subject(key=b"9" * 401), "double() got a string that is no number"),
         ("double(json) > 5", subject(b"9" * 400), "double() got an integer that is too large"),
         ("key", subject(), "the condition gives a string, not true or false"),
     ],
@@ -156,3 +159,31 @@ def test_a_new_key_is_a_string_or_an_integer():
 
 def test_a_condition_can_be_sent_to_another_process():
     assert pickle.loads(pickle.dumps(Condition("topic == 'orders'"))).test(subject())
+
+
+@pytest.mark.parametrize(
+    ("term", "value"),
+    [
+        ("1 in json", [0] * 100),
+        ("'a' in json", ["b"] * 100),
+        ("json != json", [[0] * 99]),
+        ("json != json", {str(number): 0 for number in range(100)}),
+        ("json.contains('a')", "b" * 6400),
+        ("!json.startsWith(json)", "b" * 6400),
+    ],
+    ids=lambda each: each[:30] if isinstance(each, str) else "",
+)
+def test_each_evaluation_has_a_maximum_of_steps(term, value, monkeypatch):
+    monkeypatch.setattr("holdfast.conditions.subject.MAX_STEPS", 300)
+    record = subject(json.dumps(value).encode())
+    within = " || ".join([term] * 3)
+    assert Condition(within).test(record) is False
+    with pytest.raises(EvaluationError, match="needs more than 300 steps"):
+        Condition(f"{within} || {term}").test(record)
+    # Routes share a subject, and one route must not use up the steps of the next.
+    assert Condition(within).test(record) is False
+    assert Condition(f"{within} || {term} || key == ''").test(record)
+
+
+def test_the_longest_list_of_a_record_of_one_mebibyte_can_be_searched():
+    assert Condition("0 in json").test(subject(b"[" + b"0," * ((1 << 19) - 2) + b"0]"))
