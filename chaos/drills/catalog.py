@@ -18,6 +18,7 @@ ORDER = (
     "grow-and-shrink",
     "replace-broker",
     "restore",
+    "restore-under-clients",
     "kill-all",
     "pause-leader",
     "partition-majority",

@@ -31,6 +31,10 @@ PROMISES: dict[str, str] = {
     "group-stuck": "A group with a living member comes to the end of what it reads.",
     "worker-stuck": "A defined group with a willing member settles all there is but what is parked for good.",
     "not-repaired": "Damaged rows are mended, or the disk is asked to be replaced.",
+    # Around a restore.
+    "restore-skips-records": "Groups get every record of a restored cluster, and running replays fail.",
+    "restore-stops-client": "Publishers and members notice a restore once, and go on.",
+    "restore-spoils-records": "A restored cluster stores a retried record, and a transaction's result, once.",
     # Of the simulation itself.
     "simulation-diverged": "Time goes on, and replicas apply the same.",
 }

@@ -271,8 +271,13 @@ class ClientProcess:
         self.rng = front.cluster.world.stream(f"client/{name}/{front.births}")
         self._front = front
 
-    def client(self, options: ClientOptions | None = None, observer: Observer | None = None) -> Client:
-        """A client of the real library, not started."""
+    def client(
+        self,
+        options: ClientOptions | None = None,
+        observer: Observer | None = None,
+        endpoints: Sequence[str] = (),
+    ) -> Client:
+        """Make a client of the real library, not started. Without ``endpoints`` it is given all brokers."""
         chance = random.Random(self.rng.getrandbits(64))
         world = self._front.cluster.world
         effects = Effects(
@@ -286,7 +291,7 @@ class ClientProcess:
             # Looks take part in the order of events, and simulated lives are shorter than a few of them.
             look_seconds=0.0,
         )
-        return Client(self._front.endpoints, options or ClientOptions(), effects)
+        return Client(endpoints or self._front.endpoints, options or ClientOptions(), effects)
 
     def channel(self, address: str, credentials: grpc.ChannelCredentials | None = None) -> grpc.aio.Channel:
         """Make a channel, for calls that the client library does not make."""
