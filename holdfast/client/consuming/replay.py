@@ -26,6 +26,9 @@ from holdfast.v1 import bus_pb2
 
 #: A replay that does not follow has something to say all the time.
 _SILENCE_SECONDS = 5.0
+#: A replay that follows checks for a new history after this long without a message. Its broker may be left
+#: over from the old history, and would stay silent for ever.
+_IDLE_SECONDS = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,9 +156,20 @@ class Replay:
             raise history.error(f"the replay of {request.topic} cannot go on; start a new one by time")
         self._history_changes = history.changes
 
+    def _look_later(self) -> None:
+        self._idle = asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._look)
+
+    def _look(self) -> None:
+        self._connection.look_for_new_history()
+        self._look_later()
+
     async def _read(self, call: Any) -> ReplayMessage | None:
         if self._follow:
-            response = await call.read()
+            self._look_later()
+            try:
+                response = await call.read()
+            finally:
+                self._idle.cancel()
         else:
             try:
                 async with asyncio.timeout(_SILENCE_SECONDS if self._next else self._timeout):

@@ -580,13 +580,18 @@ class Connection:
             if not name.startswith(_IN_ANY_HISTORY):
                 raise self.history.error(f"the call {name} was not retried there; check it, and call again")
 
+    def look_for_new_history(self) -> None:
+        """Check in the background whether the cluster at the given addresses has a new history."""
+        if not self._closed:
+            self._history_watch.check([self._endpoints[address] for address in self._seeds])
+
     def _reject(self, endpoint: Endpoint) -> None:
         """Drop a discovered broker of another history; for a given one, check all given addresses."""
         endpoint.verified = False
         if self._closed or endpoint not in self._breakers:
             return
         if endpoint.address in self._seeds:
-            self._history_watch.check([self._endpoints[address] for address in self._seeds])
+            self.look_for_new_history()
             return
         if endpoint.address not in self._foreign:
             text = "%s names a broker at %s, but another cluster answers there; the client does not use it"

@@ -27,7 +27,7 @@ Statuses = Mapping[Endpoint, ClusterStatus]
 
 
 class HistoryWatch:
-    """Asks all given brokers after one of them has named another history.
+    """Asks all given brokers whether the cluster has a new history.
 
     Args:
         move: is called with the status of the new history's broker, and with all answers of that round.
