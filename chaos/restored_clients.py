@@ -20,7 +20,7 @@ from holdfast.errors import HistoryChangedError, HoldfastError
 
 _ORDERS, _INVOICES = "orders", "invoices"
 #: All calls and groups come to an end within this time after the last record was published.
-_END_SECONDS = 60.0
+_END_SECONDS = 45.0
 
 Program = Callable[[Client], Awaitable[None]]
 
@@ -92,8 +92,10 @@ class RestoredClients:
         """Stop the publishers, wait for the readers, and return the broken promises with their details."""
         self._publishing = False
         deadline = asyncio.get_running_loop().time() + _END_SECONDS
+        pause = 0.5
         while True:
-            await asyncio.sleep(0.5)
+            await asyncio.sleep(pause)
+            pause *= 1.5
             if not self._in_flight:
                 broken = await self._compare(bus)
                 if not broken or self._failures or asyncio.get_running_loop().time() > deadline:
@@ -153,17 +155,17 @@ class RestoredClients:
         await bus.run(signals=False)
 
     async def _subscribe(self, bus: Client) -> None:
-        """Acknowledge records in tasks of their own, while a few at a time wait in the client."""
-
-        async def work(record: Record) -> None:
-            await self._work("subscriber", record)
-            record.ack()
-
-        tasks: set[asyncio.Task[None]] = set()
+        """Keep back some acks until after the restore, when new records have their offsets."""
+        kept: list[Record] = []
         async for record in bus.subscribe(_ORDERS, group="subscriber", auto_ack=False):
-            tasks.add(task := asyncio.create_task(work(record)))
-            task.add_done_callback(tasks.discard)
-            await asyncio.sleep(0.03 * self._rng.random())
+            self._handled["subscriber"].add(record.value)
+            restored = bus.health().history_changes
+            if not restored and self._rng.random() < 0.3:
+                kept.append(record)
+                continue
+            record.ack()
+            while restored and kept:
+                kept.pop().ack()
 
     async def _bill(self, bus: Client) -> None:
         @bus.subscriber(_ORDERS, group="biller", semantics="exactly_once", ordering="key", concurrency=32)

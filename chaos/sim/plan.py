@@ -112,8 +112,11 @@ _LATER: dict[str, float] = {
 }
 GUESTS |= _LATER
 
-#: Scenarios, and the kinds of faults in their plans.
-SCENARIOS: dict[str, tuple[str, ...]] = {"lost_disks": ("lose_majority", "lose_majority", "lose_all")}
+#: Scenarios, and the kinds of faults in their plans; none: the scenario draws its own.
+SCENARIOS: dict[str, tuple[str, ...]] = {
+    "lost_disks": ("lose_majority", "lose_majority", "lose_all"),
+    "restores": (),
+}
 #: How many seeds play each scenario.
 _SCENARIO_SHARE = 0.03
 
@@ -306,7 +309,7 @@ def _scenario_plan(seed: int, settings: int) -> Plan | None:
     name = list(SCENARIOS)[place]
     nodes = rng.choice((3, 3, 5))
     faults = []
-    for number in range(rng.randint(1, 3)):
+    for number in range(rng.randint(1, 3) if SCENARIOS[name] else 0):
         target, other = rng.sample([f"n{each + 1}" for each in range(nodes)], 2)
         # Empty brokers wait a second for the missing ones, and found their cluster just after that.
         span = rng.choice((3 * rng.random(), 1 + 0.3 * rng.random()))

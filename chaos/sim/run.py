@@ -29,6 +29,7 @@ from holdfast.chaos.sim.prober import Prober
 from holdfast.chaos.sim.promises import violation
 from holdfast.chaos.sim.replicas import differing_rows, read_replicas
 from holdfast.chaos.sim.reshaping import Rebalance
+from holdfast.chaos.sim.restores import Restores
 from holdfast.chaos.sim.sabotage import NONE, Sabotage
 from holdfast.chaos.sim.scenario import Scenario
 from holdfast.chaos.sim.services import Front
@@ -67,7 +68,7 @@ _SPOILING = frozenset(("rot", "torn", "wipe", "bad_snapshot", "foreign"))
 #: Passes over all rows within which damage must be gone: a node may need a new disk in between.
 _SCRUBS = 8
 #: What plays the scenarios that plans name.
-_SCENARIOS: dict[str, type[Scenario]] = {"lost_disks": LostDisks}
+_SCENARIOS: dict[str, type[Scenario]] = {"lost_disks": LostDisks, "restores": Restores}
 
 
 @dataclass(frozen=True, slots=True)

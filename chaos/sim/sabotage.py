@@ -29,6 +29,7 @@ from holdfast.chaos.sim import (
     load_bugs,
     member_bugs,
     receive_bugs,
+    restore_bugs,
 )
 from holdfast.chaos.sim.disk import SimStore
 from holdfast.chaos.sim.planting import replaced, together
@@ -317,6 +318,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *filters.PLANTED,
                 *access_bugs.PLANTED,
                 *load_bugs.PLANTED,
+                *restore_bugs.PLANTED,
             )
         ),
     )

@@ -7,7 +7,6 @@ from dataclasses import replace
 import grpc
 import pytest
 
-from holdfast.chaos.sim import restore_bugs
 from holdfast.chaos.sim.network import address_of
 from holdfast.chaos.sim.plan import Plan
 from holdfast.chaos.sim.restores import Restores
@@ -211,25 +210,3 @@ def test_a_broker_serves_only_calls_that_name_its_history_or_none(site):
     assert (error.reason, error.metadata) == ("HISTORY_CHANGED", {"history": own})
     for offset, metadata in enumerate(([("holdfast-history", own.upper())], ())):
         assert site.call("Publish", request, bus_pb2.PublishResponse, metadata).positions[0].offset == offset
-
-
-def broken_promises(seed):
-    scenario = Restores(replace(PLAN, seed=seed, nodes=3), NONE)
-    try:
-        scenario.execute()
-    finally:
-        scenario.front.close()
-    return scenario.violations
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2, 3])
-def test_running_clients_skip_nothing(seed):
-    assert broken_promises(seed) == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("bug", restore_bugs.PLANTED, ids=lambda bug: bug.name)
-def test_a_planted_bug_is_found(bug):
-    with bug.planted():
-        assert any(broken_promises(seed) for seed in range(1, 9))

@@ -69,6 +69,7 @@ WANTED: dict[str, set[str]] = {
     "histories are mixed up": {"any_history", "writes_before_id"},
     "releases apply one log by different rules": {"rule_without_level"},
     "a record is used up twice": {"settle_twice", "transaction_forgets"},
+    "clients of a restored cluster": {"client_ignores_history", "old_acks_count"},
     "grants and tokens": {"snapshot_without_access"},
     "a broker has too much to do": {"unbounded_queue", "heartbeat_behind_entries"},
     "calls of programs without a stream": {"other_records", "late_ack_unstored"},
