@@ -18,6 +18,7 @@ from holdfast.storage.port import Reader, Table, Writer
 _OWN = b"incarnation"
 _SEEN = b"incarnations"
 _FIRST_TERM = b"history.first_term"
+_SOURCE = b"history.source"
 _ABLE = b"levels.able"
 _ROW = struct.Struct(">16sQI")
 
@@ -74,6 +75,16 @@ def read_first_term(r: Reader) -> int:
 def write_first_term(w: Writer, term: int) -> None:
     """Note the term in which the broker of a restored or recovered directory will lead first."""
     w.put(Table.META, _FIRST_TERM, term.to_bytes(8, "big"))
+
+
+def read_source(r: Reader) -> bytes:
+    """Return the id of the history that this directory's log comes from; empty: it is not known."""
+    return bytes(r.get(Table.META, _SOURCE) or b"")
+
+
+def write_source(w: Writer, history: bytes) -> None:
+    """Note the id of the history that this directory's log comes from."""
+    w.put(Table.META, _SOURCE, history)
 
 
 def read_able_since(r: Reader) -> int:

@@ -69,7 +69,7 @@ class Greeting:
             directory=self.own.directory,
             starts=self.own.starts,
             made_at_level=self.own.made_at_level,
-            history=core.journal.history,
+            history=core.histories.shown,
             configuration_index=core.journal.configuration_index if self._was_member() else 0,
             last_index=core.journal.durable_index,
             commit_index=core.histories.commit_without_id,

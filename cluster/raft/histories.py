@@ -9,6 +9,9 @@ A link can be older than an id, because a broker learns the id only from the log
 * A broker that learns its id checks its links again.
 * A broker that has an id follows only a leader that has shown the same id, or whose data directory is that
   of a member. For any other leader it makes the link anew, to hear the leader's present id.
+
+A broker that is catching up has entries, but no committed configuration names its data directory yet. It
+stores the id of the leader that sends it the log, and shows that id to its peers meanwhile.
 """
 
 from __future__ import annotations
@@ -20,6 +23,8 @@ import xxhash
 from holdfast.cluster import events
 from holdfast.cluster.configuration import short_id
 from holdfast.cluster.raft.followers import Follower
+from holdfast.storage import incarnation
+from holdfast.storage.journal import FIRST_BASE_INDEX
 from holdfast.v1 import peer_pb2
 
 if TYPE_CHECKING:
@@ -40,6 +45,14 @@ class Histories:
         self._core = core
         self._checked_with = b""
         self.foreign: frozenset[str] = frozenset()
+        with core.store.read() as reader:
+            self._source = incarnation.read_source(reader)
+
+    @property
+    def shown(self) -> bytes:
+        """Return the id that peers compare: this node's own, or else that of the leader that sent its log."""
+        log = self._core.journal
+        return log.history or (self._source if log.last_index > FIRST_BASE_INDEX else b"")
 
     def new_id(self) -> bytes:
         """Return an id for a history that this leader begins; its data directory's name is random."""
@@ -56,8 +69,8 @@ class Histories:
     def differs(self, hello: peer_pb2.Hello) -> bool:
         """Tell whether a peer certainly has another history."""
         log = self._core.journal
-        if log.history and hello.history:
-            return log.history != hello.history
+        if self.shown and hello.history:
+            return self.shown != hello.history
         # Data of the first feature level has no id. It is foreign if it is committed past the place where
         # the other log has a configuration, for it would have that configuration and its id otherwise.
         if log.history:
@@ -66,7 +79,7 @@ class Histories:
 
     def explain(self, hello: peer_pb2.Hello) -> str:
         """Return the text that both brokers log when they refuse each other."""
-        ids = {self._core.node_id: self._core.journal.history, hello.node_id: hello.history}
+        ids = {self._core.node_id: self.shown, hello.node_id: hello.history}
         one, other = sorted(ids)
         its, others = (short_id(ids[node_id]) or "no id" for node_id in (one, other))
         return (
@@ -82,22 +95,39 @@ class Histories:
 
     def may_follow(self, leader: Follower, now: float) -> bool:
         """Tell whether a leader is known to be of this node's history; if not, ask for its id again."""
-        own, hello, member = self._core.journal.history, leader.hello, leader.member
+        own, hello = self.shown, leader.hello
         if not own or hello.history == own:
+            self._note_source(hello.history)
             return True
-        if not hello.history and member is not None and member.directory == hello.directory:
+        if not hello.history and self._may_lack_id(leader):
             return True
         self.note_foreign(leader.node_id)
         if now - leader.connected_at >= _ASK_AGAIN_AFTER:
             self._core.transport.disconnect(leader.node_id, "it has not shown this broker's history")
         return False
 
+    def _may_lack_id(self, leader: Follower) -> bool:
+        """Tell whether a leader that has shown no id is followed nevertheless."""
+        if leader.member is not None and leader.member.directory == leader.hello.directory:
+            return True
+        # The leader may need this voter to commit the first configuration again, and only then knows the id.
+        return not self._core.journal.history and self._core.roster.votes
+
+    def _note_source(self, history: bytes) -> None:
+        """Store the id in the open transaction, so that it is durable no later than the entries."""
+        if history != self._source:
+            self._source = history
+            incarnation.write_source(self._core.store.writer(), history)
+
     def tick(self) -> None:
         """End the links to brokers of other histories, once this node has learnt its own id."""
         core = self._core
-        if core.journal.history == self._checked_with:
+        shown = self.shown
+        if shown == self._checked_with:
             return
-        self._checked_with = core.journal.history
+        self._checked_with = shown
+        # A directory that turns out to be an older copy gets a new name, which no configuration has.
+        self._note_source(shown)
         for peer in core.followers.values():
             if peer.connected and self.differs(peer.hello):
                 core.transport.disconnect(peer.node_id, "it has another history")

@@ -241,3 +241,61 @@ def test_without_auto_found_a_lost_disk_heals_and_two_found_nothing():
     assert "holdfast recover" in refused.message
     cluster.run_for(5.0)
     assert cluster.leader() is None
+
+
+def test_a_broker_that_was_catching_up_stays_apart_from_another_history():
+    """No configuration in its log names its data directory yet."""
+    cluster = TwoHistories(3, settings=replace(TODAY, message_entries=1, window_messages=1))
+    cluster.elect()
+    for number in range(30):
+        assert cluster.publish(b"old %d" % number).ok
+    cluster.wipe("n1")
+    cluster.start("n1")
+    assert cluster.run_until(lambda: status(cluster, "n1").applied_index > 10)
+    assert status(cluster, "n1").history == b""
+    cluster.crash("n1")
+    rows = log_rows(cluster, "n1")
+    cluster.wipe("n2")
+    cluster.wipe("n3")
+    start(cluster, "n2", "n3")
+    first_write(cluster)
+    for _ in range(3):  # The new history reaches the term of the old one.
+        cluster.restart(cluster.elect().node_id)
+    cluster.elect()
+    half_filled = cluster.start("n1")
+    for number in range(30):
+        assert cluster.publish(b"new %d" % number).ok
+        cluster.run_for(0.1)
+    assert half_filled.failure is None
+    assert log_rows(cluster, "n1") == rows
+    assert status(cluster, "n2").other_histories == {"n1"}
+
+
+@pytest.mark.parametrize("old_level", [FIRST, LATEST])
+def test_a_restored_broker_and_the_brokers_of_the_old_cluster_refuse_each_other(old_level):
+    cluster = TwoHistories(3, settings=replace(TODAY, max_level=old_level))
+    cluster.elect()
+    index = cluster.publish(b"in the backup").done.index
+    cluster.settle()
+    cluster.nodes["n1"].engine.core.commit_store()
+    cluster.crash("n1")
+    cluster.elect()
+    for _ in range(3):
+        assert cluster.publish(b"after the backup").ok
+    store = cluster.nodes["n1"].store
+    store.power = "on"
+    begin_history(store.writer(), Member("n1", directory=b"d" * 16), b"h" * 16, index)
+    store.commit()
+    cluster.settings = TODAY
+    for node_id in ("n2", "n3"):
+        cluster.restart(node_id)
+    cluster.start("n1")
+    cluster.run_for(3.0)
+    assert cluster.publish(b"restored", "n1").ok
+    assert cluster.publish(b"old", "n2").ok
+    cluster.run_for(1.0)
+    assert cluster.nodes["n1"].values() == [b"in the backup", b"restored"]
+    assert cluster.nodes["n2"].values() == [b"in the backup", *[b"after the backup"] * 3, b"old"]
+    assert not any(peer.connected for peer in status(cluster, "n1").peers)
+    assert status(cluster, "n2").other_histories == {"n1"}
+    assert status(cluster, "n2").term < status(cluster, "n1").term
