@@ -97,8 +97,16 @@ class LocalCluster:
         broker.env["HOLDFAST_JOIN"] = "true"
         self.waiting[broker.node_id] = broker
         broker.start()
-        self._until(lambda: self._status_of(broker) is not None, broker, timeout)
+        self.wait_answering(broker, timeout)
         return broker
+
+    def wait_answering(self, broker: BrokerProcess, timeout: float = 30.0) -> None:
+        """Wait until a broker answers, with or without a leader.
+
+        Raises:
+            DeadlineExceededError: it does not within ``timeout`` seconds.
+        """
+        self._until(lambda: self._status_of(broker) is not None, broker, timeout)
 
     def admit(self, node_id: str) -> None:
         """Count a broker that waited as a member."""

@@ -6,15 +6,22 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
 import grpc
 
 from holdfast.client.model.options import CHANNEL_OPTIONS, ClientOptions
 from holdfast.client.transport.credentials import Credentials
+from holdfast.client.transport.failures import from_rpc
 from holdfast.client.transport.target import PLAIN, Target
 from holdfast.client.transport.trust import TrustCheck, is_about_trust
-from holdfast.errors import FailedPreconditionError, UnavailableError, UnknownTopicError
+from holdfast.errors import (
+    FailedPreconditionError,
+    NoLeaderError,
+    PermissionDeniedError,
+    UnavailableError,
+    UnknownTopicError,
+)
 from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
 
 _DIGEST_ROUNDS = 5
@@ -284,13 +291,28 @@ def _compare(endpoints: list[str], topic: str, timeout: float, target: Target) -
 
 
 def request_founding(address: str, timeout: float, target: Target = PLAIN) -> str:
-    """Ask one broker to found its cluster; return why it has not, or an empty text."""
+    """Ask one broker to found its cluster; return why it has not yet, or an empty text.
 
-    def ask(stub: Any, options: Mapping[str, Any]) -> Any:
-        return stub.FoundCluster.future(cluster_pb2.FoundClusterRequest(), timeout=timeout, **options)
-
-    answer = _ask_all([address], ask, timeout, Credentials(ClientOptions(**target.security)))[address]
-    return answer if isinstance(answer, str) else ""
+    Raises:
+        HoldfastError: the broker refuses, and a retry would not change that.
+    """
+    credentials = Credentials(ClientOptions(**target.security))
+    with _channel(address, credentials.channel) as channel:
+        stub: Any = cluster_pb2_grpc.ClusterStub(channel)
+        try:
+            stub.FoundCluster(cluster_pb2.FoundClusterRequest(), timeout=timeout, **credentials.call_options)
+        except grpc.RpcError as failure:
+            error = from_rpc(cast("grpc.aio.AioRpcError", failure), address)
+            if isinstance(error, NoLeaderError):
+                # Before a broker refuses a caller, it asks the leader for the newest grants.
+                raise PermissionDeniedError(
+                    "a cluster that is not founded has no grants and no tokens; use the certificate of an "
+                    "identity in the brokers' setting auth.admins"
+                ) from None
+            if not error.retriable:
+                raise error from None
+            return error.message
+    return ""
 
 
 def _get_status(stub: Any, options: Mapping[str, Any]) -> Any:

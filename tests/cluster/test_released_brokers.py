@@ -1,0 +1,42 @@
+"""Today's clients work with brokers of release 0.3, and say so where those lack a feature."""
+
+import pytest
+
+import holdfast
+from holdfast.chaos import released
+from holdfast.chaos.processes import LocalCluster
+from holdfast.errors import FailedPreconditionError
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.not_with_secure("starts released brokers"),
+    pytest.mark.usefixtures("released_tree"),
+]
+
+
+async def test_old_features_work_and_new_ones_are_refused(tmp_path):
+    cluster = LocalCluster(tmp_path, size=1)
+    cluster.brokers["n1"].release = released.source(released.THIRD_LEVEL)
+    with cluster:
+        async with holdfast.connect(cluster.endpoints) as bus:
+            await bus.create_topic("t", priority="critical")  # This waits for level 3.
+            await bus.create_topic("copies")
+            await bus.publish_many("t", [b"a", b"b"])
+
+            with pytest.raises(FailedPreconditionError, match="older release"):
+                await bus.publish_later("t", b"later", delay=1)
+            filtered = holdfast.GroupDefinition(topics=["t"], where='key == "x"')
+            with pytest.raises(FailedPreconditionError, match="filters of groups need feature level 4"):
+                await bus.put_group("filtered", filtered)
+            with pytest.raises(FailedPreconditionError, match="filters of groups need feature level 4"):
+                await anext(aiter(bus.join("filtered", filtered)))
+            assert await bus.groups() == []
+
+            assert [record.value async for record in bus.replay("t")] == [b"a", b"b"]
+            async with bus.join("g", topics="t") as member:
+                records = aiter(member)
+                for value in (b"a", b"b"):
+                    record = await anext(records)
+                    assert record.value == value
+                    member.ack(record)
+            assert [lag.floor for lag in await bus.lag(linearizable=True)] == [2]
