@@ -32,6 +32,7 @@ from holdfast.rpc.access.open_calls import OpenCalls
 from holdfast.rpc.access.openid import Issuer, check_issuer
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, SecureChannels, insecure_channel
+from holdfast.rpc.jobs.scrubbing import Scrubbing
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import Port, at_port
 from holdfast.rpc.node.certificates import Certificates, broker_name
@@ -43,12 +44,11 @@ from holdfast.rpc.process import server as grpc_server
 from holdfast.rpc.process.engine_thread import EngineLike, EngineThread
 from holdfast.rpc.process.founding import check_start
 from holdfast.rpc.process.health import HealthReporter
-from holdfast.rpc.process.node_services import NodeServices
+from holdfast.rpc.process.node_services import RULES, NodeServices
 from holdfast.rpc.process.wiring import engine_settings
-from holdfast.rpc.services import bus
-from holdfast.rpc.services.admin import access, cluster, quotas, timers, topics
-from holdfast.rpc.services.groups import service as groups
-from holdfast.rpc.settings import Address, Settings
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.consume.subscribe import SubscribeService
+from holdfast.rpc.settings import MIB, Address, Settings
 from holdfast.rpc.telemetry.state_log import PATIENCE_S, StateLog
 from holdfast.storage.identity import open_store
 from holdfast.storage.lmdb_store import DEFAULT_MAP_SIZE
@@ -109,6 +109,7 @@ class Broker:
         self._server: grpc.aio.Server | None = None
         self._health: HealthReporter | None = None
         self._services: NodeServices | None = None
+        self._scrubbing: Scrubbing | None = None
         self._state_log: StateLog | None = None
         self._telemetry: Telemetry | None = None
         self._open_calls: OpenCalls | None = None
@@ -206,7 +207,7 @@ class Broker:
             HoldfastError: no leader has confirmed the level.
         """
         assert self._services is not None
-        await self._services.level.wait()
+        await self._services.node.level.wait()
 
     async def stop(self) -> None:
         """Refuse new calls, finish those in flight, end streams, stop the engine, close the data."""
@@ -222,19 +223,10 @@ class Broker:
         if self._upkeep is not None:
             self._upkeep.cancel()
             await asyncio.gather(self._upkeep, return_exceptions=True)
-        services = self._services
-        if services is not None:
-            await services.leader_jobs.close()
-            await services.timers.close()
-            await services.scrubbing.close()
-            services.publish.close()
-            if self.failed is None and not await services.admission.drain(_DRAIN_S):
-                logger.warning(
-                    "stopping with %d publishes unanswered; their clients must repeat them, as the SDK does",
-                    services.admission.calls,
-                )
-            await services.subscribe.close()
-            await services.leader.close()
+        if self._scrubbing is not None:
+            await self._scrubbing.close()
+        if self._services is not None:
+            await self._services.close(_DRAIN_S if self.failed is None else 0.0)
         if self._bridge is not None:
             self._bridge.close()
         if self._server is not None:
@@ -366,7 +358,7 @@ class Broker:
             if events is not None:
                 events(event)
 
-        self._services = services = NodeServices(
+        node = Node(
             self.settings,
             self.topology,
             store,
@@ -378,7 +370,8 @@ class Broker:
             logged_events=log_and_emit,
             connect=self._channels(),
         )
-        self._health = HealthReporter(bridge, (bus.SERVICE, groups.SERVICE))
+        self._services = services = NodeServices(node)
+        self._health = HealthReporter(bridge, ("holdfast.v1.EventBus", "holdfast.v1.Groups"))
         if self._telemetry is not None:
             # Imported here: OpenTelemetry takes longer to import than all the rest.
             from holdfast.rpc.telemetry.lag_gauges import LagGauges  # noqa: PLC0415
@@ -388,18 +381,18 @@ class Broker:
                 GaugeSource(
                     store,
                     engine.status,
-                    services.admission,
+                    node.admission,
                     LagGauges(
                         store,
                         lambda: bridge.progress.role is Role.LEADER,
                         self._clock,
-                        services.subscribe.workloads,
+                        node.groups.workloads,
                         stamp_us=bridge.stamp_us,
                     ),
                     stamp_us=bridge.stamp_us,
-                    shedder=services.shedder,
-                    subscriptions=lambda: services.subscribe.sessions,
-                    status_waiting=lambda: len(services.leader_waits),
+                    shedder=node.intake.shedder,
+                    subscriptions=lambda: services[SubscribeService].sessions,
+                    status_waiting=lambda: len(node.leader_waits),
                 ),
                 partial(missing, store),
             )
@@ -409,8 +402,9 @@ class Broker:
                 self._look_at(self._certificates), name="holdfast-certificates"
             )
         services.leader_jobs.start()
-        services.timers.start()
-        services.scrubbing.start()
+        rate = self.settings.maintenance.scrub_mib_per_s * MIB
+        self._scrubbing = Scrubbing(store, bridge, self._clock, rate=rate, emit=events)
+        self._scrubbing.start()
         await server.start()
         # Last: a process says first that it serves, and programs wait for that line.
         state_log.start()
@@ -422,30 +416,19 @@ class Broker:
 
     def _register(self, server: grpc.aio.Server, services: NodeServices, health: HealthReporter) -> None:
         """Have all services served; behind a guard where anything can prove who calls."""
-        names = (
-            bus.SERVICE,
-            topics.SERVICE,
-            groups.SERVICE,
-            cluster.SERVICE,
-            access.SERVICE,
-            quotas.SERVICE,
-            timers.DELAYS,
-            timers.SCHEDULES,
-            "grpc.health.v1.Health",
-            reflection.SERVICE_NAME,
-        )
+        names = (*services.names, "grpc.health.v1.Health", reflection.SERVICE_NAME)
         settings, topology, bridge = self.settings, self.topology, self.bridge
         guard = None
-        if self._certificates is not None or services.policy.required:
+        if self._certificates is not None or services.node.policy.required:
             auth = settings.auth
             issuer = Issuer(auth, self._clock) if auth.issuer else None
             tokens = TokenBook(self.store, bridge, self._clock, auth.offline_ms / 1000, issuer)
             own = self._certificates
             certified = None if own is None else CallerCertificates(own, self._clock)
-            self._open_calls = OpenCalls(bridge, services.policy, tokens, certified)
+            self._open_calls = OpenCalls(bridge, services.node.policy, tokens, certified)
             self._open_calls.start()
             identifier = Identifier(settings.tls, lambda: topology.node_ids, tokens, certified)
-            guard = Guard(identifier, services.policy, self._open_calls)
+            guard = Guard(identifier, services.node.policy, self._open_calls, RULES)
         registry: Any = guard or server
         registry.add_generic_rpc_handlers(services.handlers)
         health_pb2_grpc.add_HealthServicer_to_server(health.servicer, registry)

@@ -73,7 +73,7 @@ class Progress:
     ) -> str:
         place = f"group {group} {topic}[{key[1]}]: committed {committed} of {end}"
         process = self._front.processes.get(leader.node_id)
-        host = None if process is None else process.services.subscribe._host
+        host = None if process is None else process.services.node.groups.current
         known = None if host is None else host.live.groups.get(group)
         if known is None:
             return f"{place}; {leader.node_id} coordinates no such group"

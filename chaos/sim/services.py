@@ -24,6 +24,7 @@ from holdfast.cluster.results import Completed, EngineStatus, Progress, Role
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process.node_services import NodeServices
+from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.settings import Limits, Maintenance, Member, Settings, Tls
 from holdfast.storage.damage import DamagedRowError
 
@@ -133,7 +134,7 @@ class NodeProcess:
         settings = front.settings(node.node_id)
         topology = Topology(settings)
         topology.follow(engine.configuration)
-        self.services = NodeServices(
+        shared = Node(
             settings,
             topology,
             node.store,
@@ -144,6 +145,7 @@ class NodeProcess:
             connect=partial(front.clients.channel, node.node_id, loop),
             delivery=front.delivery,
         )
+        self.services = NodeServices(shared)
         self._front = front
         loop.call_soon(self.services.leader_jobs.start)
         front.clients.serve(SimServer(self.address, loop, self.services.handlers))

@@ -14,7 +14,6 @@ from holdfast.cluster.commands import encode_entry, encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.dead_letters.redrive import Found, read_page
-from holdfast.cluster.delivery.group.claims import Claim
 from holdfast.cluster.delivery.group.context import GroupContext, Token
 from holdfast.cluster.delivery.group.live_groups import LiveGroups
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
@@ -24,31 +23,23 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import Completed
 from holdfast.cluster.state.limits import limits_of
 from holdfast.cluster.state.machine import Applied, StateMachine
-from holdfast.cluster.timers.planner import TimerPlanner
 from holdfast.errors import (
-    DuplicateKeysError,
-    HoldfastError,
-    InternalError,
     NoLeaderError,
     UnknownTopicError,
-    from_reason,
 )
-from holdfast.rpc.services.publish.publish_request import PublishEncoder
-from holdfast.rpc.services.publish.transact_request import Transaction, check_request
-from holdfast.rpc.settings import Limits
+from holdfast.rpc.node.bridge import unwrap
 from holdfast.storage import journal, partitions, topics
 from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.topics import TopicRow
 from holdfast.testing.clock import VirtualClock
-from holdfast.v1 import bus_pb2, log_pb2, records_pb2, topics_pb2
+from holdfast.v1 import log_pb2, records_pb2, topics_pb2
 
+NODE_ID = "test"
 #: Of topics made on first use.
 PARTITIONS = 3
 #: Acks wait for no company: nobody else is there.
 _SETTINGS = DeliverySettings(commit_delay=0.0, settle_delay=0.0, credit_linger=0.0)
-#: Proposals of one transaction, as at a broker.
-_ROUNDS = 4
 _PAGE = 1_024
 _PAGE_BYTES = 1 << 20
 
@@ -56,30 +47,24 @@ _PAGE_BYTES = 1 << 20
 class LocalBroker:
     """One broker, which leads.
 
-    Args:
-        make_topics: transactions make the topics that they publish to.
-
     Attributes:
         live: the groups of its present term.
         times: its clock, as services have it.
         on_applied: told of each entry of the log.
     """
 
-    def __init__(self, clock: VirtualClock, *, make_topics: bool = True) -> None:
+    def __init__(self, clock: VirtualClock) -> None:
         self.settings = _SETTINGS
         self.store = MemoryStore()
         self._clock = clock
         self._limits = limits_of(LATEST)
         self._machine = StateMachine()
-        self._make_topics = make_topics
         self.times = _Times(clock)
         self.on_applied: Callable[[Applied], None] | None = None
-        self._encoder = PublishEncoder(Limits(), self.times)
         self._stamped_us = 0
         self._index = journal.read_meta(self.store.writer()).last_index
-        found = Configuration((Member("local"),), LATEST)
-        write_applied(self.store.writer(), StoredConfiguration(self._index, found.encode()))
-        self._timers = TimerPlanner()
+        self.configuration = Configuration((Member(NODE_ID),), LATEST)
+        write_applied(self.store.writer(), StoredConfiguration(self._index, self.configuration.encode()))
         self._term = 0
         self._proposed: deque[tuple[bytes, Token]] = deque()
         self.live = self._lead()
@@ -97,7 +82,7 @@ class LocalBroker:
             HoldfastError: as ``Client.create_topic``.
         """
         op = log_pb2.CreateTopicOp(name=name, partitions=count, limits=topics_pb2.TopicLimits(**limits))
-        self._do(encode_op(log_pb2.Op(create_topic=op)))
+        unwrap(Completed(None, self.apply(encode_op(log_pb2.Op(create_topic=op))), None, self._index))
 
     def need_topic(self, name: str, count: int = PARTITIONS, **limits: Any) -> TopicRow:
         """A topic, made if it is not there."""
@@ -151,55 +136,11 @@ class LocalBroker:
             raise UnknownTopicError(f"there is no topic {name!r}", metadata={"topic": name})
         return row
 
-    # -- transactions ---------------------------------------------------------------
-
-    def transact(self, request: bus_pb2.TransactRequest) -> bus_pb2.TransactResponse:
-        """Records published and consumed ones settled, all or nothing.
-
-        Raises:
-            HoldfastError: nothing was done.
-        """
-        check_request(request, self._limits)
-        find = self.need_topic if self._make_topics else self._known
-        rows = {item.topic: find(item.topic) for item in request.appends}
-        rows |= {item.topic: find(item.topic) for item in request.delays}
-        claims: list[Claim] = []
-        outcome: HoldfastError | None = None
-        try:
-            consume = []
-            for item in request.consume:
-                claims.append(self.live.claim(item))
-                consume.append(claims[-1].settle)
-            transaction = Transaction(request, rows, consume, self._encoder, self._limits)
-            self._commit(transaction)
-            return transaction.answer()
-        except HoldfastError as error:
-            outcome = error
-            raise
-        finally:
-            for claim in claims:
-                self.live.decided(claim, outcome, self._index)
-
-    def _commit(self, transaction: Transaction) -> None:
-        for _ in range(_ROUNDS):
-            if not transaction.left:
-                return
-            result = self.apply(transaction.op())
-            if result.error.reason == DuplicateKeysError.reason:
-                transaction.repeated(result.marked)
-                continue
-            transaction.stored(_unwrap(result).transact)
-        if transaction.left:
-            raise InternalError("idempotency keys that are known and are not")
-
     # -- the log ----------------------------------------------------------------------
 
     def _propose(self, framed: bytes, token: Token) -> None:
         # Groups are not to be answered while they ask.
         self._proposed.append((framed, token))
-
-    def _do(self, framed: bytes) -> log_pb2.OpResult:
-        return _unwrap(self.apply(framed))
 
     @property
     def index(self) -> int:
@@ -236,11 +177,7 @@ class LocalBroker:
     def turn(self) -> bool:
         """Answer what was proposed, do what is due; False: nothing was proposed."""
         self.live.tick()
-        with self.store.read() as reader:
-            steps = self._timers.plan(reader, self._clock.wall_us())
-        for step in steps:
-            self._do(self._timers.encode(step))
-        some = bool(self._proposed or steps)
+        some = bool(self._proposed)
         while self._proposed:
             framed, token = self._proposed.popleft()
             result = self.apply(framed)
@@ -250,9 +187,7 @@ class LocalBroker:
     def due(self) -> float:
         """When something is to be done; infinity: not before something happens."""
         at = self.live.tick()
-        with self.store.read() as reader:
-            timer = self._clock.time() + (self._timers.due(reader) - self._clock.wall_us()) / 1_000_000
-        return min(math.inf if at is None else at, timer)
+        return math.inf if at is None else at
 
     def restart(self) -> None:
         """Another term: nothing is left but what is in the log."""
@@ -282,12 +217,3 @@ class _Times:
     def __init__(self, clock: VirtualClock) -> None:
         self.monotonic: Callable[[], float] = clock.time
         self.wall_us: Callable[[], int] = clock.wall_us
-
-
-def _unwrap(result: log_pb2.OpResult) -> log_pb2.OpResult:
-    if result.HasField("error"):
-        wire = result.error
-        raise from_reason(
-            wire.reason, wire.message, metadata=dict(wire.metadata), retry_after_ms=wire.retry_after_ms
-        )
-    return result

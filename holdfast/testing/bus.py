@@ -6,7 +6,7 @@ for a thread or for I/O. It is waited for, for ``patience`` real seconds after t
 and then taken for one that hangs, so that timeouts can be tested.
 
 By itself it has no replay, no groups but those of the handlers, and nothing is redriven or discarded. A
-client that it is given has all that (``stand_in``); only ``embedded`` has members that are not handlers.
+client that it is given has all that (``stand_in``).
 """
 
 from __future__ import annotations
@@ -15,10 +15,11 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import cached_property
 from itertools import count
 from types import TracebackType
 from typing import Any, ClassVar, cast
@@ -43,16 +44,16 @@ from holdfast.client.transport.connection import Connection
 from holdfast.errors import ClosedError, HoldfastError, InternalError, InvalidArgumentError
 from holdfast.records import decode_batch
 from holdfast.rpc.services.groups.dead_letters import to_message
+from holdfast.rpc.services.publish.transact import TransactService, written_topics
 from holdfast.testing.broker import PARTITIONS, LocalBroker
 from holdfast.testing.clock import EPOCH, VirtualClock
 from holdfast.testing.member import LocalMember, LocalRunner
+from holdfast.testing.services import MOMENT, LocalNode
 from holdfast.testing.stand_in import StandIn
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
 
-#: What is due within so many virtual seconds is due: brokers put off what they do by less.
-_MOMENT = 0.005
 #: Turns of the event loop after which nobody who was woken is still on the way.
 _TURNS = 5
 #: Turns without real time between them; then the loop rests, for threads and I/O.
@@ -127,11 +128,11 @@ class TestBus:
             )
         self.clock = VirtualClock(start)
         self._patience = patience
-        self._broker = LocalBroker(self.clock, make_topics=client is None)
+        self._broker = LocalBroker(self.clock)
         self._stand_in = (
             None if client is None else StandIn(client, self._broker, self._start_handlers, self._stop_all)
         )
-        self._connection = cast(Connection, _LocalConnection(self._broker))
+        self._connection = cast(Connection, _LocalConnection(self._broker, lambda: self._node))
         self._numbers = count(1)
         self._open: bool | None = None
         self._included: list[tuple[str, Handler[Any, Any]]] = []
@@ -140,14 +141,19 @@ class TestBus:
         self._left_alone: set[Job | SideCall] = set()
         self._begun: dict[str, list[Record]] = {}
 
+    @cached_property
+    def _node(self) -> LocalNode:
+        return LocalNode(self._broker, self.clock)
+
     async def __aenter__(self) -> TestBus:
         if self._open is not None:
             raise ClosedError("a TestBus is used once; make another one")
         self._open = True
+        node = self._node
         for name, handler in self._included:
             self._start(name, handler)
         if self._stand_in is not None:
-            await self._stand_in.enter()
+            await self._stand_in.enter(node)
         return self
 
     async def __aexit__(
@@ -165,6 +171,7 @@ class TestBus:
             self.kill(name)
         tasks = [running.task for running in self._running.values()]
         await asyncio.gather(*tasks, return_exceptions=True)
+        await self._node.close()
 
     # -- handlers ----------------------------------------------------------------------
 
@@ -243,7 +250,7 @@ class TestBus:
 
     def restart_broker(self) -> None:
         """What a change of leader does: nothing is left but what is in the log; members come back."""
-        self._broker.restart()
+        self._node.engine.restart()
         # At once, and not at the next turn: calls that are about to commit need their sessions.
         while self._hand_over():
             pass
@@ -403,11 +410,11 @@ class TestBus:
         self._start_handlers()
         clock = self.clock
         end = clock.time() + seconds
-        soon = end + _MOMENT
+        soon = end + MOMENT
         busy, steps, since = True, 0, clock.time()
         while True:
             if busy and await self._quiet():
-                soon = max(soon, clock.time() + _MOMENT)
+                soon = max(soon, clock.time() + MOMENT)
             beat = min([running.member.due() for running in self._living()], default=math.inf)
             at = min(self._broker.due(), clock.due())
             # A member that only says that it lives changes nothing.
@@ -424,6 +431,8 @@ class TestBus:
             elif steps > _STEPS:
                 raise _endless()
         clock.move(end)
+        if await self._node.run_jobs(periodic=True):
+            await self._quiet()
 
     async def _quiet(self) -> bool:
         """Let everything happen that can at this time; False: nothing did."""
@@ -431,8 +440,9 @@ class TestBus:
         since = time.monotonic()
         for _ in range(_STEPS):
             self._raise_failures()
+            by_jobs = await self._node.run_jobs()
             at_work = self._at_work()
-            if self._turn() or at_work != before:
+            if self._turn() or by_jobs or at_work != before:
                 some, still, since, before = True, 0, time.monotonic(), at_work
             elif not at_work and still >= _TURNS and not self._publishing(since):
                 return some
@@ -514,8 +524,9 @@ class TestBus:
 class _LocalConnection:
     """As much of a connection as a transaction needs."""
 
-    def __init__(self, broker: LocalBroker) -> None:
+    def __init__(self, broker: LocalBroker, node: Callable[[], LocalNode]) -> None:
         self._broker = broker
+        self._node = node
 
     def backoff(self) -> Backoff:
         return Backoff()
@@ -523,7 +534,9 @@ class _LocalConnection:
     async def call(
         self, method: Any, request: bus_pb2.TransactRequest, timeout: float, tries: Any
     ) -> bus_pb2.TransactResponse:
-        return self._broker.transact(request)
+        for name in written_topics(request):
+            self._broker.need_topic(name)
+        return await self._node().services[TransactService].commit(request, timeout)
 
 
 def _encode(value: Value) -> bytes:

@@ -3,55 +3,44 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from typing import Any
+import time
+from collections.abc import Callable, Collection
+from typing import NoReturn, cast
 
-import grpc
-
-from holdfast.cluster.delivery.settings import DeliverySettings
-from holdfast.cluster.results import Completed, EngineStatus, Progress, Role
+from holdfast.cluster.delivery.group.claims import Claim
+from holdfast.cluster.levels import LATEST
+from holdfast.cluster.raft.changes import Change
+from holdfast.cluster.results import Completed, EngineStatus, LevelStatus, Progress, Role
 from holdfast.cluster.state.machine import Applied
-from holdfast.errors import FailedPreconditionError
-from holdfast.rpc.access.audit import Auditor
-from holdfast.rpc.access.policy import EVERYTHING
+from holdfast.errors import FailedPreconditionError, HoldfastError, NoLeaderError
+from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.rpc.node.feature_level import FeatureLevel
-from holdfast.rpc.node.handlers import unary
-from holdfast.rpc.node.status import abort
-from holdfast.rpc.node.topic_cache import TopicCache
 from holdfast.rpc.node.topology import Topology
-from holdfast.rpc.overload.admission import Admission
-from holdfast.rpc.overload.egress import Egress
-from holdfast.rpc.services import bus
-from holdfast.rpc.services.admin import cluster, topics
-from holdfast.rpc.services.admin.timers import TimerService
-from holdfast.rpc.services.consume.replay import ReplayService
-from holdfast.rpc.services.groups import lag as group_lag
-from holdfast.rpc.services.groups import retries as group_retries
-from holdfast.rpc.services.groups import service as groups
-from holdfast.rpc.services.groups.dead_letters import DeadLetterService
-from holdfast.rpc.services.publish.bus_publish import PublishService
-from holdfast.rpc.services.publish.publish_request import PublishEncoder
-from holdfast.rpc.settings import Limits, Settings
+from holdfast.rpc.process.node_services import NodeServices
+from holdfast.rpc.services.common.coordinator import Coordinator
+from holdfast.rpc.services.common.group_host import GroupHost, SessionClaim
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.consume.subscribe import SubscribeService
+from holdfast.rpc.settings import Settings
 from holdfast.storage.damage import DamagedRowError
-from holdfast.testing.broker import LocalBroker
-from holdfast.v1 import bus_pb2
+from holdfast.testing.broker import NODE_ID, LocalBroker
+from holdfast.testing.channel import LocalChannel
+from holdfast.testing.clock import VirtualClock, VirtualTimer
+from holdfast.v1 import bus_pb2, log_pb2
 
-#: Real seconds a call may take that does not say.
-_TIMEOUT = 30.0
+#: Work of groups that is due within so many virtual seconds is due: brokers put off what they do by less.
+MOMENT = 0.005
+#: How often the groups of open streams get a turn, in real seconds.
+_TURN_S = 0.001
+#: How often the members on these streams count as alive, in virtual seconds.
+_HEARTBEAT_S = 1.0
 
 
 class LocalEngine:
-    """A ``LocalBroker`` as services see an engine. What is proposed is done at once, and answered soon.
+    """A ``LocalBroker`` as services see an engine. What is proposed is done at once, and answered soon."""
 
-    Args:
-        broker: does it.
-        node_id: how it is called in answers.
-    """
-
-    def __init__(self, broker: LocalBroker, node_id: str) -> None:
+    def __init__(self, broker: LocalBroker) -> None:
         self._broker = broker
-        self._node_id = node_id
         self._loop = asyncio.get_running_loop()
         self._topics_index = self._access_index = broker.index
         self.bridge = EngineBridge(self._loop, broker.times, self._progress())
@@ -64,11 +53,34 @@ class LocalEngine:
         self.bridge.close()
 
     def propose(self, op: bytes, token: object, deadline: float, term: int = 0) -> None:
+        if term not in (0, self._broker.live.term):
+            self._answer(Completed(token, None, NoLeaderError("the broker was restarted"), 0))
+            return
         result = self._broker.apply(op)
         self._answer(Completed(token, result, None, self._broker.index))
 
     def read_barrier(self, token: object, deadline: float) -> None:
         self._answer(Completed(token, None, None, self._broker.index))
+
+    def raise_level(self, without: Collection[str], token: object, deadline: float) -> None:
+        self._answer(Completed(token, log_pb2.OpResult(), None, self._broker.index))
+
+    def found(self, token: object, deadline: float) -> None:
+        self.read_barrier(token, deadline)
+
+    def reconfigure(self, change: Change, token: object, deadline: float) -> None:
+        _no_other_broker()
+
+    def hand_over(self, node_id: str, timeout: float) -> None:
+        _no_other_broker()
+
+    def rewind_clock(self) -> None:
+        pass  # Virtual time never goes back, so the log's clock is never ahead.
+
+    def restart(self) -> None:
+        """Begin another term, in which nothing is left but what is in the log."""
+        self._broker.restart()
+        self.bridge.report((), self._progress())
 
     def repair(
         self,
@@ -89,10 +101,10 @@ class LocalEngine:
     def status(self) -> EngineStatus:
         index = self._broker.index
         return EngineStatus(
-            node_id=self._node_id,
+            node_id=NODE_ID,
             role=Role.LEADER,
-            term=1,
-            leader_id=self._node_id,
+            term=self._broker.live.term,
+            leader_id=NODE_ID,
             commit_index=index,
             applied_index=index,
             visible_index=index,
@@ -102,6 +114,7 @@ class LocalEngine:
             peers=(),
             accepting_writes=True,
             pending_proposals=0,
+            level=LevelStatus(LATEST, LATEST),
         )
 
     def _answer(self, done: Completed) -> None:
@@ -120,9 +133,9 @@ class LocalEngine:
         return Progress(
             applied_index=index,
             commit_index=index,
-            term=1,
+            term=self._broker.live.term,
             role=Role.LEADER,
-            leader_id=self._node_id,
+            leader_id=NODE_ID,
             touched=frozenset() if applied is None else frozenset(applied.touched),
             visible_index=index,
             topics_index=self._topics_index,
@@ -131,41 +144,141 @@ class LocalEngine:
         )
 
 
-def handlers(broker: LocalBroker, engine: LocalEngine) -> tuple[grpc.GenericRpcHandler[Any, Any], ...]:
-    """What a broker registers at its server, but for members: handlers have theirs by other ways."""
-    store, clock, bridge = broker.store, broker.times, engine.bridge
-    settings, limits, bounds = Settings(), Limits(), DeliverySettings()
-    cache = TopicCache(store, bridge)
-    admission = Admission(limits.max_inflight_calls, limits.max_inflight_bytes)
-    egress = Egress(bounds.max_outgoing_bytes, bounds.max_outgoing_bytes_per_peer, bounds.stalled_after)
-    publish = PublishService(bridge, cache, PublishEncoder(limits, clock), admission, limits, None)
+class LocalNode:
+    """Runs the services and the jobs of a broker over a ``LocalBroker``. Make it on the test's event loop."""
 
-    async def transact(request: bus_pb2.TransactRequest, timeout: float) -> bus_pb2.TransactResponse:
-        return broker.transact(request)
+    def __init__(self, broker: LocalBroker, clock: VirtualClock) -> None:
+        self._broker = broker
+        self._clock = clock
+        self.engine = engine = LocalEngine(broker)
+        settings = Settings(node_id=NODE_ID)
+        topology = Topology(settings)
+        topology.follow(lambda: broker.configuration)
+        node = Node(
+            settings,
+            topology,
+            broker.store,
+            engine.bridge,
+            engine,
+            broker.times,
+            "test",
+            connect=_no_other_broker,
+            delivery=broker.settings,
+        )
+        node.groups = _LocalGroups(broker, engine.bridge, topology)
+        # A publish that is held or refused waits in real time, and must then see the backlog anew.
+        node.intake.backlogs.clock = _BothTimes(clock)
+        self.services = NodeServices(node)
+        self._interval_s = settings.maintenance.interval_ms / 1000
+        self._cleaned_at = clock.time()
+        #: The log index at each job's last run, and the timer of its next run.
+        self._runs: dict[Job, tuple[int, VirtualTimer]] = {}
+        self._turns: asyncio.Task[None] | None = None
+        self._heartbeat: VirtualTimer | None = None
 
-    members = {
-        "Transact": unary(bus_pb2.TransactRequest, transact, _TIMEOUT),
-        "Subscribe": grpc.stream_stream_rpc_method_handler(_no_members),
-    }
-    level = FeatureLevel(store, lambda: engine.status().level, lambda: bridge.barrier(_TIMEOUT))
-    encoder = PublishEncoder(limits, clock)
-    timers = TimerService(store, bridge, cache, encoder, level, Auditor(bridge), EVERYTHING)
-    return (
-        *timers.handlers(unary(bus_pb2.TransactRequest, transact, _TIMEOUT), _TIMEOUT),
-        bus.handlers(publish, ReplayService(store, bridge, cache, bounds, egress=egress), None),
-        grpc.method_handlers_generic_handler(bus.SERVICE, members),
-        DeadLetterService(store, bridge, cache, egress).handlers(),
-        topics.TopicsService(store, bridge, cache).handlers(_TIMEOUT),
-        groups.GroupsService(store, bridge, cache, clock, limits.max_record_bytes).handlers(_TIMEOUT),
-        group_retries.GroupRetriesService(store, bridge, clock).handlers(_TIMEOUT),
-        group_lag.GroupLagService(store, bridge, clock).handlers(_TIMEOUT),
-        cluster.ClusterService(store, bridge, engine, cache, Topology(settings), "test", clock).handlers(
-            _TIMEOUT
-        ),
-    )
+    def channel(self, on_call: Callable[[str], object] = lambda path: None) -> LocalChannel:
+        """Return a channel to the services; ``on_call`` is told of the path of each call before it begins."""
+
+        def called(path: str) -> None:
+            if path.endswith("/Subscribe") and self._turns is None:
+                self._turns = asyncio.get_running_loop().create_task(self._serve_streams())
+            on_call(path)
+
+        return LocalChannel(self.services.handlers, called)
+
+    async def run_jobs(self, *, periodic: bool = False) -> bool:
+        """Run the leader's jobs that are due in virtual time, and tell whether they have changed the log.
+
+        Args:
+            periodic: run the periodic jobs too, once for all intervals that have passed. A long ``advance``
+                would be slow if they ran at each interval.
+        """
+        before, now = self._broker.index, self._clock.time()
+        cleans = periodic and now - self._cleaned_at >= self._interval_s
+        if cleans:
+            self._cleaned_at = now
+        for job in self.services.leader_jobs.jobs:
+            index, timer = self._runs.get(job, (None, None))
+            if cleans or (not job.periodic and (job.woken.is_set() or index != self._broker.index)):
+                if timer is not None:
+                    timer.cancel()
+                self._runs[job] = self._broker.index, self._clock.call_later(await job.run(), job.wake)
+        return self._broker.index != before
+
+    async def close(self) -> None:
+        """End all calls."""
+        if self._turns is not None:
+            self._turns.cancel()
+            await asyncio.gather(self._turns, return_exceptions=True)
+        await self.services.close(0.0)
+        self.engine.close()
+
+    async def _serve_streams(self) -> None:
+        """Give the groups their turns, because a member that is no handler does not wait for ``settle``."""
+        self._keep_alive()
+        await asyncio.sleep(_TURN_S)
+        while self.services[SubscribeService].sessions:
+            self._broker.turn()
+            if (due := self._broker.due()) <= self._clock.time() + MOMENT:
+                self._clock.move(due)
+            await asyncio.sleep(_TURN_S)
+        self._turns = None
+
+    def _keep_alive(self) -> None:
+        """Send heartbeats for the members on streams, whose own heartbeats go by real time."""
+        live = self._broker.live
+        for session in live.sessions:
+            if session.in_turn and session.ended is None:
+                live.hear(session)
+        if self._heartbeat is not None:
+            self._heartbeat.cancel()
+        if self._turns is not None:
+            self._heartbeat = self._clock.call_later(_HEARTBEAT_S, self._keep_alive)
 
 
-async def _no_members(requests: AsyncIterator[bytes], context: Any) -> AsyncIterator[bytes]:
-    text = "a TestBus calls handlers; join() and subscribe() need a broker: holdfast.testing.embedded()"
-    await abort(context, FailedPreconditionError(text))
-    yield b""
+class _LocalGroups(Coordinator):
+    """Hands services the groups that a ``LocalBroker`` drives in virtual time."""
+
+    def __init__(self, broker: LocalBroker, bridge: EngineBridge, topology: Topology) -> None:
+        super().__init__(bridge, topology, lambda term: cast(GroupHost, _LocalHost(broker)))
+
+    def claim(self, consumed: bus_pb2.Consumed) -> SessionClaim:
+        return self.host().claim(consumed)
+
+
+class _LocalHost:
+    """Stands in for the ``GroupHost`` of one term. The broker itself tells its groups of each log entry."""
+
+    def __init__(self, broker: LocalBroker) -> None:
+        self._broker = broker
+        self.live = broker.live
+        self.term = broker.live.term
+        self.history = b""
+        self.ended: HoldfastError | None = None
+
+    def look(self, *_: object) -> None:
+        pass
+
+    heard = look
+
+    def end(self, error: HoldfastError) -> None:
+        self.ended = error
+
+    def claim(self, consumed: bus_pb2.Consumed) -> SessionClaim:
+        return SessionClaim(cast(GroupHost, self), self.live.claim(consumed))
+
+    def decided(self, claim: Claim, error: HoldfastError | None) -> None:
+        if self.ended is None:
+            self.live.decided(claim, error, self._broker.index)
+
+
+class _BothTimes:
+    """Reads a clock that advances with virtual time and with real time."""
+
+    def __init__(self, clock: VirtualClock) -> None:
+        self.monotonic: Callable[[], float] = lambda: clock.time() + time.monotonic()
+        self.wall_us: Callable[[], int] = clock.wall_us
+
+
+def _no_other_broker(*_: object) -> NoReturn:
+    raise FailedPreconditionError("a TestBus is one broker, and cannot reach any other")

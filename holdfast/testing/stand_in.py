@@ -16,9 +16,8 @@ from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.model.options import ClientOptions
 from holdfast.client.transport.credentials import Credentials
 from holdfast.errors import FailedPreconditionError
-from holdfast.testing import services
 from holdfast.testing.broker import LocalBroker
-from holdfast.testing.channel import LocalChannel
+from holdfast.testing.services import LocalNode
 
 #: Calls of a program that prepares its topics; at all others its handlers have to be there.
 _PREPARING = ("GetStatus", "CreateTopic", "UpdateTopic", "DeleteTopic", "ListTopics", "PutGroup")
@@ -46,7 +45,6 @@ class StandIn:
         self._start = start
         self._effects, self._host = client._effects, client._host
         self._stop = stop
-        self._engine: services.LocalEngine | None = None
 
     @property
     def handlers(self) -> list[Handler[Any, Any]]:
@@ -59,7 +57,7 @@ class StandIn:
         session = self.client._session
         return session is not None and bool(session.producers.buffered)
 
-    async def enter(self) -> None:
+    async def enter(self, node: LocalNode) -> None:
         """Open the client.
 
         Raises:
@@ -68,11 +66,9 @@ class StandIn:
         client = self.client
         if client._session is not None and not client._session.loop.is_closed():
             raise FailedPreconditionError("the client is open: enter its TestBus before you open it")
-        self._engine = engine = services.LocalEngine(self._broker, "test")
-        handlers = services.handlers(self._broker, engine)
 
         def connect(address: str, credentials: grpc.ChannelCredentials | None) -> Any:
-            return LocalChannel(handlers, self._called)
+            return node.channel(self._called)
 
         client._effects = replace(
             self._effects, channel=connect, credentials=_no_credentials, wall_us=self._broker.times.wall_us
@@ -86,13 +82,11 @@ class StandIn:
         Raises:
             HoldfastError: as ``Client.close``.
         """
-        client, engine = self.client, self._engine
+        client = self.client
         try:
             await client._close(failed=failed)
         finally:
             client._effects, client._host = self._effects, self._host
-            if engine is not None:
-                engine.close()
 
     def _called(self, path: str) -> None:
         if not path.endswith(_PREPARING):

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.group_view import stored
-from holdfast.rpc.access.policy import WRITE_TRAIL, Need, Permissions
+from holdfast.rpc.access.policy import WRITE_TRAIL, Need, Policy
 from holdfast.storage import groups
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
@@ -39,17 +39,17 @@ def to_consume(
     return needs + [Need("consume", "topic", topic) for topic in named]
 
 
-def to_define(permissions: Permissions, group: str, definition: Definition) -> Iterator[Need]:
+def to_define(policy: Policy, group: str, definition: Definition) -> Iterator[Need]:
     """What it takes to define a group: others read by it, and it writes dead letters."""
     yield Need("manage", "group", group)
     dead = definition.dead_letter_topic
     # Dead letters are copies of records: who may read them must be allowed to read the originals.
-    reads_copies = bool(dead) and permissions.may(Need("consume", "topic", dead))
+    reads_copies = bool(dead) and policy.may(Need("consume", "topic", dead))
     for name in (*definition.topics, *definition.patterns):
         need = Need("consume", "topic", name)
-        yield need if reads_copies else _or_manage(permissions, need)
+        yield need if reads_copies else _or_manage(policy, need)
     if dead:
-        yield _or_manage(permissions, Need("publish", "topic", dead))
+        yield _or_manage(policy, Need("publish", "topic", dead))
 
 
 def _to_read(definition: bus_pb2.GroupDefinition) -> list[Need]:
@@ -58,8 +58,8 @@ def _to_read(definition: bus_pb2.GroupDefinition) -> list[Need]:
     return [Need("consume", "topic", name) for name in (*definition.topics, *definition.patterns)]
 
 
-def _or_manage(permissions: Permissions, need: Need) -> Need:
+def _or_manage(policy: Policy, need: Need) -> Need:
     if need == WRITE_TRAIL:
         return need
     other = need._replace(action="manage")
-    return other if not permissions.may(need) and permissions.may(other) else need
+    return other if not policy.may(need) and policy.may(other) else need

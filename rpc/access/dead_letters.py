@@ -7,7 +7,7 @@ from typing import Literal
 
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.names import is_hidden
-from holdfast.rpc.access.policy import Need, Permissions
+from holdfast.rpc.access.policy import Need, Policy
 from holdfast.storage import groups
 from holdfast.storage.port import Store
 
@@ -16,7 +16,7 @@ _STEP = 100
 
 
 async def groups_of(
-    permissions: Permissions, store: Store, topic: str, group: str, action: Literal["consume", "manage"]
+    policy: Policy, store: Store, topic: str, group: str, action: Literal["consume", "manage"]
 ) -> frozenset[str] | None:
     """Give the groups whose letters in a dead-letter topic the call is about; None: all.
 
@@ -29,10 +29,10 @@ async def groups_of(
         PermissionDeniedError: the caller has neither.
     """
     whole = Need(action, "topic", topic)
-    if permissions.may(whole):
+    if policy.may(whole):
         return None
     found = {group} if group else await _writers(store, topic)
-    await permissions.demand([Need(action, "group", name) for name in sorted(found)] or [whole])
+    await policy.demand([Need(action, "group", name) for name in sorted(found)] or [whole])
     return frozenset(found) or None
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import aclosing
 from inspect import isasyncgenfunction, iscoroutinefunction
 from typing import TYPE_CHECKING, Any
@@ -13,7 +13,7 @@ from holdfast.errors import PermissionDeniedError, UnauthenticatedError
 from holdfast.rpc.access.identify import Identifier
 from holdfast.rpc.access.open_calls import OpenCalls
 from holdfast.rpc.access.policy import Policy
-from holdfast.rpc.access.rules import RULES, Free, Rule
+from holdfast.rpc.access.rules import Free, Rule
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.handlers import Context, parse
 from holdfast.rpc.node.status import abort
@@ -30,7 +30,7 @@ _LASTING = frozenset(("/holdfast.v1.EventBus/Receive",))
 
 
 class Guard(Handler):
-    """The handlers of a server as one, behind the check of who calls and of what ``RULES`` ask.
+    """The handlers of a server as one, behind the check of who calls and of what the rules ask.
 
     ``CALLER`` is set while a call is served, in the tasks that it starts as well.
 
@@ -38,9 +38,13 @@ class Guard(Handler):
         identifier: tells who calls.
         policy: decides what they may do.
         calls: watches those that last.
+        rules: by path; a method without a rule is refused.
     """
 
-    def __init__(self, identifier: Identifier, policy: Policy, calls: OpenCalls) -> None:
+    def __init__(
+        self, identifier: Identifier, policy: Policy, calls: OpenCalls, rules: Mapping[str, Rule | Free]
+    ) -> None:
+        self._rules = rules
         self._identifier = identifier
         self._policy = policy
         self._calls = calls
@@ -139,7 +143,7 @@ class Guard(Handler):
 
     def _check(self, path: str) -> Callable[[Any, Context], Awaitable[None]] | None:
         """What is to be looked at before a call is served; None: nothing here."""
-        rule = RULES.get(path)
+        rule = self._rules.get(path)
         if not self._policy.required or rule in (Free.EVERYBODY, Free.SERVICE):
             return None
 

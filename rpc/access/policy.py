@@ -6,7 +6,7 @@ import asyncio
 import shlex
 from collections.abc import Callable, Iterable
 from contextvars import ContextVar
-from typing import Literal, NamedTuple, Protocol
+from typing import Literal, NamedTuple
 
 from holdfast.cluster.state.access_view import Grant, Kind, Rules, read_grants
 from holdfast.cluster.state.audited import AUDIT_TOPIC
@@ -48,68 +48,6 @@ ADMINISTER = Need("manage", "cluster", CLUSTER)
 WRITE_TRAIL = Need("publish", "topic", AUDIT_TOPIC)
 #: Only administrators may change or delete the trail, whichever patterns fit its name.
 _MANAGE_TRAIL = Need("manage", "topic", AUDIT_TOPIC)
-
-
-class Permissions(Protocol):
-    """What services ask before they do something."""
-
-    @property
-    def required(self) -> bool:
-        """Whether anything is ever refused."""
-        ...
-
-    @property
-    def knows_caller(self) -> bool:
-        """Whether the caller has proved who it is, or has a grant as one who has not."""
-        ...
-
-    def may(self, need: Need) -> bool:
-        """Whether the caller may do something, by what this node knows now."""
-        ...
-
-    def may_publish(self, topic: str) -> bool:
-        """The same for the hot path of publishing."""
-        ...
-
-    async def catch_up(self) -> None:
-        """Return when ``may`` knows the grants that this node's store shows.
-
-        Raises:
-            DeadlineExceededError: the store is far behind.
-        """
-        ...
-
-    async def demand(self, needs: Iterable[Need]) -> None:
-        """Return when the caller may do all of this, and remember for an open call that it has to.
-
-        Raises:
-            PermissionDeniedError, UnauthenticatedError: it may not; the missing grant is named.
-            HoldfastError: no leader says whether a newer grant allows it.
-        """
-        ...
-
-
-class Everything:
-    """Everybody may do everything: a broker without ``auth.required``."""
-
-    required = False
-    knows_caller = True
-
-    def may(self, need: Need) -> bool:
-        return need != WRITE_TRAIL
-
-    def may_publish(self, topic: str) -> bool:
-        return topic != AUDIT_TOPIC
-
-    async def catch_up(self) -> None:
-        return
-
-    async def demand(self, needs: Iterable[Need]) -> None:
-        if WRITE_TRAIL in needs:
-            raise refusal(CALLER.get().identity, WRITE_TRAIL)
-
-
-EVERYTHING: Permissions = Everything()
 
 
 class Held:
@@ -170,7 +108,16 @@ class Policy:
         return self._rules
 
     async def catch_up(self) -> None:
-        """See ``Permissions``."""
+        """Return when ``may`` knows the grants that this node's store shows."""
+        if self.required:
+            await self.read_anew()
+
+    async def read_anew(self) -> None:
+        """Return when ``rules`` holds the grants that this node's store shows, even if nobody needs them.
+
+        Raises:
+            DeadlineExceededError: the store is far behind.
+        """
         async with self._reading:
             while self._index != (index := self._bridge.progress.access_index):
                 await self._bridge.wait_applied(index, _CATCH_UP_S)
@@ -185,18 +132,18 @@ class Policy:
 
     @property
     def knows_caller(self) -> bool:
-        """See ``Permissions``."""
+        """Tell whether the caller has proved who it is, or has a grant as one who has not."""
         return not self.refuses or bool(CALLER.get().known_by) or self.rules.knows(ANONYMOUS)
 
     def may(self, need: Need) -> bool:
-        """See ``Permissions``."""
+        """Tell whether the caller may do something, by what this node knows now."""
         # Lists ask without an action, and a trial hides nothing from them.
         if not (self.refuses if need.action is None else self.required):
             return need != WRITE_TRAIL
         return self.allows(CALLER.get().identity, need)
 
     def may_publish(self, topic: str) -> bool:
-        """See ``Permissions``."""
+        """Tell whether the caller may publish to a topic; this is ``may`` for the hot path."""
         if not self.required:
             return topic != AUDIT_TOPIC
         allowed = self.rules.allows(CALLER.get().identity, "publish", "topic", topic) is not None
@@ -227,7 +174,12 @@ class Policy:
         return None if is_served else error
 
     async def demand(self, needs: Iterable[Need]) -> None:
-        """See ``Permissions``."""
+        """Return when the caller may do all of this, and remember for an open call that it has to.
+
+        Raises:
+            PermissionDeniedError, UnauthenticatedError: it may not; the missing grant is named.
+            HoldfastError: no leader says whether a newer grant allows it.
+        """
         needs = tuple(needs)
         if WRITE_TRAIL in needs and (error := self.refuse(WRITE_TRAIL)):
             raise error

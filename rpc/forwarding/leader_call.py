@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
-from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 import grpc
@@ -61,13 +60,8 @@ class LeaderCall:
         default_timeout: float,
         *,
         changes: bool = True,
-        admit: Callable[[], AbstractContextManager[None]] = nullcontext,
     ) -> grpc.RpcMethodHandler[bytes, bytes]:
-        """Make the handler of a call that the leader answers: here if this node leads, see ``unary``.
-
-        Args:
-            admit: what a call that is answered here runs within; it may refuse the call.
-        """
+        """Make the handler of a call that the leader answers: here if this node leads, see ``unary``."""
 
         async def handle(raw: bytes, context: Context) -> bytes:
             try:
@@ -75,8 +69,7 @@ class LeaderCall:
                 timeout = default_timeout if left is None else left
                 if not self.leads:
                     return await self.unary(path, raw, context, timeout, changes=changes)
-                with admit():
-                    return (await behaviour(parse(kind, raw), timeout)).SerializeToString()
+                return (await behaviour(parse(kind, raw), timeout)).SerializeToString()
             except RemoteStatusError as error:
                 await error.pass_on(context)
                 raise AssertionError("abort returned") from None  # it always raises

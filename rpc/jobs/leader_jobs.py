@@ -1,192 +1,106 @@
-"""What a leader does from time to time: propose retention, expiry and sweeps.
-
-What to forget is decided by pure functions in ``cluster.state.retention``;
-replicas forget the same because it travels through the log.
-"""
+"""Runs the jobs of a leader. Every node has them, and only the leader's jobs act."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
+from collections.abc import Sequence
+from contextlib import suppress
 
-from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.log.retention_losses import AtRisk, at_risk, losses
-from holdfast.cluster.ports import Clock, EventSink
-from holdfast.cluster.results import Role
-from holdfast.cluster.state.retention import plan_expiry, plan_mark_expiry, plan_trims
-from holdfast.cluster.state.sweep import plan_sweep
-from holdfast.errors import HoldfastError, StorageError
-from holdfast.rpc.jobs.retention_clock import RetentionClock, Times
-from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.storage.port import Store
-from holdfast.v1 import log_pb2
+from holdfast.errors import HoldfastError
+from holdfast.rpc.services.common.node import Node
 
 logger = logging.getLogger("holdfast.rpc.leader_jobs")
 
-_TIMEOUT_S = 10.0
-#: Operations that trim, that forget marks and that sweep, in one go each; what is left waits for the next
-#: interval.
-_MAX_STEPS = 1_024
-#: Trims of one look at all partitions.
-_PLANNED = 256
-#: After a step the engine has at least as long for others, up to this.
-_MAX_REST_S = 0.05
+#: The pause after a failure that names no pause of its own, in seconds.
+_RETRY_S = 1.0
+
+
+class Job:
+    """Does one kind of background work. Its place is ``JOBS`` in process/node_services.py.
+
+    A job runs at the time that its last run named, after ``wake``, when the leader, a topic or a grant has
+    changed, and every ``maintenance.interval_ms``. A ``TestBus`` also runs it after each change of the log.
+    """
+
+    #: How the log calls the job.
+    name = ""
+    #: The job only cleans up: it runs at the interval, and at no other time.
+    periodic = False
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.woken = asyncio.Event()
+
+    async def run_once(self) -> float:
+        """Do what is due, and return the seconds until more is known to be due; infinity: nothing is."""
+        raise NotImplementedError
+
+    def follow(self) -> None:
+        """Do what a node that does not lead does instead of a run. It is also called at the start."""
+
+    async def run(self) -> float:
+        """Call ``run_once`` on the leader, log a failure, and return the seconds until the next run."""
+        self.woken.clear()
+        try:
+            if self.node.leader.leads:
+                return await self.run_once()
+            self.follow()
+            return math.inf
+        except HoldfastError as error:
+            # Leadership may have moved, or the disk may be full.
+            logger.debug("%s was put off: %s", self.name, error)
+            pause = error.retry_after_ms / 1000 or _RETRY_S
+        except Exception:
+            logger.exception("%s failed, and is tried again; please report this traceback", self.name)
+            pause = _RETRY_S
+        return math.inf if self.periodic else pause
+
+    def wake(self) -> None:
+        """Have the job run soon, or again if it is running."""
+        self.woken.set()
+
+    async def wait(self, seconds: float) -> None:
+        """Wait for the next run. A job overrides this method to wait for something else as well."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self.woken.wait()
 
 
 class LeaderJobs:
-    """Runs on every node, acts on the leader.
+    """Runs each job in a task of its own."""
 
-    Args:
-        interval_s: seconds between looks.
-        producer_idle_s: idempotence state of producers idle this long is dropped.
-        emit: hears of the records that retention takes from groups.
-        clock_jump_wait_s: how long a large jump of the clock has to last before retention counts it.
-    """
-
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        clock: Clock,
-        *,
-        interval_s: float,
-        producer_idle_s: float,
-        clock_jump_wait_s: float = 0.0,
-        emit: EventSink | None = None,
-    ) -> None:
-        self._emit = emit
-        self._store = store
-        self._bridge = bridge
-        self._clock = clock
-        self._interval_s = interval_s
-        self._producer_idle_us = int(producer_idle_s * 1_000_000)
-        self._retention_clock = RetentionClock(clock_jump_wait_s)
-        self._after = (0, 0)
-        self._swept = b""
-        self._task: asyncio.Task[None] | None = None
+    def __init__(self, node: Node, jobs: Sequence[Job]) -> None:
+        self.jobs = jobs
+        self._interval_s = node.settings.maintenance.interval_ms / 1000
+        self._tasks: list[asyncio.Task[None]] = []
+        node.bridge.listen(lambda _: self._wake())
 
     def start(self) -> None:
-        self._follow_log()
-        self._task = asyncio.create_task(self._run(), name="holdfast-leader-jobs")
+        """Start the tasks."""
+        for job in self.jobs:
+            job.follow()
+        self._wake()
+        self._tasks = [asyncio.create_task(self._run(job), name=f"holdfast-{job.name}") for job in self.jobs]
 
     async def close(self) -> None:
-        """Stop; what was proposed goes on."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        """Stop the tasks; what they have proposed goes on."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    async def _run(self) -> None:
-        while True:
-            await asyncio.sleep(self._interval_s)
-            try:
-                await self.run_once()
-            except HoldfastError as error:
-                # Leadership may have moved, or the disk be full: the next look tries again.
-                logger.debug("retention was put off: %s", error)
-            except Exception:
-                logger.exception("retention failed, and is tried again; please report this traceback")
+    def _wake(self) -> None:
+        for job in self.jobs:
+            if not job.periodic:
+                job.wake()
 
-    async def run_once(self) -> int:
-        """One look at everything; how many operations were proposed.
-
-        Raises:
-            HoldfastError: a proposal failed.
-        """
-        proposed = 0
-        while proposed < _MAX_STEPS:
-            if self._bridge.progress.role is not Role.LEADER:
-                self._follow_log()
-                return proposed
-            # A plan looks at every partition: not on the event loop.
-            ops = await asyncio.to_thread(self._plan_trims, self._times())
-            if not ops:
-                break
-            await self._trim(ops)
-            proposed += len(ops)
-        expiry = await asyncio.to_thread(self._plan_expiry, self._times())
-        if expiry is not None and self._bridge.progress.role is Role.LEADER:
-            await self._propose(expiry)
-            proposed += 1
-        return proposed + await self._expire_marks() + await self._sweep()
-
-    async def _trim(self, ops: list[log_pb2.Op]) -> None:
-        """Propose trims, and report the records that they take from groups."""
-        risks = await asyncio.to_thread(self._at_risk, ops)
-        try:
-            for op in ops:
-                # One that fails is not to hold up those behind it.
-                self._after = (op.trim.topic_id, op.trim.partition)
-                await self._propose(op)
-        finally:
-            if risks and self._emit is not None:
-                with self._store.read() as reader:
-                    for event in losses(reader, risks):
-                        self._emit(event)
-
-    def _at_risk(self, ops: list[log_pb2.Op]) -> list[AtRisk]:
-        trims = {(op.trim.topic_id, op.trim.partition): op.trim.before_offset for op in ops}
-        try:
-            with self._store.read() as reader:
-                return at_risk(reader, trims)
-        except StorageError as error:
-            # A damaged row of one group must not stop retention, or the disk fills up.
-            logger.warning("retention cannot tell whether it removes records that a group needs: %s", error)
-            return []
-
-    async def _expire_marks(self) -> int:
-        proposed = 0
-        while proposed < _MAX_STEPS:
-            ops = await asyncio.to_thread(self._plan_mark_expiry)
-            if not ops or self._bridge.progress.role is not Role.LEADER:
-                break
-            for op in ops:
-                await self._propose(op)
-            proposed += len(ops)
-        return proposed
-
-    async def _sweep(self) -> int:
-        """Delete what groups keep of topics that are gone."""
-        op, self._swept = await asyncio.to_thread(self._plan_sweep)
-        proposed = 0
-        while op is not None and proposed < _MAX_STEPS and self._bridge.progress.role is Role.LEADER:
-            result = await self._propose(op)
-            proposed += 1
-            if not result.more:
-                break
-        return proposed
-
-    async def _propose(self, op: log_pb2.Op) -> log_pb2.OpResult:
-        """Have a step done, and leave the engine to others for as long as that took.
-
-        A step deletes hundreds of rows, which takes milliseconds. Of several at a time the log would make
-        one entry, and every publish would wait for all of them.
-        """
-        loop = asyncio.get_running_loop()
-        began = loop.time()
-        result, _ = await self._bridge.submit(encode_op(op), _TIMEOUT_S)
-        await asyncio.sleep(min(loop.time() - began, _MAX_REST_S))
-        return result
-
-    def _follow_log(self) -> None:
-        stamp_us = self._bridge.last_stamp_us() or self._clock.wall_us()
-        self._retention_clock.follow(stamp_us, self._clock.monotonic())
-
-    def _times(self) -> Times:
-        clock = self._clock
-        return self._retention_clock.read(clock.wall_us(), self._bridge.stamp_us(), clock.monotonic())
-
-    def _plan_trims(self, times: Times) -> list[log_pb2.Op]:
-        with self._store.read() as reader:
-            return plan_trims(reader, times.wall_us, log_us=times.log_us, after=self._after, max_ops=_PLANNED)
-
-    def _plan_mark_expiry(self) -> list[log_pb2.Op]:
-        with self._store.read() as reader:
-            return plan_mark_expiry(reader, self._bridge.stamp_us())
-
-    def _plan_sweep(self) -> tuple[log_pb2.Op | None, bytes]:
-        with self._store.read() as reader:
-            return plan_sweep(reader, self._swept)
-
-    def _plan_expiry(self, times: Times) -> log_pb2.Op | None:
-        with self._store.read() as reader:
-            return plan_expiry(reader, times.wall_us, idle_us=self._producer_idle_us)
+    async def _run(self, job: Job) -> None:
+        pause = math.inf
+        # A wait fails with this error when the broker stops.
+        with suppress(HoldfastError):
+            while True:
+                await job.wait(min(pause, self._interval_s))
+                # A job that is woken all the time must still let the event loop serve others.
+                await asyncio.sleep(0)
+                pause = await job.run()

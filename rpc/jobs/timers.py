@@ -4,21 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from contextlib import suppress
 
-from holdfast.cluster.ports import Clock, EventSink
-from holdfast.cluster.results import Role
 from holdfast.cluster.state.delays import TIMERS_CHANGED
 from holdfast.cluster.timers.events import DelayedDropped, TicksSkipped
 from holdfast.cluster.timers.planner import Step, TimerPlanner
 from holdfast.cluster.timers.timetable import SECOND_US
 from holdfast.errors import FencedError, HoldfastError, OverloadedError, StorageFullError
 from holdfast.pace import Pace
-from holdfast.priorities import priority_of
+from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.jobs.retention_clock import SteadyClock
-from holdfast.rpc.node.bridge import EngineBridge, unwrap
-from holdfast.rpc.overload.publish_gate import PublishGate
-from holdfast.storage.port import Store
+from holdfast.rpc.node.bridge import unwrap
+from holdfast.rpc.services.common.node import Node
 
 logger = logging.getLogger(__name__)
 
@@ -35,56 +31,39 @@ _RETRY_MS = 250
 _JUMP_WAIT_S = 60.0
 
 
-class Timers:
-    """Drives the ``TimerPlanner`` on the leader. A topic that cannot take records waits alone.
+class Timers(Job):
+    """Drives the ``TimerPlanner`` on the leader. A topic that cannot take records waits alone."""
 
-    Args:
-        gate: applies backlog limits and load shedding. It has no quotas, because these count callers only.
-    """
+    name = "timers"
 
-    def __init__(
-        self, store: Store, bridge: EngineBridge, clock: Clock, gate: PublishGate, emit: EventSink | None
-    ) -> None:
-        self._store, self._bridge, self._clock, self._gate, self._emit = store, bridge, clock, gate, emit
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._store, self._bridge, self._clock, self._emit = node.store, node.bridge, node.clock, node.events
         self._planner = TimerPlanner()
         self._steady = SteadyClock(_JUMP_WAIT_S)
-        self._watch = bridge.watch()
+        self._watch = node.bridge.watch()
         self._planning_s = 0.0
         self._behind = False
         self._paces = {kind: Pace(6) for kind in ("late", "skipped", "dropped")}
-        self._task: asyncio.Task[None] | None = None
 
-    def start(self) -> None:
-        """Start the job's task."""
-        self._bridge.listen(lambda _: self._watch.wake())
-        self._task = asyncio.create_task(self._run(), name="holdfast-timers")
+    def follow(self) -> None:
+        self._now_us()  # A follower reads the clock too, so that it knows of a jump when it leads.
+        self._watch.discard([TIMERS_CHANGED])
 
-    async def close(self) -> None:
-        """Stop the task; what it has proposed goes on."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+    def wake(self) -> None:
+        super().wake()
+        self._watch.wake()
 
-    async def _run(self) -> None:
-        # The watch fails with this error when the broker stops.
-        with suppress(HoldfastError), self._watch:
-            while True:
-                self._now_us()  # A follower reads the clock too, so that it knows of a jump when it leads.
-                if self._bridge.progress.role is not Role.LEADER:
-                    self._watch.discard([TIMERS_CHANGED])
-                    await self._watch.wait(_LOOK_S)
-                    continue
-                self._watch.add([TIMERS_CHANGED])
-                seconds = await self._run_once()
-                # A full step leaves due timers behind, and a pause would only make them later.
-                rest = 0.0 if self._behind else max(_REST_S, _REST_FACTOR * self._planning_s)
-                await asyncio.sleep(rest)
-                if seconds > rest:
-                    await self._watch.wait(min(seconds - rest, _LOOK_S))
+    async def wait(self, seconds: float) -> None:
+        # A full step leaves due timers behind, and a pause would only make them later.
+        rest = 0.0 if self._behind else max(_REST_S, _REST_FACTOR * self._planning_s)
+        await asyncio.sleep(rest)
+        if seconds > rest and not self.woken.is_set():
+            await self._watch.wait(min(seconds - rest, _LOOK_S))
 
-    async def _run_once(self) -> float:
+    async def run_once(self) -> float:
         """Fire what is due, and return the seconds until the next timer."""
-        self._behind = False
+        self._watch.add([TIMERS_CHANGED])
         try:
             term = self._bridge.progress.term
             steps = await self._bridge.read_repaired(self._plan, _TIMEOUT_S, needed=True)
@@ -93,8 +72,6 @@ class Timers:
                 return (self._planner.due(reader) - self._now_us()) / SECOND_US
         except HoldfastError as error:
             self._warn("late", "delayed records and ticks cannot be read: %s", error)
-        except Exception:
-            logger.exception("firing timers failed, and is retried; please report this traceback")
         return _LOOK_S
 
     def _now_us(self) -> int:
@@ -133,13 +110,12 @@ class Timers:
         if step.topic is None or not step.records:
             done = await bridge.propose(self._planner.encode(step), _TIMEOUT_S, term)
         else:
-            priority = priority_of(step.topic.priority)
-            pause_ms = await self._gate.enter([(step.topic, step.size)], priority, _TIMEOUT_S, refuse=True)
+            ticket = await self.node.intake.admit([(step.topic.name, step.size)], _TIMEOUT_S, by_job=True)
             try:
-                self._gate.add_backlog(step.topic, len(step.records))
-                done = await bridge.propose(self._planner.encode(step), _TIMEOUT_S, term)
+                done = await ticket.propose(self._planner.encode(step), [len(step.records)], _TIMEOUT_S, term)
             finally:
-                self._gate.leave(step.size, priority)
+                ticket.release()
+            pause_ms = ticket.pause_ms
         await bridge.wait_applied(done.index, _TIMEOUT_S)
         unwrap(done)
         return pause_ms

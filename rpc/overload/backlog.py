@@ -11,15 +11,18 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.log.backlog import BacklogReading
 from holdfast.cluster.ports import Clock, EventSink
-from holdfast.errors import HoldfastError, OverloadedError, UnavailableError
+from holdfast.errors import HoldfastError, OverloadedError
 from holdfast.priorities import priority_of
 from holdfast.rpc.node.events import PublishShed
 from holdfast.rpc.overload.backlog_watch import LONGEST_PAUSE_MS, SLOW_FROM, WatchedTopic
+from holdfast.rpc.overload.waiting import WaitingRoom
 from holdfast.storage import topics
 from holdfast.storage.port import Store
 from holdfast.storage.topics import TopicRow
@@ -29,6 +32,8 @@ _ROWS = 100
 _SHARE = 0.05
 #: How often it is looked whether a publish that is kept waiting may go on.
 _AGAIN_S = 0.25
+#: The longest time for which a transaction that consumes is held.
+LONGEST_HOLD_S = 5.0
 #: What nobody publishes to for so long is forgotten.
 _FORGOTTEN_S = 600.0
 
@@ -39,10 +44,12 @@ class Pressure(NamedTuple):
     Attributes:
         pause_ms: how long it is to wait before it sends more.
         refusal: for a producer that takes refusals; None: its records are welcome.
+        group: the group that has used most of its limit.
     """
 
     pause_ms: int
     refusal: OverloadedError | None = None
+    group: str = ""
 
 
 class Backlogs:
@@ -63,23 +70,21 @@ class Backlogs:
         max_calls: int = 1_000,
         max_bytes: int = 16 << 20,
         emit: EventSink | None = None,
-        sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
+        sleep: Callable[[float], Awaitable[None]] | None = None,
     ) -> None:
         self._emit = emit
         self._store = store
-        self._clock = clock
-        self._sleep = sleep
-        self._max_calls = max_calls
-        self._max_bytes = max_bytes
-        self._closed = False
-        self._held_calls = 0
-        self._held_bytes = 0
+        self.clock = clock
+        self._room = WaitingRoom(max_calls, max_bytes)
+        self._sleep = sleep or self._room.sleep
+        #: Held transactions, by the group that they consume for and the group that they wait for.
+        self._waits = Counter[tuple[str, str]]()
         #: By topic id.
         self._watched: dict[int, WatchedTopic] = {}
 
     def close(self) -> None:
         """Keep nobody waiting any more: the broker stops."""
-        self._closed = True
+        self._room.close()
 
     async def admit(self, topic: TopicRow, size: int, timeout: float, *, takes_refusals: bool) -> int:
         """Let a publish go on, now or later, and return the pause to ask its producer for, in milliseconds.
@@ -109,38 +114,54 @@ class Backlogs:
             if pressure.refusal is not None:
                 raise pressure.refusal
             return pressure.pause_ms
-        if self._held_calls >= self._max_calls or (
-            self._held_calls and self._held_bytes + size > self._max_bytes
-        ):
-            if pressure.refusal is not None:
-                raise pressure.refusal
-            return 0
-        self._held_calls += 1
-        self._held_bytes += size
-        try:
-            await self._hold(topic, pressure, timeout)
-        finally:
-            self._held_calls -= 1
-            self._held_bytes -= size
+        if self._room.fits(size):
+            with self._room.hold(size):
+                await self._hold(topic, pressure, timeout)
+        elif pressure.refusal is not None:
+            raise pressure.refusal
         return 0
 
-    async def _hold(self, topic: TopicRow, pressure: Pressure, timeout: float) -> None:
-        deadline = self._clock.monotonic() + timeout
+    async def slow_down(self, topic: TopicRow, size: int, timeout: float, consumers: Collection[str]) -> None:
+        """Hold a transaction that consumes for these groups, for a bounded time, and never refuse it.
+
+        A refusal would cost its records an attempt. The limits of groups that depend on the transaction do
+        not hold it: these are its own groups, and groups whose transactions are waiting for them.
+
+        Raises:
+            UnavailableError: the broker is stopping.
+        """
+        exempt = set(consumers)
+        while more := {waiter for waiter, awaited in self._waits if awaited in exempt} - exempt:
+            exempt |= more
+        pressure = self.ask(topic, exempt)
+        if pressure is None or not self._room.fits(size):
+            return
+        waits = Counter((group, pressure.group) for group in consumers)
+        self._waits += waits
+        try:
+            with self._room.hold(size), suppress(OverloadedError):
+                await self._hold(topic, pressure, min(timeout, LONGEST_HOLD_S), exempt)
+        finally:
+            self._waits -= waits
+
+    async def _hold(
+        self, topic: TopicRow, pressure: Pressure, timeout: float, exempt: Collection[str] = ()
+    ) -> None:
+        deadline = self.clock.monotonic() + timeout
         while pressure.refusal is not None:
-            left = deadline - self._clock.monotonic()
+            left = deadline - self.clock.monotonic()
             if left <= 0:
                 raise pressure.refusal
             await self._sleep(min(_AGAIN_S, left))
-            if self._closed:
-                raise UnavailableError("the broker is stopping; use another one")
+            self._room.check_open()
             with self._store.read() as reader:
                 now = topics.read(reader, topic.id)  # its limits may have been changed because of this
-            again = None if now is None else self.ask(now)
+            again = None if now is None else self.ask(now, exempt)
             if again is None:
                 return
             pressure = again
         # It has to be stored in what is left of its time.
-        left = deadline - self._clock.monotonic()
+        left = deadline - self.clock.monotonic()
         await self._sleep(min(pressure.pause_ms / 1_000, max(0.0, left / 2)))
 
     def add(self, topic: TopicRow, records: int) -> None:
@@ -149,22 +170,23 @@ class Backlogs:
         if watched is not None:
             watched.added += records
 
-    def ask(self, topic: TopicRow) -> Pressure | None:
-        """Judge a publish; None: nothing holds it up."""
+    def ask(self, topic: TopicRow, exempt: Collection[str] = ()) -> Pressure | None:
+        """Judge a publish by the limits of all groups but the exempt ones; None: nothing holds it up."""
         if not topic.backlog:
             return None
-        now = self._clock.monotonic()
+        now = self.clock.monotonic()
         watched = self._watched.get(topic.id)
         if watched is None or watched.topic.backlog != topic.backlog:
             watched = self._watch(topic, now)
         watched.asked_at = now
-        use = watched.use(now)
+        use = watched.use(now, exempt)
         if watched.is_stale(now, use):
             self._read(watched)
-            use = watched.use(now)
-        if use.share >= 1.0 and use.group is not None:
-            return Pressure(LONGEST_PAUSE_MS, watched.refusal(use.group, now))
-        return Pressure(pause_ms(use.expected)) if use.expected >= SLOW_FROM else None
+            use = watched.use(now, exempt)
+        if use.group is None or use.expected < SLOW_FROM:
+            return None
+        refusal = watched.refusal(use.group, now) if use.share >= 1.0 else None
+        return Pressure(pause_ms(use.expected), refusal, use.group.limit.group)
 
     def _watch(self, topic: TopicRow, now: float) -> WatchedTopic:
         old = [key for key, each in self._watched.items() if now - each.asked_at > _FORGOTTEN_S]
@@ -175,7 +197,7 @@ class Backlogs:
 
     def _read(self, watched: WatchedTopic) -> None:
         """Read a bounded number of rows; of what has more the rest is read later, and counts then."""
-        started = self._clock.monotonic()
+        started = self.clock.monotonic()
         reading = watched.reading = watched.reading or BacklogReading(watched.topic)
         try:
             with self._store.read() as reader:
@@ -183,7 +205,7 @@ class Backlogs:
         except HoldfastError:
             # A damaged row, which scrubbing has repaired, or the store is closing.
             reading.found, done = [], True
-        now = self._clock.monotonic()
+        now = self.clock.monotonic()
         watched.next_at = now + (now - started) / _SHARE
         if done:
             watched.reading = None

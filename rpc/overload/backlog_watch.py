@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.log.backlog import Backlog, BacklogReading
@@ -23,19 +23,19 @@ _GOOD_WHEN_CLOSE_S = 0.005
 #: Stamps of appends may differ by so much from the time that passes here before that is called a leap.
 _LEAP_US = 1_000_000
 #: The pace of a group is measured over so long and so many records; over the longest time if they are fewer.
-_PACE_OVER_S = 1.0
-_PACE_OVER_RECORDS = 10
-_PACE_LONGEST_S = 20.0
+_RATE_OVER_S = 1.0
+_RATE_OVER_RECORDS = 10
+_RATE_LONGEST_S = 20.0
 #: For how long it is known, and how far it may be off.
-_PACE_KNOWN_S = 60.0
-_PACE_ERROR = 0.25
+_RATE_KNOWN_S = 60.0
+_RATE_ERROR = 0.25
 
 
 class Use(NamedTuple):
     """How much is used of the limits of a topic, by the group that has used most.
 
     Attributes:
-        group: None: nothing is used.
+        group: None: no group counts.
         share: from 1 on publishes are refused.
         expected: what it will come to if the group goes on at its pace; no less than ``share``.
     """
@@ -57,7 +57,7 @@ class WatchedTopic:
 
     __slots__ = (
         "_ages",
-        "_paces",
+        "_rates",
         "_seated_at",
         "added",
         "asked_at",
@@ -77,7 +77,7 @@ class WatchedTopic:
         self.reading: BacklogReading | None = None
         self._seated_at: dict[str, float] = {}
         self._ages = Ages()
-        self._paces = {limit.group: Pace() for limit in from_stored(topic.backlog)}
+        self._rates = {limit.group: SettleRate() for limit in from_stored(topic.backlog)}
 
     def take(self, found: Sequence[Backlog], now: float) -> None:
         """Take note of a complete reading."""
@@ -86,26 +86,27 @@ class WatchedTopic:
         for each in found:
             if each.has_members:
                 self._seated_at[each.limit.group] = now
-            self._paces[each.limit.group].met(each, now)
+            self._rates[each.limit.group].met(each, now)
 
     def is_stale(self, now: float, use: Use) -> bool:
         """Whether to read anew, now that so much of a limit seems to be used."""
         good = _GOOD_S if use.expected < SLOW_FROM else _GOOD_WHEN_CLOSE_S
         return self.reading is None and now >= self.next_at and now - self.read_at >= good
 
-    def use(self, now: float) -> Use:
-        """Return what is used of the limits."""
+    def use(self, now: float, exempt: Collection[str] = ()) -> Use:
+        """Return what is used of the limits of all groups but the exempt ones."""
         worst, most, expected = None, 0.0, 0.0
         for each in self.found:
             limit = each.limit
-            if now - self._seated_at.get(limit.group, -math.inf) > ABSENT_S or not each.reads:
+            absent = now - self._seated_at.get(limit.group, -math.inf) > ABSENT_S
+            if absent or not each.reads or limit.group in exempt:
                 continue
             records = each.records + self.added
             share = limit.used(records, self._ages.of(each.oldest_us, now) * 1_000)
             expected = max(
-                expected, share, limit.used(0, self._paces[limit.group].wait_s(records, now) * 1_000)
+                expected, share, limit.used(0, self._rates[limit.group].wait_s(records, now) * 1_000)
             )
-            if share > most:
+            if worst is None or share > most:
                 worst, most = each, share
         return Use(worst, most, expected)
 
@@ -164,7 +165,7 @@ class Ages:
         return max(0.0, (self._low_us - append_us - leap) / 1_000_000 + now - self._read_at)
 
 
-class Pace:
+class SettleRate:
     """How many records a second a group settles while it has enough to do: its best of the last minute.
 
     The age of records tells too late that they are too many: it goes on growing long after producers have
@@ -183,13 +184,13 @@ class Pace:
         """Take note of a reading."""
         passed, done = now - self._since, backlog.done - self._done
         if 0 <= done < self._waiting:
-            if passed < _PACE_OVER_S or (done < _PACE_OVER_RECORDS and passed < _PACE_LONGEST_S):
+            if passed < _RATE_OVER_S or (done < _RATE_OVER_RECORDS and passed < _RATE_LONGEST_S):
                 return
-            if done and (done / passed >= self._best or now - self._best_at > _PACE_KNOWN_S / 2):
+            if done and (done / passed >= self._best or now - self._best_at > _RATE_KNOWN_S / 2):
                 self._best, self._best_at = done / passed, now
         # Else it may have had nothing to do for a while, or its position was moved: measure anew.
         self._since, self._done, self._waiting = now, backlog.done, backlog.records
 
     def wait_s(self, records: int, now: float) -> float:
         """Return how long the last of so many records may have to wait; 0 when that is not known."""
-        return (1.0 + _PACE_ERROR) * records / self._best if now - self._best_at <= _PACE_KNOWN_S else 0.0
+        return (1.0 + _RATE_ERROR) * records / self._best if now - self._best_at <= _RATE_KNOWN_S else 0.0

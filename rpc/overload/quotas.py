@@ -15,11 +15,12 @@ from contextlib import contextmanager
 
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.quotas import EACH, read_quotas
-from holdfast.errors import HoldfastError, QuotaExceededError, UnavailableError
+from holdfast.errors import HoldfastError, QuotaExceededError
 from holdfast.priorities import Priority
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.events import PublishShed
+from holdfast.rpc.overload.waiting import Rate, WaitingRoom
 from holdfast.storage.port import Store
 from holdfast.v1 import quotas_pb2
 
@@ -37,23 +38,6 @@ _STREAM_PAUSE_MS = 1_000
 
 #: The topics of a request, each with its bytes.
 Parts = Sequence[tuple[str, int]]
-
-
-class Bucket:
-    """What somebody has used of a quota: ``full_at`` is when it has all of it again."""
-
-    __slots__ = ("full_at",)
-
-    def __init__(self) -> None:
-        self.full_at = 0.0
-
-    def used(self, now: float) -> float:
-        """The seconds of quota that are used."""
-        return self.full_at - now
-
-    def take(self, seconds: float, now: float) -> None:
-        """Use so many seconds of quota."""
-        self.full_at = max(self.full_at, now) + min(seconds, LONGEST_S)
 
 
 class Quotas:
@@ -76,33 +60,28 @@ class Quotas:
     ) -> None:
         self._store = store
         self._bridge = bridge
-        self._max_calls = max_calls
-        self._max_bytes = max_bytes
+        self._room = WaitingRoom(max_calls, max_bytes)
         self._emit = emit
         self._quotas: Mapping[tuple[str, str], quotas_pb2.Quota] = {}
         self._index = -1
         self._reading: asyncio.Task[None] | None = None
-        self._buckets: dict[tuple[str, str], Bucket] = {}
+        self._buckets: dict[tuple[str, str], Rate] = {}
         self._streams = Counter[str]()
-        self._held_calls = self._held_bytes = 0
-        self._closed = asyncio.Event()
 
     def close(self) -> None:
         """Keep nobody waiting any more: the broker stops."""
-        self._closed.set()
+        self._room.close()
 
     @property
-    def exist(self) -> bool:
-        """Whether there are any."""
-        if self._bridge.progress.access_index != self._index:
-            self._read_soon()
-        return bool(self._quotas)
+    def may_apply(self) -> bool:
+        """Tell whether there are quotas, or whether that is not known before ``catch_up``."""
+        return bool(self._quotas) or self._bridge.progress.access_index != self._index
 
     async def catch_up(self) -> None:
-        """Return when publishes are counted by the quotas that this broker has stored."""
-        self._read_soon()
-        assert self._reading is not None
-        await asyncio.shield(self._reading)
+        """Return when the quotas that this broker has stored are loaded."""
+        if self._bridge.progress.access_index != self._index:
+            self._reading = self._reading or asyncio.get_running_loop().create_task(self._read())
+            await asyncio.shield(self._reading)
 
     async def admit(self, parts: Parts, priority: Priority, timeout: float, *, refuse: bool) -> int:
         """Count a request, and return the milliseconds for which its caller should pause.
@@ -115,6 +94,7 @@ class Quotas:
         Raises:
             QuotaExceededError: the caller has used up its quota; nothing was counted.
         """
+        await self.catch_up()
         identity = CALLER.get().identity
         now = asyncio.get_running_loop().time()
         costs = list(self._costs(identity, parts))
@@ -123,7 +103,7 @@ class Quotas:
         size = sum(size for _, size in parts)
         used, scope = max((bucket.used(now), name) for bucket, _, name in costs)
         late = used - BURST_S
-        if late >= 0 and (refuse or not self._may_hold(size, late, timeout)):
+        if late >= 0 and (refuse or late >= timeout or not self._room.fits(size)):
             error = _exceeded(identity, scope, used - _FREE_S)
             if self._emit is not None:
                 self._emit(PublishShed(priority.word, "quota", error.message))
@@ -131,7 +111,8 @@ class Quotas:
         for bucket, seconds, _ in costs:
             bucket.take(seconds, now)
         if late > 0:
-            await self._hold(size, late)
+            with self._room.hold(size):
+                await self._room.sleep(late)
             return 0
         most = max(bucket.used(now) for bucket, _, _ in costs)
         return round(max(0.0, most - _FREE_S) * 1000)
@@ -139,17 +120,17 @@ class Quotas:
     def give_back(self, parts: Parts) -> None:
         """Count a publish no longer that was refused after ``admit``, by somebody else."""
         for bucket, seconds, _ in self._costs(CALLER.get().identity, parts):
-            bucket.full_at -= min(seconds, LONGEST_S)
+            bucket.free_at -= seconds
 
     @contextmanager
     def stream(self) -> Iterator[None]:
-        """Count a stream of the caller while it is open.
+        """Count a stream of the caller while it is open; call ``catch_up`` first.
 
         Raises:
             QuotaExceededError: it has as many as it may have.
         """
         identity = CALLER.get().identity
-        quota = self._find(identity, "") if self.exist else None
+        quota = self._find(identity, "")
         if quota is not None and quota.streams and self._streams[identity] >= quota.streams:
             raise QuotaExceededError(
                 f"{identity} has {quota.streams} streams for publishing open, and may have no more",
@@ -164,61 +145,28 @@ class Quotas:
             if not self._streams[identity]:
                 del self._streams[identity]
 
-    def _costs(self, identity: str, parts: Parts) -> Iterator[tuple[Bucket, float, str]]:
+    def _costs(self, identity: str, parts: Parts) -> Iterator[tuple[Rate, float, str]]:
         """Yield what each part uses of each quota that counts for it, in seconds, with the quota's topic."""
         for topic, size in parts:
             for name in ("", topic):
                 quota = self._find(identity, name)
                 if quota is not None and (seconds := _seconds(quota, size)):
-                    yield self._bucket(identity, name), seconds, name
+                    yield self._bucket(identity, name), min(seconds, LONGEST_S), name
 
     def _find(self, identity: str, topic: str) -> quotas_pb2.Quota | None:
         quotas = self._quotas
         return quotas.get((identity, topic)) or quotas.get((EACH, topic))
 
-    def _bucket(self, identity: str, topic: str) -> Bucket:
+    def _bucket(self, identity: str, topic: str) -> Rate:
         bucket = self._buckets.get((identity, topic))
         if bucket is None:
             if len(self._buckets) >= _MOST_BUCKETS:
                 now = asyncio.get_running_loop().time()
                 self._buckets = {key: each for key, each in self._buckets.items() if each.used(now) > 0}
-            bucket = self._buckets[identity, topic] = Bucket()
+            bucket = self._buckets[identity, topic] = Rate()
         return bucket
 
-    # -- callers that take no refusals ------------------------------------------------
-
-    def _may_hold(self, size: int, seconds: float, timeout: float) -> bool:
-        return (
-            seconds < timeout
-            and self._held_calls < self._max_calls
-            and self._held_bytes + size <= self._max_bytes
-        )
-
-    async def _hold(self, size: int, seconds: float) -> None:
-        """
-        Raises:
-            UnavailableError: the broker stops.
-        """
-        self._held_calls += 1
-        self._held_bytes += size
-        try:
-            async with asyncio.timeout(seconds):
-                await self._closed.wait()
-        except TimeoutError:
-            return
-        finally:
-            self._held_calls -= 1
-            self._held_bytes -= size
-        raise UnavailableError("the broker is stopping; use another one")
-
-    # -- quotas that changed --------------------------------------------------------------
-
-    def _read_soon(self) -> None:
-        if self._reading is None:
-            self._reading = asyncio.get_running_loop().create_task(self._read())
-
     async def _read(self) -> None:
-        """Publishes go on by the old ones meanwhile."""
         try:
             while self._index != (index := self._bridge.progress.access_index):
                 await self._bridge.wait_applied(index, _READ_S)

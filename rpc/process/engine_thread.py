@@ -14,21 +14,18 @@ from collections.abc import Callable
 from typing import Protocol
 
 from holdfast.cluster.configuration import Configuration
-from holdfast.cluster.results import EngineStatus
 from holdfast.errors import RemovedError
 from holdfast.rpc.node.bridge import EnginePort
-from holdfast.rpc.services.admin.cluster_changes import ChangeableEngine
+from holdfast.rpc.services.common.node import Engine
 from holdfast.storage.port import Store
 
 logger = logging.getLogger("holdfast.rpc.engine_thread")
 
 
-class EngineLike(EnginePort, ChangeableEngine, Protocol):
+class EngineLike(EnginePort, Engine, Protocol):
     """What the broker needs of ``cluster.engine.Engine``."""
 
     failed: BaseException | None
-
-    def status(self) -> EngineStatus: ...
 
     def configuration(self) -> Configuration: ...
 

@@ -14,6 +14,7 @@ import pytest
 
 from holdfast.chaos.security import open_channel
 from holdfast.cluster.delivery.settings import DeliverySettings
+from holdfast.rpc.services.publish.bus_publish import PublishService
 from holdfast.v1 import bus_pb2, bus_pb2_grpc, records_pb2
 
 from .brokers import error_of, publish_request, single
@@ -138,8 +139,8 @@ async def test_a_refused_request_is_let_go_of_at_once(telemetry: bool, tmp_path:
     async with single(tmp_path, telemetry={"enabled": telemetry}) as (broker, client):
         await client.publish(b"first", producer_id=1)
         assert broker._services is not None
-        service = broker._services.publish
-        publish = service.publish_observed if telemetry else service.publish
+        service = broker._services[PublishService]
+        publish = service.publish
         bad = [
             publish_request([b"x"], "nope"),
             publish_request([b"x"], producer_id=1, base_sequence=5),

@@ -15,6 +15,7 @@ import pytest
 from holdfast import tokens
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.caller import Port
+from holdfast.rpc.services.consume.replay import ReplayService
 from holdfast.v1 import (
     access_pb2,
     access_pb2_grpc,
@@ -233,10 +234,10 @@ async def test_a_reader_that_does_not_read_is_ended_too(tmp_path: Path) -> None:
         await call.read()
         services = broker._services
         assert services is not None
-        assert services.replay.active == 1
+        assert services[ReplayService].active == 1
         await admin.revoke(text)
         async with asyncio.timeout(30):
-            while services.replay.active:
+            while services[ReplayService].active:
                 await asyncio.sleep(0.02)
         assert (await refused(call))[0] == "UNAUTHENTICATED"
         for each in (admin.client, caller):

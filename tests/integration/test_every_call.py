@@ -18,9 +18,9 @@ from grpc_reflection.v1alpha import reflection_pb2
 import holdfast.v1
 from holdfast import tokens
 from holdfast.certificates import Issued
-from holdfast.rpc.access.rules import RULES
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.caller import Port
+from holdfast.rpc.process.node_services import RULES
 from holdfast.rpc.services.consume.receive_tokens import Token
 from holdfast.v1 import (
     access_pb2,

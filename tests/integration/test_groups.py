@@ -251,4 +251,4 @@ async def _park(broker: Broker, *offsets: int) -> None:
 
 
 def _bridge(broker: Broker) -> Any:
-    return broker._services.publish._bridge  # type: ignore[union-attr]
+    return broker.bridge

@@ -99,16 +99,16 @@ async def test_a_backlog_limit_holds_up_transactions_unless_they_consume(running
 async def test_transactions_that_only_publish_have_the_priority_of_their_topics(running):
     services, client, bus = running
     await bus.create_topic("urgent", priority="critical")
-    services.shedder.enter(1 << 30, Priority.NORMAL)
+    services.node.intake.shedder.enter(1 << 30, Priority.NORMAL)
     assert (await refusal(client.bus.Transact(transaction("t"))))[1]["cause"] == "load"
     await client.bus.Transact(transaction("t", "urgent"), timeout=20)
-    services.shedder.leave(1 << 30, Priority.NORMAL)
-    assert (services.shedder.calls, services.shedder.bytes) == (0, 0)
+    services.node.intake.shedder.leave(1 << 30, Priority.NORMAL)
+    assert (services.node.intake.shedder.calls, services.node.intake.shedder.bytes) == (0, 0)
 
 
 async def test_a_transaction_that_consumes_passes_when_critical_records_fill_the_broker(running):
     services, client, bus = running
-    admission, everything = services.admission, Limits().max_inflight_bytes * 9 // 8
+    admission, everything = services.node.admission, Limits().max_inflight_bytes * 9 // 8
     admission.enter(everything, urgent=True)
     waiting = asyncio.create_task(admission.enter_wait(1, urgent=True))
     assert (await refusal(client.bus.Transact(transaction("t"))))[0] == "OVERLOADED"
@@ -138,7 +138,7 @@ async def test_polls_that_wait_leave_room_for_acks(tmp_path):
 async def test_a_client_of_the_first_release_waits_for_room(tmp_path, released_tree, monkeypatch):
     program = "import sys, holdfast\nwith holdfast.connect_sync(sys.argv[1]) as bus: bus.publish('t', b'old')"
     async with single(tmp_path) as (broker, client):
-        shedder = broker._services.shedder
+        shedder = broker._services.node.intake.shedder
         waits = waits_of(shedder, monkeypatch)
         shedder.enter(1 << 30, Priority.NORMAL)
         env = os.environ | released.environment(released_tree)
@@ -163,7 +163,9 @@ async def test_a_broker_sets_up_its_queues_and_bounds(tmp_path, monkeypatch):
         assert (options["grpc.http2.lookahead_bytes"], options["grpc.http2.bdp_probe"]) == (100_000, 0)
         assert {path.encode() for path in server.URGENT} <= running._server._requests.keys()
         async with asyncio.timeout(30):
-            while not broker._services.shedder._queue().entries:  # the log's waits reach the shedder
+            while (
+                not broker._services.node.intake.shedder._queue().entries
+            ):  # the log's waits reach the shedder
                 await client.publish(b"x")
 
 

@@ -17,6 +17,7 @@ from holdfast.rpc.broker import Broker
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.process import server
+from holdfast.rpc.services.consume.subscribe import SubscribeService
 from holdfast.rpc.settings import make
 from holdfast.v1 import bus_pb2, cluster_pb2, groups_pb2, groups_pb2_grpc
 
@@ -146,7 +147,7 @@ async def test_calls_that_are_passed_on_outlive_a_renewed_certificate(tmp_path: 
         assert (await call.read()).HasField("assignment")
         services = follower._services
         assert services is not None
-        pipe = services.subscribe._pipe._channel
+        pipe = services[SubscribeService]._pipe._channel
         first = pipe._channel
         AUTHORITY.issue_broker(node).replace(tmp_path / node / "tls")
         other = caller.bus.Subscribe()

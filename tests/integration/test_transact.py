@@ -108,7 +108,7 @@ async def test_a_session_is_asked_for_at_the_leader(tmp_path: Path) -> None:
                 told.append(consumed.session)
                 raise AlreadySettledError("said by the leader", metadata={"offset": "7"})
 
-        brokers[leader]._services.transact.sessions = Sessions()  # type: ignore[union-attr]
+        brokers[leader]._services.node.groups.claim = Sessions().claim  # type: ignore[union-attr]
         for number in (here, leader):
             with pytest.raises(grpc.aio.AioRpcError) as caught:
                 await clients[number].bus.Transact(made, timeout=10)

@@ -88,6 +88,11 @@ class LiveGroups:
         """Return the time in monotonic seconds, by the clock of these groups."""
         return self._clock()
 
+    @property
+    def sessions(self) -> list[Session]:
+        """Return the sessions of all open streams."""
+        return list(self._of)
+
     # -- streams ------------------------------------------------------------
 
     def join(self, hello: Hello, notify: Callable[[], None], *, in_turn: bool = False) -> Session:

@@ -2,30 +2,20 @@
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Iterable
-
-import grpc
+from collections.abc import Iterable, Sequence
 
 from holdfast import tokens
 from holdfast.cluster.state.access_view import Grant, read_grants, read_token, read_tokens
 from holdfast.cluster.state.names import check_pattern
-from holdfast.errors import NoLeaderError
 from holdfast.identities import check_identity
-from holdfast.rpc.access.audit import AuditEvent, Auditor
-from holdfast.rpc.access.policy import ADMINISTER, CLUSTER, WRITE_TRAIL, Action, Need, Policy, refusal
-from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.policy import ADMINISTER, CLUSTER, WRITE_TRAIL, Action, Need, refusal
+from holdfast.rpc.access.rules import Free, administer
 from holdfast.rpc.node.caller import CALLER
-from holdfast.rpc.node.feature_level import FeatureLevel
-from holdfast.rpc.node.handlers import unary
 from holdfast.rpc.node.status import invalid
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage import journal, topics
-from holdfast.storage.port import Store
 from holdfast.v1 import access_pb2, log_pb2
-
-logger = logging.getLogger("holdfast.rpc.services.access")
-
-SERVICE = access_pb2.DESCRIPTOR.services_by_name["Access"].full_name
 
 _ACTIONS: dict[access_pb2.Action, Action] = {
     access_pb2.ACTION_PUBLISH: "publish",
@@ -35,45 +25,15 @@ _ACTIONS: dict[access_pb2.Action, Action] = {
 _NUMBERS = {word: number for number, word in _ACTIONS.items()}
 
 
-class AccessService:
-    """All calls of ``holdfast.v1.Access``; ``timeout`` is in seconds everywhere.
-
-    Args:
-        level: of the cluster.
-    """
-
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        policy: Policy,
-        auditor: Auditor,
-        level: FeatureLevel,
-    ) -> None:
-        self._level = level
-        self._auditor = auditor
-        self._store = store
-        self._bridge = bridge
-        self._policy = policy
-
-    def handlers(self, default_timeout: float) -> grpc.GenericRpcHandler[bytes, bytes]:
-        """What a server registers."""
-        return grpc.method_handlers_generic_handler(
-            SERVICE,
-            {
-                "Allow": unary(access_pb2.AllowRequest, self.allow, default_timeout),
-                "Disallow": unary(access_pb2.DisallowRequest, self.disallow, default_timeout),
-                "ListGrants": unary(access_pb2.ListGrantsRequest, self.list_grants, default_timeout),
-                "CheckAccess": unary(access_pb2.CheckAccessRequest, self.check, default_timeout),
-                "AddToken": unary(access_pb2.AddTokenRequest, self.add_token, default_timeout),
-                "ListTokens": unary(access_pb2.ListTokensRequest, self.list_tokens, default_timeout),
-                "RevokeToken": unary(access_pb2.RevokeTokenRequest, self.revoke_token, default_timeout),
-            },
-        )
+class AccessService(Service):
+    """Serves all calls of ``holdfast.v1.Access``."""
 
     # -- grants -------------------------------------------------------------------
 
-    async def allow(self, request: access_pb2.AllowRequest, timeout: float) -> access_pb2.AllowResponse:
+    @call("Access/Allow", administer, audit=lambda request: _event("allow", request.grants))
+    async def allow(
+        self, request: access_pb2.AllowRequest, timeout: float, event: AuditEvent
+    ) -> access_pb2.AllowResponse:
         """Give grants.
 
         Raises:
@@ -82,12 +42,12 @@ class AccessService:
             LimitExceededError: as many as there may be.
         """
         _check_some(request.grants)
-        event = AuditEvent("allow", _whose(request.grants), _in_words(request.grants), whole=True)
         await self._submit(event, log_pb2.ChangeAccessOp(allow=request.grants), timeout)
         return access_pb2.AllowResponse()
 
+    @call("Access/Disallow", administer, audit=lambda request: _event("disallow", request.grants))
     async def disallow(
-        self, request: access_pb2.DisallowRequest, timeout: float
+        self, request: access_pb2.DisallowRequest, timeout: float, event: AuditEvent
     ) -> access_pb2.DisallowResponse:
         """Take grants back.
 
@@ -97,21 +57,21 @@ class AccessService:
         _check_some(request.grants)
         others = bool(self._policy.administrators)
         op = log_pb2.ChangeAccessOp(disallow=request.grants, has_other_admins=others)
-        await self._submit(
-            AuditEvent("disallow", _whose(request.grants), _in_words(request.grants), whole=True), op, timeout
-        )
+        await self._submit(event, op, timeout)
         return access_pb2.DisallowResponse()
 
+    @call("Access/ListGrants", Free.SERVICE)
     async def list_grants(
         self, request: access_pb2.ListGrantsRequest, timeout: float
     ) -> access_pb2.ListGrantsResponse:
         """All grants, or those of one identity; everybody may see its own."""
         await self._demand_own(request.identity)
-        await self._catch_up(timeout)
+        await self._node.catch_up(timeout)
         with self._store.read() as reader:
             found = [each for each in read_grants(reader) if request.identity in ("", each.identity)]
         return access_pb2.ListGrantsResponse(grants=map(_to_message, found))
 
+    @call("Access/CheckAccess", Free.SERVICE)
     async def check(
         self, request: access_pb2.CheckAccessRequest, timeout: float
     ) -> access_pb2.CheckAccessResponse:
@@ -128,8 +88,8 @@ class AccessService:
             if identity != caller.identity:
                 answer.explanation = f"{identity} is an identity"
             return answer
-        await self._catch_up(timeout)
-        await self._policy.catch_up()
+        await self._node.catch_up(timeout)
+        await self._policy.read_anew()
         need = self._to_need(request)
         by = self._policy.grant_for(identity, need)
         answer.allowed = by is not None or (not self._policy.refuses and need != WRITE_TRAIL)
@@ -140,8 +100,13 @@ class AccessService:
 
     # -- tokens -------------------------------------------------------------------
 
+    @call(
+        "Access/AddToken",
+        administer,
+        audit=lambda request: AuditEvent("add token", f"token:{request.id}", request),
+    )
     async def add_token(
-        self, request: access_pb2.AddTokenRequest, timeout: float
+        self, request: access_pb2.AddTokenRequest, timeout: float, event: AuditEvent
     ) -> access_pb2.AddTokenResponse:
         """Store a token's hash.
 
@@ -156,30 +121,34 @@ class AccessService:
             expires_at_us=request.expires_at_us,
             note=request.note,
         )
-        event = AuditEvent("add token", f"token:{request.id}", request)
         await self._submit(event, log_pb2.ChangeAccessOp(add_token=row), timeout)
         with self._store.read() as reader:
             stored = read_token(reader, request.id)
         return access_pb2.AddTokenResponse(token=_to_token(stored or row))
 
+    @call("Access/ListTokens", Free.SERVICE)
     async def list_tokens(
         self, request: access_pb2.ListTokensRequest, timeout: float
     ) -> access_pb2.ListTokensResponse:
         """All tokens, or those of one identity; everybody may see its own."""
         await self._demand_own(request.identity)
-        await self._catch_up(timeout)
+        await self._node.catch_up(timeout)
         with self._store.read() as reader:
             rows = read_tokens(reader)
         found = [_to_token(row) for row in rows if request.identity in ("", row.identity)]
         return access_pb2.ListTokensResponse(tokens=found)
 
+    @call(
+        "Access/RevokeToken",
+        administer,
+        audit=lambda request: AuditEvent("revoke token", f"token:{request.id}"),
+    )
     async def revoke_token(
-        self, request: access_pb2.RevokeTokenRequest, timeout: float
+        self, request: access_pb2.RevokeTokenRequest, timeout: float, event: AuditEvent
     ) -> access_pb2.RevokeTokenResponse:
         """End a token."""
         if not tokens.is_id(request.id):
             raise invalid("id", "a token is named by the 12 characters behind hft_")
-        event = AuditEvent("revoke token", f"token:{request.id}")
         await self._submit(event, log_pb2.ChangeAccessOp(revoke_token=request.id), timeout)
         return access_pb2.RevokeTokenResponse()
 
@@ -189,20 +158,12 @@ class AccessService:
         with self._store.read() as reader:
             # A try that is committed late cannot bring back what was taken away since.
             op.expected = journal.read_meta(reader).applied_index
-        change = log_pb2.Op(change_access=op)
-        await self._level.require(change)
-        await self._auditor.submit(event, change, timeout)
+        await self._node.submit(log_pb2.Op(change_access=op), timeout, event)
 
     async def _demand_own(self, identity: str) -> None:
         """Let callers look at themselves, and administrators at everybody."""
         if identity != CALLER.get().identity:
             await self._policy.demand((ADMINISTER,))
-
-    async def _catch_up(self, timeout: float) -> None:
-        try:
-            await self._bridge.barrier(timeout)
-        except NoLeaderError:
-            logger.debug("no leader: grants and tokens are read as this node knows them")
 
     def _to_need(self, request: access_pb2.CheckAccessRequest) -> Need:
         """
@@ -242,19 +203,15 @@ def _check_some(grants: Iterable[access_pb2.Grant]) -> None:
         raise invalid("grants", "name at least one grant")
 
 
-def _whose(grants: Iterable[access_pb2.Grant]) -> str:
-    """The one identity that the grants are for, as the target of a record."""
+def _event(action: str, grants: Sequence[access_pb2.Grant]) -> AuditEvent:
+    """Return the audit event of a change of grants, with the grants as people write them."""
     identities = {grant.identity for grant in grants}
-    return f"identity:{identities.pop()}" if len(identities) == 1 else "identities"
-
-
-def _in_words(grants: Iterable[access_pb2.Grant]) -> dict[str, list[dict[str, str]]]:
-    """Grants as people write them."""
+    target = f"identity:{identities.pop()}" if len(identities) == 1 else "identities"
     found = [
         {"identity": grant.identity, "action": _ACTIONS.get(grant.action, ""), "pattern": grant.pattern}
         for grant in grants
     ]
-    return {"grants": found}
+    return AuditEvent(action, target, {"grants": found}, whole=True)
 
 
 def _to_message(grant: Grant) -> access_pb2.Grant:

@@ -16,24 +16,20 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import TypeVar
 
-import grpc
-
 from holdfast.cluster import commands
 from holdfast.cluster.configuration import Configuration
-from holdfast.cluster.ports import Clock, EventSink
+from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.digest import read_digests
 from holdfast.errors import FailedPreconditionError, OverloadedError, StorageError, UnavailableError
-from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.access.rules import administer
 from holdfast.rpc.node.events import BackupSent
-from holdfast.rpc.node.handlers import Context, server_stream
-from holdfast.rpc.node.topology import Topology
-from holdfast.rpc.overload.egress import Egress
+from holdfast.rpc.node.handlers import Context
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage import configuration, journal, snapshot
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Store, Table
 from holdfast.v1 import cluster_pb2
-
-SERVICE = cluster_pb2.DESCRIPTOR.services_by_name["Cluster"].full_name
 
 _T = TypeVar("_T")
 
@@ -55,44 +51,16 @@ _REPAIR_S = 5.0
 _MAX_REPAIRS = 1000
 
 
-class BackupService:
-    """``Cluster.Backup``.
+class BackupService(Service):
+    """Serves ``Cluster.Backup``. Worker threads read the store, because old entries may not be cached."""
 
-    Args:
-        store: read in worker threads, for old entries may have to come from the disk.
-        bridge: the engine.
-        topology: whose data it is.
-        egress: bounds what is on its way to readers.
-        version: of this program.
-        clock: the node's time.
-        emit: where events go; None: nowhere.
-    """
-
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        topology: Topology,
-        egress: Egress,
-        version: str,
-        clock: Clock,
-        emit: EventSink | None = None,
-    ) -> None:
-        self._store = store
-        self._bridge = bridge
-        self._topology = topology
-        self._egress = egress
-        self._version = version
-        self._clock = clock
-        self._emit = emit
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._topology, self._version = node.topology, node.version
+        self._egress, self._emit = node.egress, node.events
         self._calls = 0
 
-    def handlers(self) -> grpc.GenericRpcHandler[bytes, bytes]:
-        """What a server registers; it stands beside the service's other calls."""
-        return grpc.method_handlers_generic_handler(
-            SERVICE, {"Backup": server_stream(cluster_pb2.BackupRequest, self.backup)}
-        )
-
+    @call("Cluster/Backup", administer)
     async def backup(
         self, request: cluster_pb2.BackupRequest, context: Context
     ) -> AsyncIterator[cluster_pb2.BackupPart]:
@@ -115,7 +83,7 @@ class BackupService:
             yield cluster_pb2.BackupPart(begin=begin)
             after = request.after_index
             follows = True
-            pace = _Pace(self._clock)
+            rests = _Rests(self._clock)
             goal, round_entries = target, target - after
             while True:
                 await stream.turn()
@@ -130,7 +98,7 @@ class BackupService:
                 with stream.sending(piece.size):
                     yield cluster_pb2.BackupPart(log=rows)
                 sent += piece.size
-                await pace.rest(spent)
+                await rests.rest(spent)
                 if after >= goal:
                     # What has come in meanwhile is copied likewise, as long as that leaves less each time.
                     if piece.applied - goal > round_entries // 2:
@@ -213,7 +181,7 @@ class BackupService:
             self._calls -= 1
 
 
-class _Pace:
+class _Rests:
     """Pauses that leave the processors to those who publish."""
 
     def __init__(self, clock: Clock) -> None:

@@ -2,27 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Protocol
-
-import grpc
-
-from holdfast.cluster.ports import Clock
-from holdfast.cluster.results import EngineStatus, Role
+from holdfast.cluster.results import Role
 from holdfast.cluster.state.digest import read_digests
-from holdfast.rpc.access.policy import EVERYTHING, Permissions
-from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.access.policy import ADMINISTER, Need
+from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.caller import as_told
-from holdfast.rpc.node.clock import SystemClock
-from holdfast.rpc.node.handlers import unary
-from holdfast.rpc.node.leader_waits import LeaderWaits
-from holdfast.rpc.node.topic_cache import TopicCache
-from holdfast.rpc.node.topology import Topology
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage import journal
-from holdfast.storage.port import Store
 from holdfast.v1 import cluster_pb2
-
-SERVICE = cluster_pb2.DESCRIPTOR.services_by_name["Cluster"].full_name
 
 _ROLES = {
     Role.FOLLOWER: cluster_pb2.ROLE_FOLLOWER,
@@ -31,114 +19,23 @@ _ROLES = {
 }
 
 
-class StatusSource(Protocol):
-    def status(self) -> EngineStatus: ...
+class ClusterService(Service):
+    """Serves the calls of ``holdfast.v1.Cluster`` that change nothing."""
 
-
-class ClusterService:
-    """All calls of ``holdfast.v1.Cluster``."""
-
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        engine: StatusSource,
-        cache: TopicCache,
-        topology: Topology,
-        version: str,
-        clock: Clock | None = None,
-        permissions: Permissions = EVERYTHING,
-        waits: LeaderWaits | None = None,
-    ) -> None:
-        self._waits = waits
-        self._permissions = permissions
-        self._store = store
-        self._bridge = bridge
-        self._engine = engine
-        self._cache = cache
-        self._topology = topology
-        self._version = version
-        self._clock: Clock = clock or SystemClock()
-        self._started = self._clock.monotonic()
-        #: Calls that change the cluster, by name.
-        self.changes: Mapping[str, grpc.RpcMethodHandler[bytes, bytes]] = {}
-
-    def handlers(self, default_timeout: float) -> grpc.GenericRpcHandler[bytes, bytes]:
-        """What a server registers."""
-        return grpc.method_handlers_generic_handler(
-            SERVICE,
-            {
-                "GetStatus": unary(cluster_pb2.GetStatusRequest, self.get_status, default_timeout),
-                "GetDigest": unary(cluster_pb2.GetDigestRequest, self.get_digest, default_timeout),
-                **self.changes,
-            },
-        )
-
+    @call("Cluster/GetStatus", Free.EVERYBODY)
     async def get_status(
         self, request: cluster_pb2.GetStatusRequest, timeout: float
     ) -> cluster_pb2.ClusterStatus:
         """Return this node's view, without asking another node. Strangers are told where the brokers are."""
-        if request.wait_ms and self._waits is not None:
-            await self._waits.wait(request.after_term, request.wait_ms / 1000)
-        status = self.status()
-        return status if self._permissions.knows_caller else _for_strangers(status)
+        if request.wait_ms:
+            await self._node.leader_waits.wait(request.after_term, request.wait_ms / 1000)
+        status = status_of(self._node)
+        return status if self._policy.knows_caller else _for_strangers(status)
 
-    def status(self) -> cluster_pb2.ClusterStatus:
-        """This node's view."""
-        status = self._engine.status()
-        usage = self._store.usage()
-        topology = self._topology
-        answer = cluster_pb2.ClusterStatus(
-            cluster_id=topology.cluster_id,
-            node_id=topology.node_id,
-            version=self._version,
-            role=_ROLES[status.role],
-            leader_id=status.leader_id or "",
-            leader_address=as_told(topology.client_address(status.leader_id) or ""),
-            term=status.term,
-            commit_index=status.commit_index,
-            applied_index=status.applied_index,
-            first_log_index=status.first_log_index,
-            last_log_index=status.last_log_index,
-            uptime_seconds=self._clock.monotonic() - self._started,
-            data_bytes=usage.used,
-            quota_bytes=usage.quota,
-            accepting_writes=status.accepting_writes and status.has_room,
-            joining=status.joining,
-            level=status.level.level,
-            highest_level=status.level.highest,
-            level_blockers=[
-                cluster_pb2.LevelBlocker(node_id=who, reason=why) for who, why in status.level.blockers
-            ],
-            level_rises_at_us=status.level.rises_at_us,
-            configuration_index=status.configuration_index,
-            history=status.history,
-            directory=status.directory,
-            other_histories=sorted(status.other_histories),
-            waits_for_founding=status.waits_for_founding,
-            removed=topology.configuration.removed,
-        )
-        peers = {peer.node_id: peer for peer in status.peers}
-        leading = status.role is Role.LEADER
-        for node_id in topology.node_ids:
-            member = answer.members.add(
-                node_id=node_id,
-                client_address=as_told(topology.client_address(node_id) or ""),
-                peer_address=topology.peer_address(node_id) or "",
-            )
-            known = topology.configuration.member(node_id)
-            if known is not None:
-                member.learner, member.replaces = not known.votes, known.replaces
-            if node_id == topology.node_id:
-                member.connected = True
-                member.match_index = status.durable_index
-            elif node_id in peers:
-                member.connected = peers[node_id].connected
-                member.match_index = peers[node_id].match_index
-                if leading:
-                    member.lag_entries = max(0, status.last_log_index - member.match_index)
-        return answer
-
+    @call(
+        "Cluster/GetDigest",
+        lambda request: [Need("consume", "topic", request.topic) if request.topic else ADMINISTER],
+    )
     async def get_digest(
         self, request: cluster_pb2.GetDigestRequest, timeout: float
     ) -> cluster_pb2.GetDigestResponse:
@@ -152,13 +49,70 @@ class ClusterService:
             await self._bridge.wait_applied(request.min_applied_index, timeout)
         await self._bridge.settle(timeout)
         if request.topic:
-            await self._cache.find(request.topic, timeout)
+            await self._topics.find(request.topic, timeout)
         with self._store.read() as reader:
             return cluster_pb2.GetDigestResponse(
-                node_id=self._topology.node_id,
+                node_id=self._node.topology.node_id,
                 applied_index=journal.read_meta(reader).applied_index,
                 partitions=read_digests(reader, request.topic),
             )
+
+
+def status_of(node: Node) -> cluster_pb2.ClusterStatus:
+    """Return the cluster as a node sees it."""
+    status = node.engine.status()
+    usage = node.store.usage()
+    topology = node.topology
+    answer = cluster_pb2.ClusterStatus(
+        cluster_id=topology.cluster_id,
+        node_id=topology.node_id,
+        version=node.version,
+        role=_ROLES[status.role],
+        leader_id=status.leader_id or "",
+        leader_address=as_told(topology.client_address(status.leader_id) or ""),
+        term=status.term,
+        commit_index=status.commit_index,
+        applied_index=status.applied_index,
+        first_log_index=status.first_log_index,
+        last_log_index=status.last_log_index,
+        uptime_seconds=node.clock.monotonic() - node.started,
+        data_bytes=usage.used,
+        quota_bytes=usage.quota,
+        accepting_writes=status.accepting_writes and status.has_room,
+        joining=status.joining,
+        level=status.level.level,
+        highest_level=status.level.highest,
+        level_blockers=[
+            cluster_pb2.LevelBlocker(node_id=who, reason=why) for who, why in status.level.blockers
+        ],
+        level_rises_at_us=status.level.rises_at_us,
+        configuration_index=status.configuration_index,
+        history=status.history,
+        directory=status.directory,
+        other_histories=sorted(status.other_histories),
+        waits_for_founding=status.waits_for_founding,
+        removed=topology.configuration.removed,
+    )
+    peers = {peer.node_id: peer for peer in status.peers}
+    leading = status.role is Role.LEADER
+    for node_id in topology.node_ids:
+        member = answer.members.add(
+            node_id=node_id,
+            client_address=as_told(topology.client_address(node_id) or ""),
+            peer_address=topology.peer_address(node_id) or "",
+        )
+        known = topology.configuration.member(node_id)
+        if known is not None:
+            member.learner, member.replaces = not known.votes, known.replaces
+        if node_id == topology.node_id:
+            member.connected = True
+            member.match_index = status.durable_index
+        elif node_id in peers:
+            member.connected = peers[node_id].connected
+            member.match_index = peers[node_id].match_index
+            if leading:
+                member.lag_entries = max(0, status.last_log_index - member.match_index)
+    return answer
 
 
 def _for_strangers(status: cluster_pb2.ClusterStatus) -> cluster_pb2.ClusterStatus:

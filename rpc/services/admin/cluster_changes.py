@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any
 
 import grpc
 from google.protobuf.message import Message
@@ -14,7 +14,6 @@ from google.protobuf.message import Message
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST
-from holdfast.cluster.ports import Clock
 from holdfast.cluster.raft.changes import Change
 from holdfast.cluster.raft.log_clock import LARGE_JUMP_US
 from holdfast.cluster.results import Role
@@ -26,19 +25,17 @@ from holdfast.errors import (
     NoLeaderError,
     UnknownBrokerError,
 )
-from holdfast.rpc.access.audit import AuditEvent, Auditor
-from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel, open_channel
-from holdfast.rpc.forwarding.leader_call import LeaderCall
-from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.rpc.node.feature_level import FeatureLevel
-from holdfast.rpc.node.handlers import unary
+from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.rules import administer
+from holdfast.rpc.forwarding.broker_channels import open_channel
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.node.topology import Topology
+from holdfast.rpc.services.admin.cluster import status_of
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.settings import Address, is_node_id
 from holdfast.v1 import cluster_pb2, log_pb2
 
-_SERVICE = cluster_pb2.DESCRIPTOR.services_by_name["Cluster"].full_name
-_STATUS = f"/{_SERVICE}/GetStatus"
+_STATUS = "/holdfast.v1.Cluster/GetStatus"
 
 #: How long a new broker may take to start and say who it is, and to be linked with, seconds.
 _START_S = 10.0
@@ -47,79 +44,43 @@ _LINK_S = 10.0
 #: Between two looks whether something has come about.
 _LOOK_S = 0.05
 
-#: What the trail calls a call.
-_WORDS = {
-    "AddBrokers": "add brokers",
-    "RemoveBroker": "remove broker",
-    "TransferLeadership": "transfer leadership",
-    "RaiseLevel": "raise feature level",
-    "RewindClock": "rewind clock",
-}
 
-_Request = TypeVar("_Request", bound=Message)
-Members = Callable[[], cluster_pb2.ClusterStatus]
+def _cluster_change(name: str, action: str) -> Callable[[Callable[..., Awaitable[None]]], Callable[..., Any]]:
+    """Declare a call that changes the cluster, with the action that the audit topic records."""
 
+    def declare(behaviour: Callable[..., Awaitable[None]]) -> Callable[..., Any]:
+        @call(f"Cluster/{name}", administer, audit=partial(AuditEvent, action, "cluster"), leader=True)
+        async def answer(
+            self: MembershipService, request: Message, timeout: float, event: AuditEvent
+        ) -> cluster_pb2.ChangeClusterResponse:
+            await behaviour(self, request, timeout)
+            await self._node.auditor.note(event)
+            return self._answer()
 
-class ChangeableEngine(Protocol):
-    """What the service needs of ``cluster.engine.Engine``."""
+        return answer
 
-    def reconfigure(self, change: Change, token: object, deadline: float) -> None: ...
-
-    def raise_level(self, without: Collection[str], token: object, deadline: float) -> None: ...
-
-    def found(self, token: object, deadline: float) -> None: ...
-
-    def hand_over(self, node_id: str, timeout: float) -> None: ...
-
-    def rewind_clock(self) -> None: ...
+    return declare
 
 
-class MembershipService:
-    """Adds, removes and replaces brokers, moves leadership, raises the feature level.
+class MembershipService(Service):
+    """Adds, removes and replaces brokers, moves leadership, and raises the feature level."""
 
-    Args:
-        status: what this node knows of the cluster.
-        connect: makes a channel to a client address, to ask a new broker who it is.
-    """
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._engine, self._topology, self._connect = node.engine, node.topology, node.connect
+        self._status = partial(status_of, node)
 
-    def __init__(
-        self,
-        engine: ChangeableEngine,
-        bridge: EngineBridge,
-        topology: Topology,
-        leader: LeaderCall,
-        status: Members,
-        clock: Clock,
-        level: FeatureLevel,
-        connect: ChannelFactory = insecure_channel,
-        auditor: Auditor | None = None,
-    ) -> None:
-        self._auditor = auditor or Auditor(bridge)
-        self._engine = engine
-        self._bridge = bridge
-        self._topology = topology
-        self._leader = leader
-        self._status = status
-        self._clock = clock
-        self._level = level
-        self._connect = connect
+    def _answer(self) -> cluster_pb2.ChangeClusterResponse:
+        status = self._status()
+        return cluster_pb2.ChangeClusterResponse(
+            configuration_index=status.configuration_index,
+            leader_id=status.leader_id,
+            members=status.members,
+        )
 
-    def methods(self, default_timeout: float) -> dict[str, grpc.RpcMethodHandler[bytes, bytes]]:
-        """The calls by name, for the Cluster service."""
-        calls: dict[str, tuple[type[Any], Callable[[Any, float], Awaitable[None]]]] = {
-            "AddBrokers": (cluster_pb2.AddBrokersRequest, self.add),
-            "RemoveBroker": (cluster_pb2.RemoveBrokerRequest, self.remove),
-            "TransferLeadership": (cluster_pb2.TransferLeadershipRequest, self.transfer),
-            "RaiseLevel": (cluster_pb2.RaiseLevelRequest, self.raise_level),
-            "RewindClock": (cluster_pb2.RewindClockRequest, self.rewind_clock),
-        }
-        handlers = {name: self._handler(name, *call, default_timeout) for name, call in calls.items()}
-        return handlers | {
-            "FoundCluster": unary(cluster_pb2.FoundClusterRequest, self.found, default_timeout)
-        }
-
+    @call("Cluster/FoundCluster", administer, audit=partial(AuditEvent, "found cluster", "cluster"))
     async def found(
-        self, request: cluster_pb2.FoundClusterRequest, timeout: float
+        self, request: cluster_pb2.FoundClusterRequest, timeout: float, event: AuditEvent
     ) -> cluster_pb2.ChangeClusterResponse:
         """Found the cluster, on whichever broker is called, and wait until its history has an id.
 
@@ -133,33 +94,12 @@ class MembershipService:
         await self._bridge.ask(self._engine.found, timeout)
         if not await self._comes_about(lambda: bool(self._bridge.progress.history), timeout):
             raise DeadlineExceededError("the brokers may found the cluster now, but have no leader yet")
-        await self._auditor.note(AuditEvent("found cluster", "cluster", request))
+        await self._node.auditor.note(event)
         return self._answer()
-
-    def _handler(
-        self,
-        name: str,
-        kind: type[_Request],
-        behaviour: Callable[[_Request, float], Awaitable[None]],
-        default_timeout: float,
-    ) -> grpc.RpcMethodHandler[bytes, bytes]:
-        async def answer(request: _Request, timeout: float) -> cluster_pb2.ChangeClusterResponse:
-            await behaviour(request, timeout)
-            await self._auditor.note(AuditEvent(_WORDS[name], "cluster", request))
-            return self._answer()
-
-        return self._leader.handler(f"/{_SERVICE}/{name}", kind, answer, default_timeout)
-
-    def _answer(self) -> cluster_pb2.ChangeClusterResponse:
-        status = self._status()
-        return cluster_pb2.ChangeClusterResponse(
-            configuration_index=status.configuration_index,
-            leader_id=status.leader_id,
-            members=status.members,
-        )
 
     # -- the calls, on the leader ------------------------------------------------------
 
+    @_cluster_change("AddBrokers", "add brokers")
     async def add(self, request: cluster_pb2.AddBrokersRequest, timeout: float) -> None:
         """Add brokers that wait for it, as learners; they vote once they have caught up.
 
@@ -190,6 +130,7 @@ class MembershipService:
             await self._change(partial(_with, member), timeout)
             await self._linked(member, min(timeout, _LINK_S))
 
+    @_cluster_change("RemoveBroker", "remove broker")
     async def remove(self, request: cluster_pb2.RemoveBrokerRequest, timeout: float) -> None:
         """Remove a broker.
 
@@ -213,6 +154,7 @@ class MembershipService:
             )
         await self._change(partial(_without, node_id), timeout)
 
+    @_cluster_change("TransferLeadership", "transfer leadership")
     async def transfer(self, request: cluster_pb2.TransferLeadershipRequest, timeout: float) -> None:
         """Let another broker lead.
 
@@ -239,6 +181,7 @@ class MembershipService:
         if not await self._comes_about(taken, timeout):
             raise DeadlineExceededError(f"{wanted or 'no other broker'} has not taken over in time")
 
+    @_cluster_change("RaiseLevel", "raise feature level")
     async def raise_level(self, request: cluster_pb2.RaiseLevelRequest, timeout: float) -> None:
         """Raise the feature level now.
 
@@ -247,6 +190,7 @@ class MembershipService:
         """
         await self._bridge.ask(partial(self._engine.raise_level, frozenset(request.without)), timeout)
 
+    @_cluster_change("RewindClock", "rewind clock")
     async def rewind_clock(self, request: cluster_pb2.RewindClockRequest, timeout: float) -> None:
         """Set the log's clock, and the stored times that are ahead, back to this leader's wall clock.
 
@@ -262,7 +206,7 @@ class MembershipService:
                 f"{'ahead of' if differs_us > 0 else 'behind'} the caller's; correct the wrong clock first"
             )
         step = log_pb2.Op(rewind_clock=log_pb2.RewindClockOp())
-        await self._level.require(step)
+        await self._node.level.require(step)
         progress = self._bridge.progress
         self._engine.rewind_clock()
         while True:

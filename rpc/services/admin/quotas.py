@@ -2,49 +2,20 @@
 
 from __future__ import annotations
 
-import grpc
-
 from holdfast.cluster.state.quotas import read_quotas
-from holdfast.rpc.access.audit import AuditEvent, Auditor
-from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.rpc.node.feature_level import FeatureLevel
-from holdfast.rpc.node.handlers import unary
-from holdfast.rpc.overload.quotas import Quotas
-from holdfast.storage.port import Store
+from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.rules import administer
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.v1 import log_pb2, quotas_pb2
 
-SERVICE = quotas_pb2.DESCRIPTOR.services_by_name["Quotas"].full_name
 
+class QuotaService(Service):
+    """Serves all calls of ``holdfast.v1.Quotas``."""
 
-class QuotaService:
-    """All calls of ``holdfast.v1.Quotas``; ``timeout`` is in seconds everywhere.
-
-    Args:
-        level: of the cluster.
-        quotas: counts the publishes at this broker.
-    """
-
-    def __init__(
-        self, store: Store, bridge: EngineBridge, auditor: Auditor, level: FeatureLevel, quotas: Quotas
-    ) -> None:
-        self._quotas = quotas
-        self._store = store
-        self._bridge = bridge
-        self._auditor = auditor
-        self._level = level
-
-    def handlers(self, default_timeout: float) -> grpc.GenericRpcHandler[bytes, bytes]:
-        """What a server registers."""
-        return grpc.method_handlers_generic_handler(
-            SERVICE,
-            {
-                "SetQuota": unary(quotas_pb2.SetQuotaRequest, self.set, default_timeout),
-                "RemoveQuota": unary(quotas_pb2.RemoveQuotaRequest, self.remove, default_timeout),
-                "ListQuotas": unary(quotas_pb2.ListQuotasRequest, self.list, default_timeout),
-            },
-        )
-
-    async def set(self, request: quotas_pb2.SetQuotaRequest, timeout: float) -> quotas_pb2.SetQuotaResponse:
+    @call("Quotas/SetQuota", administer, audit=lambda request: _event("set quota", request.quota))
+    async def set(
+        self, request: quotas_pb2.SetQuotaRequest, timeout: float, event: AuditEvent
+    ) -> quotas_pb2.SetQuotaResponse:
         """Set a quota.
 
         Raises:
@@ -52,21 +23,24 @@ class QuotaService:
             FailedPreconditionError: the cluster follows the rules of a release without quotas.
             LimitExceededError: as many as there may be.
         """
-        await self._change("set quota", log_pb2.ChangeQuotaOp(quota=request.quota), timeout)
+        op = log_pb2.ChangeQuotaOp(quota=request.quota)
+        await self._node.submit(log_pb2.Op(change_quota=op), timeout, event)
         return quotas_pb2.SetQuotaResponse()
 
+    @call("Quotas/RemoveQuota", administer, audit=lambda request: _event("remove quota", _named(request)))
     async def remove(
-        self, request: quotas_pb2.RemoveQuotaRequest, timeout: float
+        self, request: quotas_pb2.RemoveQuotaRequest, timeout: float, event: AuditEvent
     ) -> quotas_pb2.RemoveQuotaResponse:
         """Remove a quota, if there is one.
 
         Raises:
             HoldfastError: as ``set``.
         """
-        quota = quotas_pb2.Quota(identity=request.identity, topic=request.topic)
-        await self._change("remove quota", log_pb2.ChangeQuotaOp(quota=quota, remove=True), timeout)
+        op = log_pb2.ChangeQuotaOp(quota=_named(request), remove=True)
+        await self._node.submit(log_pb2.Op(change_quota=op), timeout, event)
         return quotas_pb2.RemoveQuotaResponse()
 
+    @call("Quotas/ListQuotas", administer)
     async def list(
         self, request: quotas_pb2.ListQuotasRequest, timeout: float
     ) -> quotas_pb2.ListQuotasResponse:
@@ -75,9 +49,10 @@ class QuotaService:
         with self._store.read() as reader:
             return quotas_pb2.ListQuotasResponse(quotas=read_quotas(reader))
 
-    async def _change(self, action: str, op: log_pb2.ChangeQuotaOp, timeout: float) -> None:
-        await self._level.require(log_pb2.Op(change_quota=op))
-        target = f"identity:{op.quota.identity}"
-        event = AuditEvent(action, target, op.quota)
-        await self._auditor.submit(event, log_pb2.Op(change_quota=op), timeout)
-        await self._quotas.catch_up()
+
+def _named(request: quotas_pb2.RemoveQuotaRequest) -> quotas_pb2.Quota:
+    return quotas_pb2.Quota(identity=request.identity, topic=request.topic)
+
+
+def _event(action: str, quota: quotas_pb2.Quota) -> AuditEvent:
+    return AuditEvent(action, f"identity:{quota.identity}", quota)

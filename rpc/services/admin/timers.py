@@ -3,31 +3,23 @@
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
-
-import grpc
 
 from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.schedules import find_schedule, read_schedule
 from holdfast.cluster.timers import timetable
 from holdfast.headers import SCHEDULE
-from holdfast.rpc.access.audit import AuditEvent, Auditor
-from holdfast.rpc.access.policy import Need, Permissions
-from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.policy import Need
+from holdfast.rpc.access.rules import Free, on_topic
 from holdfast.rpc.node.caller import CALLER
-from holdfast.rpc.node.feature_level import FeatureLevel
-from holdfast.rpc.node.handlers import unary
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.node.topic_cache import TopicCache
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.publish.delay_request import refuse_audit_topic
 from holdfast.rpc.services.publish.publish_request import PublishEncoder
 from holdfast.storage import definitions, delayed
 from holdfast.storage.definitions import Kind
-from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2, records_pb2, timers_pb2
-
-DELAYS = timers_pb2.DESCRIPTOR.services_by_name["Delays"].full_name
-SCHEDULES = timers_pb2.DESCRIPTOR.services_by_name["Schedules"].full_name
 
 #: The maximum size of a schedule's record. Each tick rewrites the row that holds it.
 MAX_SCHEDULED_BYTES = 64 << 10
@@ -44,50 +36,27 @@ def _set_event(request: timers_pb2.SetScheduleRequest) -> AuditEvent:
     return AuditEvent("set schedule", f"schedule:{details.name}", details)
 
 
-@dataclass(slots=True)
-class TimerService:
+class TimerService(Service):
     """Serves the gRPC services ``Delays`` and ``Schedules``. Any node takes any call."""
 
-    store: Store
-    bridge: EngineBridge
-    topics: TopicCache
-    encoder: PublishEncoder
-    level: FeatureLevel
-    auditor: Auditor
-    permissions: Permissions
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._encoder = PublishEncoder(node.limits, node.clock)
 
-    def handlers(
-        self, transact: grpc.RpcMethodHandler[bytes, bytes], timeout: float
-    ) -> tuple[grpc.GenericRpcHandler[bytes, bytes], ...]:
-        """Return what a server registers; ``transact`` serves ``Delays.Transact``."""
-        delays = {
-            "Transact": transact,
-            "ListDelayed": unary(timers_pb2.ListDelayedRequest, self.list_delayed, timeout),
-        }
-        schedules = {
-            "SetSchedule": unary(timers_pb2.SetScheduleRequest, self.set_schedule, timeout),
-            "GetSchedule": unary(timers_pb2.GetScheduleRequest, self.get_schedule, timeout),
-            "ListSchedules": unary(timers_pb2.ListSchedulesRequest, self.list_schedules, timeout),
-            "DeleteSchedule": unary(timers_pb2.DeleteScheduleRequest, self.delete_schedule, timeout),
-        }
-        return (
-            grpc.method_handlers_generic_handler(DELAYS, delays),
-            grpc.method_handlers_generic_handler(SCHEDULES, schedules),
-        )
-
+    @call("Delays/ListDelayed", on_topic("consume"))
     async def list_delayed(
         self, request: timers_pb2.ListDelayedRequest, timeout: float
     ) -> timers_pb2.ListDelayedResponse:
         """List a page of the records that wait for a topic, in the order of delivery."""
         if len(request.page) not in (0, _PAGE.size):
             raise invalid("page", "it is not the next_page of a response")
-        await self.level.require(log_pb2.Op(fire=log_pb2.FireOp()))
-        await self.bridge.barrier(timeout)
-        topic = await self.topics.find(request.topic, timeout)
+        await self._node.level.require(log_pb2.Op(fire=log_pb2.FireOp()))
+        await self._bridge.barrier(timeout)
+        topic = await self._topics.find(request.topic, timeout)
         after = _PAGE.unpack(request.page) if request.page else (0, 0)
         limit, size = min(request.limit or _PAGE_ROWS, _PAGE_ROWS), 0
         response = timers_pb2.ListDelayedResponse()
-        with self.store.read() as reader:
+        with self._store.read() as reader:
             for row in delayed.scan(reader, topic.id, after):
                 if len(response.records) >= limit or size >= _PAGE_BYTES:
                     response.next_page = _PAGE.pack(*after)
@@ -97,8 +66,13 @@ class TimerService:
                 after, size = (row.due_us, row.number), size + len(row.record)
         return response
 
+    @call(
+        "Schedules/SetSchedule",
+        lambda request: (Need("manage", "topic", request.schedule.topic),),
+        audit=_set_event,
+    )
     async def set_schedule(
-        self, request: timers_pb2.SetScheduleRequest, timeout: float
+        self, request: timers_pb2.SetScheduleRequest, timeout: float, event: AuditEvent
     ) -> timers_pb2.ScheduleInfo:
         """Create or replace a schedule. Replacing one also takes ``manage`` on its present topic."""
         asked = request.schedule
@@ -115,31 +89,33 @@ class TimerService:
         )
         timetable.normalise(schedule)
         await self._catch_up(timeout)
-        topic = await self.topics.find(asked.topic, timeout)
+        topic = await self._topics.find(asked.topic, timeout)
         headers = [header for header in asked.record.headers if header.name != SCHEDULE]
         del asked.record.headers[:]
         asked.record.headers.extend([*headers, records_pb2.Header(name=SCHEDULE, value=name.encode())])
-        schedule.record.CopyFrom(self.encoder.for_later(asked.record, topic, MAX_SCHEDULED_BYTES))
+        schedule.record.CopyFrom(self._encoder.for_later(asked.record, topic, MAX_SCHEDULED_BYTES))
         del schedule.record.headers[-1]  # It counted for the limits; the leader adds it to each tick.
         op = log_pb2.SetScheduleOp(schedule=schedule, topic_id=topic.id, defined_by=CALLER.get().identity)
-        op.next_us = timetable.next_tick(schedule, self.encoder.clock.wall_us())
-        with self.store.read() as reader:
+        op.next_us = timetable.next_tick(schedule, self._encoder.clock.wall_us())
+        with self._store.read() as reader:
             old = read_schedule(reader, name)
         if old is not None:
-            await self.permissions.demand([Need("manage", "topic", old.schedule.topic)])
+            await self._policy.demand([Need("manage", "topic", old.schedule.topic)])
             op.old_topic_id = old.topic_id
-        await self.auditor.submit(_set_event(request), log_pb2.Op(set_schedule=op), timeout)
+        await self._node.submit(log_pb2.Op(set_schedule=op), timeout, event)
         return self._info(self._find(name))
 
+    @call("Schedules/GetSchedule", Free.SERVICE)
     async def get_schedule(
         self, request: timers_pb2.GetScheduleRequest, timeout: float
     ) -> timers_pb2.ScheduleInfo:
         """Describe a schedule to a caller that has any grant on its topic."""
         await self._catch_up(timeout)
         row = self._find(request.name)
-        await self.permissions.demand([Need(None, "topic", row.schedule.topic)])
+        await self._policy.demand([Need(None, "topic", row.schedule.topic)])
         return self._info(row)
 
+    @call("Schedules/ListSchedules", Free.SERVICE)
     async def list_schedules(
         self, request: timers_pb2.ListSchedulesRequest, timeout: float
     ) -> timers_pb2.ListSchedulesResponse:
@@ -147,10 +123,10 @@ class TimerService:
         after = request.page and check_name(request.page, what="schedule", field="page")
         await self._catch_up(timeout)
         response, size = timers_pb2.ListSchedulesResponse(), 0
-        with self.store.read() as reader:
+        with self._store.read() as reader:
             for _, stored in definitions.scan(reader, Kind.SCHEDULE, after):
                 row = log_pb2.ScheduleRow.FromString(stored)
-                if not self.permissions.may(Need(None, "topic", row.schedule.topic)):
+                if not self._policy.may(Need(None, "topic", row.schedule.topic)):
                     continue
                 if len(response.schedules) >= _PAGE_ROWS or size >= _PAGE_BYTES:
                     response.next_page = response.schedules[-1].schedule.name
@@ -159,31 +135,35 @@ class TimerService:
                 size += len(stored)
         return response
 
+    @call(
+        "Schedules/DeleteSchedule",
+        Free.SERVICE,
+        audit=lambda request: AuditEvent("delete schedule", f"schedule:{request.name}"),
+    )
     async def delete_schedule(
-        self, request: timers_pb2.DeleteScheduleRequest, timeout: float
+        self, request: timers_pb2.DeleteScheduleRequest, timeout: float, event: AuditEvent
     ) -> timers_pb2.DeleteScheduleResponse:
         """Delete a schedule, which takes ``manage`` on its topic."""
         await self._catch_up(timeout)
         row = self._find(request.name)
-        await self.permissions.demand([Need("manage", "topic", row.schedule.topic)])
+        await self._policy.demand([Need("manage", "topic", row.schedule.topic)])
         op = log_pb2.DeleteScheduleOp(name=request.name, topic_id=row.topic_id)
-        event = AuditEvent("delete schedule", f"schedule:{request.name}")
-        await self.auditor.submit(event, log_pb2.Op(delete_schedule=op), timeout)
+        await self._node.submit(log_pb2.Op(delete_schedule=op), timeout, event)
         return timers_pb2.DeleteScheduleResponse()
 
     async def _catch_up(self, timeout: float) -> None:
-        await self.level.require(log_pb2.Op(set_schedule=log_pb2.SetScheduleOp()))
-        await self.bridge.barrier(timeout)
-        await self.permissions.catch_up()
+        await self._node.level.require(log_pb2.Op(set_schedule=log_pb2.SetScheduleOp()))
+        await self._bridge.barrier(timeout)
+        await self._policy.catch_up()
 
     def _find(self, name: str) -> log_pb2.ScheduleRow:
-        with self.store.read() as reader:
+        with self._store.read() as reader:
             return find_schedule(reader, name)
 
     def _info(self, row: log_pb2.ScheduleRow) -> timers_pb2.ScheduleInfo:
         info = timers_pb2.ScheduleInfo(
             schedule=row.schedule, defined_by=row.defined_by, next_at_us=row.next_us, last_at_us=row.last_us
         )
-        if not self.permissions.may(Need("consume", "topic", row.schedule.topic)):
+        if not self._policy.may(Need("consume", "topic", row.schedule.topic)):
             info.schedule.ClearField("record")
         return info

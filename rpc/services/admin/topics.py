@@ -8,70 +8,44 @@ fall back to what this node knows when no leader answers (documented in
 from __future__ import annotations
 
 import asyncio
-import logging
-
-import grpc
 
 from holdfast.cluster.state.later_fields import PARTIAL_UPDATES
 from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.results import topic_message
-from holdfast.errors import FailedPreconditionError, NoLeaderError, OverloadedError
-from holdfast.rpc.access.audit import AuditEvent, Auditor
-from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
-from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.rpc.node.feature_level import FeatureLevel
-from holdfast.rpc.node.handlers import unary
+from holdfast.errors import FailedPreconditionError, OverloadedError
+from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.policy import Need
+from holdfast.rpc.access.rules import Free, on_topic
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.node.topic_cache import TopicCache, unknown_topic
+from holdfast.rpc.node.topic_cache import unknown_topic
 from holdfast.rpc.overload.backlog_view import describe_backlogs
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage import partitions, topics
-from holdfast.storage.port import Reader, Store
+from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, topics_pb2
-
-logger = logging.getLogger("holdfast.rpc.services.topics")
 
 #: Deletions of topics that this node has under way at a time. Each keeps the engines of all nodes busy for
 #: milliseconds, those of one log entry in a row, and publishes wait meanwhile.
 _DELETIONS = 4
 
-SERVICE = topics_pb2.DESCRIPTOR.services_by_name["Topics"].full_name
 
+class TopicsService(Service):
+    """Serves all calls of ``holdfast.v1.Topics``."""
 
-class TopicsService:
-    """All calls of ``holdfast.v1.Topics``; ``timeout`` is in seconds everywhere."""
-
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        cache: TopicCache,
-        permissions: Permissions = EVERYTHING,
-        auditor: Auditor | None = None,
-        level: FeatureLevel | None = None,
-    ) -> None:
-        self._level = level
-        self._auditor = auditor or Auditor(bridge)
-        self._store = store
-        self._permissions = permissions
-        self._bridge = bridge
-        self._cache = cache
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
         self._deletions = asyncio.Semaphore(_DELETIONS)
 
-    def handlers(self, default_timeout: float) -> grpc.GenericRpcHandler[bytes, bytes]:
-        """What a server registers."""
-        return grpc.method_handlers_generic_handler(
-            SERVICE,
-            {
-                "CreateTopic": unary(topics_pb2.CreateTopicRequest, self.create_topic, default_timeout),
-                "GetTopic": unary(topics_pb2.GetTopicRequest, self.get_topic, default_timeout),
-                "ListTopics": unary(topics_pb2.ListTopicsRequest, self.list_topics, default_timeout),
-                "UpdateTopic": unary(topics_pb2.UpdateTopicRequest, self.update_topic, default_timeout),
-                "DeleteTopic": unary(topics_pb2.DeleteTopicRequest, self.delete_topic, default_timeout),
-            },
-        )
-
-    async def create_topic(self, request: topics_pb2.CreateTopicRequest, timeout: float) -> topics_pb2.Topic:
+    @call(
+        "Topics/CreateTopic",
+        on_topic("manage", "name"),
+        audit=lambda request: AuditEvent("create topic", f"topic:{request.name}", request),
+    )
+    async def create_topic(
+        self, request: topics_pb2.CreateTopicRequest, timeout: float, event: AuditEvent
+    ) -> topics_pb2.Topic:
         """
         Raises:
             InvalidArgumentError: name, partition count or limits.
@@ -79,17 +53,20 @@ class TopicsService:
             LimitExceededError: as many topics as there may be.
         """
         check_name(request.name, what="topic", field="name")
-        await self._check_limits(request.limits)
+        _check_limits(request.limits)
         op = log_pb2.Op()
         create = op.create_topic
         create.name = request.name
         create.partitions = request.partitions
         create.limits.CopyFrom(request.limits)
         create.if_not_exists = request.if_not_exists
-        event = AuditEvent("create topic", f"topic:{request.name}", request)
-        result, _ = await self._auditor.submit(event, op, timeout)
+        result, _ = await self._node.submit(op, timeout, event)
         return result.topic
 
+    @call(
+        "Topics/GetTopic",
+        lambda request: [Need("publish" if request.to_publish else None, "topic", request.name)],
+    )
     async def get_topic(self, request: topics_pb2.GetTopicRequest, timeout: float) -> topics_pb2.Topic:
         """The topic with its partitions' offsets; linearizable when a leader answers.
 
@@ -97,7 +74,7 @@ class TopicsService:
             UnknownTopicError: no such topic.
         """
         check_name(request.name, what="topic", field="name")
-        await self._catch_up(timeout)
+        await self._node.catch_up(timeout)
         with self._store.read() as reader:
             row = topics.find(reader, request.name)
             if row is None:
@@ -107,27 +84,35 @@ class TopicsService:
                 topic.backlogs.extend(describe_backlogs(reader, row, self._bridge.stamp_us()))
             return topic
 
+    @call("Topics/ListTopics", Free.SERVICE)
     async def list_topics(
         self, request: topics_pb2.ListTopicsRequest, timeout: float
     ) -> topics_pb2.ListTopicsResponse:
         """The topics that the caller may see; linearizable when a leader answers, else as this node knows."""
-        await self._catch_up(timeout)
-        await self._permissions.catch_up()
-        may = self._permissions.may
+        await self._node.catch_up(timeout)
+        await self._policy.catch_up()
+        may = self._policy.may
         with self._store.read() as reader:
             rows = (row for row in topics.scan_by_name(reader) if may(Need(None, "topic", row.name)))
             found = [_describe(reader, row) for row in rows]
         return topics_pb2.ListTopicsResponse(topics=found)
 
-    async def update_topic(self, request: topics_pb2.UpdateTopicRequest, timeout: float) -> topics_pb2.Topic:
+    @call(
+        "Topics/UpdateTopic",
+        on_topic("manage", "name"),
+        audit=lambda request: AuditEvent("update topic", f"topic:{request.name}", request),
+    )
+    async def update_topic(
+        self, request: topics_pb2.UpdateTopicRequest, timeout: float, event: AuditEvent
+    ) -> topics_pb2.Topic:
         """
         Raises:
             UnknownTopicError: no such topic.
             FailedPreconditionError: another partition count, which would re-route keys.
         """
         check_name(request.name, what="topic", field="name")
-        await self._check_limits(request.limits)
-        row = await self._cache.find(request.name, timeout)
+        _check_limits(request.limits)
+        row = await self._topics.find(request.name, timeout)
         if request.partitions not in (0, row.partitions):
             raise FailedPreconditionError(
                 f"topic {request.name!r} has {row.partitions} partitions; another count would re-route "
@@ -137,14 +122,18 @@ class TopicsService:
         op = log_pb2.Op()
         op.update_topic.name = request.name
         op.update_topic.limits.CopyFrom(request.limits)
-        if self._level is not None and self._level.present >= PARTIAL_UPDATES.level:
+        if self._node.level.present >= PARTIAL_UPDATES.level:
             op.update_topic.unchanged.extend(request.unchanged)
-        event = AuditEvent("update topic", f"topic:{request.name}", request)
-        result, _ = await self._auditor.submit(event, op, timeout)
+        result, _ = await self._node.submit(op, timeout, event)
         return result.topic
 
+    @call(
+        "Topics/DeleteTopic",
+        on_topic("manage", "name"),
+        audit=lambda request: AuditEvent("delete topic", f"topic:{request.name}"),
+    )
     async def delete_topic(
-        self, request: topics_pb2.DeleteTopicRequest, timeout: float
+        self, request: topics_pb2.DeleteTopicRequest, timeout: float, event: AuditEvent
     ) -> topics_pb2.DeleteTopicResponse:
         """
         Raises:
@@ -162,26 +151,16 @@ class TopicsService:
         except TimeoutError:
             raise OverloadedError("many topics are being deleted; try again") from None
         try:
-            event = AuditEvent("delete topic", f"topic:{request.name}")
-            await self._auditor.submit(event, op, max(0.0, deadline - loop.time()))
+            await self._node.submit(op, max(0.0, deadline - loop.time()), event)
         finally:
             self._deletions.release()
         return topics_pb2.DeleteTopicResponse()
 
-    async def _catch_up(self, timeout: float) -> None:
-        try:
-            await self._bridge.barrier(timeout)
-        except NoLeaderError:
-            logger.debug("no leader: topics are read as this node knows them")
 
-    async def _check_limits(self, limits: topics_pb2.TopicLimits) -> None:
-        for field in ("retention_ms", "retention_bytes"):
-            if getattr(limits, field) < 0:
-                raise invalid(
-                    f"limits.{field}", f"limits.{field} is {getattr(limits, field)}; 0 means no limit"
-                )
-        if self._level is not None:
-            await self._level.require(limits)
+def _check_limits(limits: topics_pb2.TopicLimits) -> None:
+    for field in ("retention_ms", "retention_bytes"):
+        if getattr(limits, field) < 0:
+            raise invalid(f"limits.{field}", f"limits.{field} is {getattr(limits, field)}; 0 means no limit")
 
 
 def _describe(reader: Reader, row: TopicRow) -> topics_pb2.Topic:

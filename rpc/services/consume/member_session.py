@@ -17,13 +17,13 @@ from holdfast.errors import HoldfastError, InternalError, UnavailableError
 from holdfast.rpc.node.handlers import parse
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.overload.egress import EgressStream
+from holdfast.rpc.services.common.group_host import GroupHost
 from holdfast.rpc.services.consume.delivery_wire import (
     NO_CREDITS,
     fetched_response,
     heartbeat_response,
     plain_response,
 )
-from holdfast.rpc.services.consume.group_host import GroupHost
 from holdfast.rpc.services.consume.plain_dialect import PlainDialect
 from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2

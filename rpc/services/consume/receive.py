@@ -4,31 +4,25 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
-import grpc
-
 from holdfast.cluster.delivery.group.settle_handler import MAX_EXTENSION_MS
-from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.state.names import check_name
 from holdfast.errors import DeadlineExceededError, HoldfastError, OverloadedError
 from holdfast.rpc.access.consuming import to_consume
-from holdfast.rpc.access.policy import EVERYTHING, HELD, Need, Permissions
-from holdfast.rpc.forwarding.leader_call import LeaderCall
-from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.rpc.node.feature_level import FeatureLevel
-from holdfast.rpc.node.handlers import Req, Unary
+from holdfast.rpc.access.policy import HELD, Need
+from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.status import invalid, to_wire
-from holdfast.rpc.services.consume.group_host import GroupHost
+from holdfast.rpc.services.common.group_host import GroupHost
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.rpc.services.consume.receiver import Item
 from holdfast.rpc.services.consume.receivers import Receivers
-from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2
 
-_SERVICE = bus_pb2.DESCRIPTOR.services_by_name["EventBus"].full_name
 MAX_RECORDS = 1_000
 MAX_WAIT_MS = 60_000
 MAX_TOKENS = 10_000
@@ -37,48 +31,16 @@ MAX_REQUEST_ID = 64
 _WAY_BACK_S = 0.2
 
 
-class ReceiveService:
-    """Serves ``EventBus.Receive`` and ``EventBus.Settle`` on any node; the leader answers.
+class ReceiveService(Service):
+    """Serves ``EventBus.Receive`` and ``EventBus.Settle`` on any node; the leader answers."""
 
-    Args:
-        host: gives the groups of this node, which leads.
-    """
-
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        leader: LeaderCall,
-        settings: DeliverySettings,
-        host: Callable[[], GroupHost],
-        permissions: Permissions = EVERYTHING,
-        level: FeatureLevel | None = None,
-    ) -> None:
-        self._level = level
-        self._permissions = permissions
-        self._store = store
-        self._bridge = bridge
-        self._leader = leader
-        self._settings = settings
-        self._coordinate = host
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._settings = node.delivery
+        self._default_timeout = MAX_WAIT_MS / 1000 + node.delivery.call_timeout
         self._host: GroupHost | None = None
         self._groups: dict[str, Receivers] = {}
         self._calls = Counter[str]()
-
-    def methods(self) -> dict[str, grpc.RpcMethodHandler[bytes, bytes]]:
-        """Return the handlers of both calls by name, for the EventBus service."""
-        return {
-            "Receive": self._handler("Receive", bus_pb2.ReceiveRequest, self.receive),
-            "Settle": self._handler("Settle", bus_pb2.SettleRequest, self.settle),
-        }
-
-    def _handler(
-        self, name: str, kind: type[Req], behaviour: Unary[Req]
-    ) -> grpc.RpcMethodHandler[bytes, bytes]:
-        timeout = MAX_WAIT_MS / 1000 + self._settings.call_timeout
-        return self._leader.handler(
-            f"/{_SERVICE}/{name}", kind, behaviour, timeout, changes=False, admit=lambda: self._counted(name)
-        )
 
     @contextmanager
     def _counted(self, method: str) -> Iterator[None]:
@@ -95,12 +57,17 @@ class ReceiveService:
         finally:
             self._calls[method] -= 1
 
+    @call("EventBus/Receive", Free.SERVICE, leader=True)
     async def receive(self, request: bus_pb2.ReceiveRequest, timeout: float) -> bus_pb2.ReceiveResponse:
         """Lease records of a group to the caller, waiting up to ``wait_ms`` for some.
 
         Raises:
             HoldfastError: the group cannot be joined, or serves no such calls.
         """
+        with self._counted("Receive"):
+            return await self._receive(request, timeout)
+
+    async def _receive(self, request: bus_pb2.ReceiveRequest, timeout: float) -> bus_pb2.ReceiveResponse:
         for field, most in (("max_records", MAX_RECORDS), ("wait_ms", MAX_WAIT_MS)):
             if getattr(request, field) > most:
                 raise invalid(field, f"{field} is {getattr(request, field)}; up to {most} is allowed")
@@ -108,21 +75,22 @@ class ReceiveService:
             raise invalid("request_id", f"the request_id has more than {MAX_REQUEST_ID} characters")
         loop = asyncio.get_running_loop()
         until = loop.time() + max(0.0, min(request.wait_ms / 1000, timeout - _WAY_BACK_S))
-        if request.HasField("definition") and self._level is not None:
-            await self._level.require(request.definition)
+        if request.HasField("definition"):
+            await self._node.level.require(request.definition)
         receivers = await self._receivers(request.group)
-        if self._permissions.required:
+        if self._policy.required:
             wanted = request.definition if request.HasField("definition") else None
 
             def needs() -> list[Need]:
                 with self._store.read() as reader:
                     return to_consume(reader, request.group, (), wanted)
 
-            await self._permissions.demand(needs())
+            await self._policy.demand(needs())
             if (held := HELD.get()) is not None:
                 held.again = needs  # the group may be defined anew while the call waits
         return await receivers.receive(request, until)
 
+    @call("EventBus/Settle", Free.SERVICE, leader=True)
     async def settle(self, request: bus_pb2.SettleRequest, timeout: float) -> bus_pb2.SettleResponse:
         """Apply a caller's acks, nacks and lease extensions, and return the refused tokens.
 
@@ -134,13 +102,14 @@ class ReceiveService:
         by_group: dict[str, list[Item]] = {}
         for item in items:
             by_group.setdefault(item.token.group, []).append(item)
-        await self._permissions.demand([Need("consume", "group", group) for group in by_group])
         response = bus_pb2.SettleResponse()
         try:
-            async with asyncio.timeout(timeout):
-                for group, those in by_group.items():
-                    for token, error in (await self._settle(group, those)).items():
-                        response.refused.add(token=token, error=to_wire(error))
+            with self._counted("Settle"):
+                await self._policy.demand([Need("consume", "group", group) for group in by_group])
+                async with asyncio.timeout(timeout):
+                    for group, those in by_group.items():
+                        for token, error in (await self._settle(group, those)).items():
+                            response.refused.add(token=token, error=to_wire(error))
         except TimeoutError:
             raise DeadlineExceededError("the records are not known to be settled yet; say it again") from None
         return response
@@ -160,7 +129,7 @@ class ReceiveService:
         # Everything the leaders before this one committed must be visible.
         if self._host is None or self._host.term != self._bridge.progress.term:
             await self._bridge.barrier(self._settings.call_timeout)
-        host = self._coordinate()
+        host = self._node.groups.host()
         if host is not self._host:
             self._host = host
             self._groups.clear()

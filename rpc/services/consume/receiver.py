@@ -14,7 +14,7 @@ from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.errors import HoldfastError, UnavailableError, from_reason
 from holdfast.rpc.node.caller import CALLER
-from holdfast.rpc.services.consume.group_host import GroupHost
+from holdfast.rpc.services.common.group_host import GroupHost
 from holdfast.rpc.services.consume.receive_tokens import Token, decode
 from holdfast.storage.damage import DamagedRowError
 from holdfast.v1 import bus_pb2

@@ -26,8 +26,8 @@ from holdfast.errors import (
     LeaseExpiredError,
     OverloadedError,
 )
+from holdfast.rpc.services.common.group_host import GroupHost
 from holdfast.rpc.services.consume.delivery_wire import add_plain
-from holdfast.rpc.services.consume.group_host import GroupHost
 from holdfast.rpc.services.consume.receive_tokens import HISTORY_BYTES, Token
 from holdfast.rpc.services.consume.receiver import Item, Receiver, Repaired
 from holdfast.storage.port import Store

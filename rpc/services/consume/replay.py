@@ -10,7 +10,6 @@ from holdfast.cluster.delivery.events import BatchDamaged, RecordsDelivered
 from holdfast.cluster.delivery.log.positions import out_of_range, resolve
 from holdfast.cluster.delivery.log.reading import PartitionRef, TimeBasis, TimeWindow, read_step
 from holdfast.cluster.delivery.settings import DeliverySettings
-from holdfast.cluster.ports import EventSink
 from holdfast.errors import (
     DeadlineExceededError,
     InvalidArgumentError,
@@ -22,17 +21,18 @@ from holdfast.errors import (
     UnknownPartitionError,
     UnknownTopicError,
 )
-from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.access.rules import on_topic
 from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.node.topic_cache import TopicCache
-from holdfast.rpc.overload.egress import Egress, EgressStream
+from holdfast.rpc.overload.egress import EgressStream
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.consume.after_restore import beyond_restored_end, is_first_term
 from holdfast.rpc.services.consume.decoding import BatchDecoder, add_records
 from holdfast.rpc.services.consume.delivery_wire import Parts, batches_field, replay_response
 from holdfast.storage import partitions, topics
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.port import Reader, Store
+from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2
 
@@ -60,36 +60,16 @@ class _Cursor:
         return (self.ref.topic_id, self.ref.partition)
 
 
-class ReplayService:
-    """``EventBus.Replay`` on any replica.
+class ReplayService(Service):
+    """Serves ``EventBus.Replay`` on any replica.
 
-    Args:
-        store: read in short snapshots, on the event loop: a message's batches
-            are a copy out of the page cache, cheaper than a change of thread.
-        bridge: barriers and wake-ups.
-        cache: topics, looked up once per call.
-        settings: the bounds.
-        emit: where events go.
-        egress: bounds what is on its way; shared by all streams of a node.
+    The store is read on the event loop: to copy batches out of the page cache is cheaper than a change of
+    thread.
     """
 
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        cache: TopicCache,
-        settings: DeliverySettings | None = None,
-        emit: EventSink | None = None,
-        egress: Egress | None = None,
-    ) -> None:
-        self._store = store
-        self._bridge = bridge
-        self._topics = cache
-        self._settings = own = settings or DeliverySettings()
-        self._egress = egress or Egress(
-            own.max_outgoing_bytes, own.max_outgoing_bytes_per_peer, own.stalled_after
-        )
-        self._emit = emit
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._settings, self._egress, self._emit = node.delivery, node.egress, node.events
         self._active = 0
         self._alone = False  # no leader answered the last time, and none has been known since
 
@@ -98,6 +78,7 @@ class ReplayService:
         """Calls being served."""
         return self._active
 
+    @call("EventBus/Replay", on_topic("consume"))
     async def replay(self, request: bus_pb2.ReplayRequest, context: Context) -> AsyncIterator[bytes]:
         """Serialised ReplayResponses.
 

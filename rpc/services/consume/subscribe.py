@@ -15,129 +15,56 @@ import grpc
 from msgspec.structs import replace
 
 from holdfast.cluster.delivery.events import SessionEnded
-from holdfast.cluster.delivery.group.workload import Workload
 from holdfast.cluster.delivery.membership.hello import check_start
-from holdfast.cluster.delivery.settings import DeliverySettings
-from holdfast.cluster.ports import EventSink
 from holdfast.cluster.results import Progress, Role
-from holdfast.cluster.state.limits import StateLimits
 from holdfast.errors import (
     DeadlineExceededError,
-    HoldfastError,
     NoLeaderError,
-    NotDeliveredError,
     OverloadedError,
     UnavailableError,
 )
-from holdfast.rpc.access.audit import Auditor
 from holdfast.rpc.access.consuming import to_consume
 from holdfast.rpc.access.identify import FORWARDED
-from holdfast.rpc.access.policy import EVERYTHING, HELD, Need, Permissions
-from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel
+from holdfast.rpc.access.policy import HELD, Need
+from holdfast.rpc.access.rules import Free
 from holdfast.rpc.forwarding.leader_channel import RemoteStatusError
-from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import CALLER
-from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.node.handlers import Context, parse
 from holdfast.rpc.node.status import abort, invalid
-from holdfast.rpc.node.topology import Topology
-from holdfast.rpc.overload.egress import Egress, EgressStream
+from holdfast.rpc.overload.egress import EgressStream
+from holdfast.rpc.services.common.coordinator import moved
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.consume.after_restore import ReturningMembers
-from holdfast.rpc.services.consume.group_host import GroupHost, SessionClaim
 from holdfast.rpc.services.consume.member_session import MemberSession, check_size
 from holdfast.rpc.services.consume.subscribe_pipe import LeaderPipe
-from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2
 
 
-class SubscribeService:
-    """Serves ``EventBus.Subscribe`` on any node; ``close`` it before the server stops.
+class SubscribeService(Service):
+    """Serves ``EventBus.Subscribe`` on any node; ``close`` it before the server stops."""
 
-    Args:
-        store: read in short snapshots.
-        bridge: proposals, barriers, and reports of the engine.
-        topology: where the leader's clients connect.
-        settings: the bounds.
-        emit: where events go.
-        group_emit: where those of groups go instead.
-        connect: makes channels to other brokers.
-        egress: bounds what is on its way; shared by all streams of a node.
-        limits: of the state machine.
-        permissions: asked by the leader for the group and its topics.
-        auditor: notes who defines groups by joining them.
-    """
-
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        topology: Topology,
-        settings: DeliverySettings | None = None,
-        emit: EventSink | None = None,
-        connect: ChannelFactory = insecure_channel,
-        egress: Egress | None = None,
-        limits: StateLimits | None = None,
-        group_emit: EventSink | None = None,
-        permissions: Permissions = EVERYTHING,
-        auditor: Auditor | None = None,
-        level: FeatureLevel | None = None,
-    ) -> None:
-        self._level = level
-        self._auditor = auditor
-        self._permissions = permissions
-        self._store = store
-        self._bridge = bridge
-        self._topology = topology
-        self._settings = own = settings or DeliverySettings()
-        self._egress = egress or Egress(
-            own.max_outgoing_bytes, own.max_outgoing_bytes_per_peer, own.stalled_after
-        )
-        self._emit = emit
-        self._group_emit = group_emit or emit
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._topology, self._settings = node.topology, node.delivery
+        self._egress, self._emit = node.egress, node.events
         # A leader that cannot hand out a partition lets another one lead.
-        self._repaired = partial(bridge.read_repaired, needed=True)
-        self._limits = limits or StateLimits()
-        self._host: GroupHost | None = None
-        self._pipe = LeaderPipe(topology.node_id, connect)
-        self._returning = ReturningMembers(self._store)
+        self._repaired = partial(node.bridge.read_repaired, needed=True)
+        self._pipe = LeaderPipe(node.topology.node_id, node.connect)
+        self._returning = ReturningMembers(node.store)
         self._sessions = 0
-        self._closed = False
-        self._unlisten = bridge.listen(self._on_progress)
+        node.bridge.listen(self._on_progress)
 
     @property
     def sessions(self) -> int:
         """Return the number of subscriptions on this node, including those piped to the leader."""
         return self._sessions
 
-    def workloads(self) -> dict[str, Workload]:
-        """Return each group's workload, or nothing on a follower. Safe to call from any thread."""
-        host = self._host
-        return {} if host is None else host.live.workloads()
-
     async def close(self) -> None:
-        """End every session; clients are told to go to another broker."""
-        if self._closed:
-            return
-        self._closed = True
-        self._unlisten()
-        self._end_all(UnavailableError("the broker is stopping; use another one"))
+        """End the streams that are piped to the leader."""
         await self._pipe.close()
 
-    def claim(self, consumed: bus_pb2.Consumed) -> SessionClaim:
-        """Claim records of a session on this node for a transaction (``transact.Sessions``).
-
-        Raises:
-            NotDeliveredError: no such session: this node has not led since it began.
-            HoldfastError: the session does not hold the records.
-        """
-        host = self._host
-        if host is None or host.term != self._bridge.progress.term:
-            raise NotDeliveredError(
-                f"no session {consumed.session[:40]!r} at this broker; join the group anew",
-                metadata={"group": consumed.group},
-            )
-        return host.claim(consumed)
-
+    @call("EventBus/Subscribe", Free.SERVICE, raw=True)
     async def subscribe(self, requests: AsyncIterator[bytes], context: Context) -> AsyncIterator[bytes]:
         """Serve one stream: read serialised SubscribeRequests, and yield serialised SubscribeResponses.
 
@@ -167,7 +94,7 @@ class SubscribeService:
         first = await self._first(requests)
         check_size(first, self._settings)
         start = _parse_start(first)
-        if self._closed:
+        if self._node.groups.closed:
             raise UnavailableError("the broker is stopping; use another one")
         egress = self._egress.stream(context.peer())
         if self._bridge.progress.role is Role.LEADER:
@@ -194,7 +121,7 @@ class SubscribeService:
             raise NoLeaderError("no leader is known; try again")
         address = self._topology.client_address(leader)
         if address is None or forwarded:
-            raise _moved(leader, address)
+            raise moved(leader, address)
         return address
 
     # -- on the leader ----------------------------------------------------------
@@ -207,20 +134,20 @@ class SubscribeService:
             start, max_credits=settings.max_credits, max_topics=settings.max_topics_per_member
         )
         hello = replace(hello, caller=CALLER.get())
-        if start.HasField("definition") and self._level is not None:
-            await self._level.require(start.definition)
+        if start.HasField("definition"):
+            await self._node.level.require(start.definition)
         # Everything the leaders before this one committed must be visible.
         await self._bridge.barrier(settings.call_timeout)
-        if self._permissions.required:
+        if self._policy.required:
 
             def needs() -> list[Need]:
                 with self._store.read() as reader:
                     return to_consume(reader, start.group, start.topics, hello.definition)
 
-            await self._permissions.demand(needs())
+            await self._policy.demand(needs())
             if (held := HELD.get()) is not None:
                 held.again = needs  # the group may be defined anew under its members
-        host = self.coordinate()
+        host = self._node.groups.host()
         self._returning.check(start, self._bridge.progress)
         host.look()
         wake = asyncio.Event()
@@ -250,44 +177,9 @@ class SubscribeService:
                 reason = "" if session.ended is None else session.ended.reason
                 self._emit(SessionEnded(start.group, start.consumer_name, reason))
 
-    def coordinate(self) -> GroupHost:
-        """Return the host of this leader's groups, creating it on the first call in a term.
-
-        Raises:
-            NoLeaderError: this node does not lead, or is stopping.
-        """
-        progress = self._bridge.progress
-        if progress.role is not Role.LEADER or self._closed:
-            raise _moved(progress.leader_id, self._topology.client_address(progress.leader_id))
-        if self._host is None or self._host.term != progress.term:
-            self._end_all(_moved(None, None))
-            self._host = GroupHost(
-                progress.term,
-                self._store,
-                self._bridge,
-                self._settings,
-                self._limits,
-                self._group_emit,
-                lambda: self._topology.configuration.level,
-                self._auditor,
-            )
-        return self._host
-
     def _on_progress(self, progress: Progress) -> None:
-        host = self._host
-        if host is not None:
-            if progress.role is Role.LEADER and progress.term == host.term:
-                host.heard(progress)
-                return
-            leader = progress.leader_id
-            self._end_all(_moved(leader, self._topology.client_address(leader)))
         if self._pipe.active and progress.leader_id is not None:
             self._pipe.leader_is(self._topology.client_address(progress.leader_id))
-
-    def _end_all(self, error: HoldfastError) -> None:
-        host, self._host = self._host, None
-        if host is not None:
-            host.end(error)
 
 
 def _parse_start(raw: bytes) -> bus_pb2.SubscribeStart:
@@ -298,11 +190,3 @@ def _parse_start(raw: bytes) -> bus_pb2.SubscribeStart:
     if start.format not in (bus_pb2.FORMAT_RECORDS, bus_pb2.FORMAT_BATCHES):
         raise invalid("start.format", f"unknown format {start.format}")
     return start
-
-
-def _moved(leader: str | None, address: str | None) -> NoLeaderError:
-    facts = {} if leader is None else {"leader": leader}
-    if address is not None:
-        facts["leader_address"] = address
-    where = "" if leader is None else f"; the leader is {leader}"
-    return NoLeaderError(f"this node does not lead{where}; subscribe there", metadata=facts)

@@ -127,20 +127,6 @@ class Scan:
         return page
 
 
-class Pace:
-    """Spaces steps to keep a rate of records a second; the first step goes at once."""
-
-    def __init__(self, per_second: int) -> None:
-        self._per_second = per_second
-        self._free_at = 0.0
-
-    def wait(self, records: int, now: float) -> float:
-        """Reserve time for a step of ``records`` records, and return the seconds to wait before it."""
-        begins = max(self._free_at, now)
-        self._free_at = begins + records / self._per_second
-        return begins - now
-
-
 class Taken:
     """Holds the outcome of a step.
 

@@ -10,31 +10,28 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager
 from typing import Literal
 
-import grpc
-
 from holdfast.cluster.delivery.dead_letters.redrive import Found, GroupFacts, Redrive, settle_step
 from holdfast.cluster.delivery.events import DeadRecord
-from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.names import check_name
 from holdfast.errors import HoldfastError, OverloadedError, RedriveLoopError
-from holdfast.rpc.access.audit import AuditEvent, Auditor
+from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.dead_letters import groups_of
-from holdfast.rpc.access.policy import EVERYTHING, WRITE_TRAIL, Need, Permissions, refusal
-from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.access.policy import WRITE_TRAIL, Need, refusal
+from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.events import DeadLettersTaken, TracedLetter
-from holdfast.rpc.node.handlers import Context, server_stream
+from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.node.status import invalid, to_wire
-from holdfast.rpc.node.topic_cache import TopicCache, unknown_topic
-from holdfast.rpc.overload.egress import Egress
-from holdfast.rpc.services.groups.dead_letter_steps import CALL_SECONDS, Pace, Scan, Steps, Time, cut
+from holdfast.rpc.node.topic_cache import unknown_topic
+from holdfast.rpc.overload.waiting import Rate
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.services.groups.dead_letter_steps import CALL_SECONDS, Scan, Steps, Time, cut
 from holdfast.storage import topics
 from holdfast.storage.port import Store
 from holdfast.storage.topics import TopicRow
 from holdfast.trace_context import sampled_context, trace_id_of
 from holdfast.v1 import groups_pb2, log_pb2, records_pb2
-
-SERVICE = groups_pb2.DESCRIPTOR.services_by_name["Groups"].full_name
 
 #: Records a second that are redriven when the caller does not say, and at most.
 DEFAULT_RATE = 1_000
@@ -52,51 +49,16 @@ _SAMPLE = 10
 _MAX_CALLS = 64
 
 
-class DeadLetterService:
-    """Serves ``ListDeadLetters``, ``RedriveDeadLetters`` and ``DiscardDeadLetters``.
+class DeadLetterService(Service):
+    """Serves ``ListDeadLetters``, ``RedriveDeadLetters`` and ``DiscardDeadLetters``."""
 
-    Args:
-        store: read in short snapshots.
-        bridge: the engine.
-        cache: topics.
-        egress: bounds what is on its way to readers.
-        emit: where events go; None: nowhere.
-        time: the clock for pacing and retries; None: the event loop's.
-        permissions: asked for the groups whose letters they are.
-    """
-
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        cache: TopicCache,
-        egress: Egress,
-        emit: EventSink | None = None,
-        time: Time | None = None,
-        permissions: Permissions = EVERYTHING,
-        auditor: Auditor | None = None,
-    ) -> None:
-        self._auditor = auditor or Auditor(bridge)
-        self._permissions = permissions
-        self._store = store
-        self._bridge = bridge
-        self._topics = cache
-        self._egress = egress
-        self._emit = emit
+    def __init__(self, node: Node, time: Time | None = None) -> None:
+        super().__init__(node)
+        self._auditor, self._egress, self._emit = node.auditor, node.egress, node.logged_events
         self._time = time or Time()
         self._calls = 0
 
-    def handlers(self) -> grpc.GenericRpcHandler[bytes, bytes]:
-        """Return the handlers that a server registers beside the other calls of the Groups service."""
-        return grpc.method_handlers_generic_handler(
-            SERVICE,
-            {
-                "ListDeadLetters": server_stream(groups_pb2.ListDeadLettersRequest, self.list_letters),
-                "RedriveDeadLetters": server_stream(groups_pb2.RedriveRequest, self.redrive),
-                "DiscardDeadLetters": server_stream(groups_pb2.DiscardRequest, self.discard),
-            },
-        )
-
+    @call("Groups/ListDeadLetters", Free.SERVICE)
     async def list_letters(
         self, request: groups_pb2.ListDeadLettersRequest, context: Context
     ) -> AsyncIterator[groups_pb2.DeadLetterPage]:
@@ -123,8 +85,15 @@ class DeadLetterService:
                     if not left:
                         return
 
+    @call(
+        "Groups/RedriveDeadLetters",
+        Free.SERVICE,
+        audit=lambda request: AuditEvent(
+            "redrive dead letters", f"topic:{request.topic}", {"to": request.to}
+        ),
+    )
     async def redrive(
-        self, request: groups_pb2.RedriveRequest, context: Context
+        self, request: groups_pb2.RedriveRequest, context: Context, event: AuditEvent
     ) -> AsyncIterator[groups_pb2.RedriveProgress]:
         """Redrive the matching dead letters, yielding progress after each step and ``done`` at the end.
 
@@ -141,12 +110,11 @@ class DeadLetterService:
             topic, scan = await self._begin(request.topic, request.filter, "manage")
             await self._check_target(request, topic)
             plan = Redrive(topic, request.to, request.force)
-            event = AuditEvent("redrive dead letters", f"topic:{topic.name}", {"to": request.to})
             progress = groups_pb2.RedriveProgress()
             left = request.limit or (1 << 64)
             # Slow ones go record by record rather than a hundred every minute.
             size = max(1, min(_REDRIVE_STEP, rate // 10))
-            pace = Pace(rate)
+            spacing = Rate()
             async with aclosing(scan.pages(_REDRIVE_STEP, _STEP_BYTES)) as pages:
                 async for page in pages:
                     chosen, facts = self._choose(plan, page, left, progress)
@@ -156,7 +124,7 @@ class DeadLetterService:
                     build = _Builder(self._store, plan, facts)
                     steps = Steps(self._store, self._bridge, topic, build, self._time, self._auditor, event)
                     for step in () if request.dry_run else cut(chosen, size, _STEP_BYTES):
-                        await self._time.sleep(pace.wait(len(step), self._time.now()))
+                        await self._time.sleep(spacing.take(len(step) / rate, self._time.now()))
                         taken = await steps.take(step)
                         left -= taken.records
                         progress.redriven += taken.records
@@ -170,8 +138,13 @@ class DeadLetterService:
             progress.done = True
             yield progress
 
+    @call(
+        "Groups/DiscardDeadLetters",
+        Free.SERVICE,
+        audit=lambda request: AuditEvent("discard dead letters", f"topic:{request.topic}"),
+    )
     async def discard(
-        self, request: groups_pb2.DiscardRequest, context: Context
+        self, request: groups_pb2.DiscardRequest, context: Context, event: AuditEvent
     ) -> AsyncIterator[groups_pb2.DiscardProgress]:
         """Discard the matching dead letters, yielding progress after each step and ``done`` at the end.
 
@@ -187,7 +160,7 @@ class DeadLetterService:
                 lambda step: (settle_step(topic, step), []),
                 self._time,
                 self._auditor,
-                AuditEvent("discard dead letters", f"topic:{topic.name}"),
+                event,
             )
             progress = groups_pb2.DiscardProgress()
             left = request.limit or (1 << 64)
@@ -229,7 +202,7 @@ class DeadLetterService:
         check_name(name, what="topic", field="topic")
         # Everything acknowledged so far is to be listed, whichever node is asked.
         await self._bridge.barrier(CALL_SECONDS)
-        only = await groups_of(self._permissions, self._store, name, wanted.group, action)
+        only = await groups_of(self._policy, self._store, name, wanted.group, action)
         topic = await self._topics.find(name, CALL_SECONDS)
         with self._store.read() as reader:
             return topic, Scan(self._store, self._bridge, reader, topic, wanted, only)
@@ -237,7 +210,7 @@ class DeadLetterService:
     async def _check_target(self, request: groups_pb2.RedriveRequest, topic: TopicRow) -> None:
         if not request.to:
             return
-        await self._permissions.demand((Need("publish", "topic", request.to),))
+        await self._policy.demand((Need("publish", "topic", request.to),))
         if request.to == topic.name:
             raise RedriveLoopError(
                 f"{request.to!r} is the topic the dead letters are in; redrive to another one",
@@ -285,7 +258,7 @@ class DeadLetterService:
         the permission to publish, because only the letter's own headers say where it came from.
         """
         need = Need("publish", "topic", target)
-        if self._permissions.may(need) or (need != WRITE_TRAIL and group.reads(target)):
+        if self._policy.may(need) or (need != WRITE_TRAIL and group.reads(target)):
             return None
         return refusal(CALLER.get().identity, need)
 

@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-
-import grpc
 
 from holdfast.cluster.delivery.dead_letters.whereabouts import (
     Place,
@@ -14,21 +11,19 @@ from holdfast.cluster.delivery.dead_letters.whereabouts import (
     find,
     read_record,
 )
-from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.names import check_name, is_hidden
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError, UnavailableError
-from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
-from holdfast.rpc.forwarding.leader_call import LeaderCall
-from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.access.policy import Need
+from holdfast.rpc.access.rules import on_topic
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
-from holdfast.rpc.services.consume.group_host import GroupHost
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.groups.record_trail import RecordTrail, fill_place
 from holdfast.rpc.services.groups.retries import fill_retry
-from holdfast.rpc.services.groups.service import SERVICE, check_number
+from holdfast.rpc.services.groups.service import check_number
 from holdfast.rpc.services.publish.keyed_publish import digest_of
 from holdfast.storage import groups, marks, partitions, topics
-from holdfast.storage.port import Reader, Store
+from holdfast.storage.port import Reader
 from holdfast.storage.retries import State
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2
@@ -38,36 +33,10 @@ _STEP = 100
 _PARKED = (State.PARKED, State.PARKED_FOR_GOOD)
 
 
-class FindRecordService:
-    """``FindRecord`` of ``holdfast.v1.Groups``: the leader answers, for it knows who works on what.
+class FindRecordService(Service):
+    """Serves ``FindRecord``. The leader answers, because it knows which member works on what."""
 
-    Args:
-        host: gives the groups of this node, which leads.
-    """
-
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        clock: Clock,
-        leader: LeaderCall,
-        host: Callable[[], GroupHost],
-        permissions: Permissions = EVERYTHING,
-    ) -> None:
-        self._permissions = permissions
-        self._store = store
-        self._bridge = bridge
-        self._clock = clock
-        self._leader = leader
-        self._host = host
-
-    def handlers(self, default_timeout: float) -> grpc.GenericRpcHandler[bytes, bytes]:
-        """What a server registers."""
-        method = self._leader.handler(
-            f"/{SERVICE}/FindRecord", groups_pb2.FindRecordRequest, self.find, default_timeout, changes=False
-        )
-        return grpc.method_handlers_generic_handler(SERVICE, {"FindRecord": method})
-
+    @call("Groups/FindRecord", on_topic("consume"), leader=True)
     async def find(
         self, request: groups_pb2.FindRecordRequest, timeout: float
     ) -> groups_pb2.FindRecordResponse:
@@ -79,11 +48,11 @@ class FindRecordService:
         """
         check_name(request.topic, what="topic", field="topic")
         await self._bridge.barrier(timeout)
-        await self._permissions.catch_up()
+        await self._policy.catch_up()
         answer = groups_pb2.FindRecordResponse()
         with self._store.read() as reader:
             place = self._place(reader, request)
-            may = self._permissions.may
+            may = self._policy.may
             names = [
                 name
                 for name in groups.list_groups(reader)
@@ -151,7 +120,7 @@ class FindRecordService:
     def _member(self, name: str, place: Place) -> str:
         """Give the name of the member that works on a record; empty: nobody does."""
         try:
-            group = self._host().live.groups.get(name)
+            group = self._node.groups.host().live.groups.get(name)
         except HoldfastError as error:
             raise UnavailableError("the leader has changed; ask again") from error
         partition = None if group is None else group.state.partitions.get((place.topic.id, place.partition))

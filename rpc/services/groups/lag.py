@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-import grpc
-
 from holdfast.cluster.delivery.log.lag import FlowLag, Key, LagReader
-from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.group_view import unknown_group
 from holdfast.cluster.state.names import MAX_NAME, check_name, is_hidden
-from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
-from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.rpc.node.handlers import unary
+from holdfast.rpc.access.policy import Need
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.services.groups.service import SERVICE, page_limit
+from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.services.groups.service import page_limit
 from holdfast.storage import groups, journal
-from holdfast.storage.port import Store
 from holdfast.v1 import groups_pb2
 
 #: Partitions in one answer (21 us each), and rows it looks at: both are of one snapshot, read without a
@@ -26,36 +21,15 @@ MAX_ROWS = 5_000
 _NAMES = 100
 
 
-class GroupLagService:
-    """``GetLag`` of ``holdfast.v1.Groups``.
+class GroupLagService(Service):
+    """Serves ``GetLag`` of ``holdfast.v1.Groups``."""
 
-    Args:
-        max_partitions, max_rows: bounds of one answer; it holds one partition at least.
-    """
+    #: The bounds of one answer, which holds one partition at least.
+    max_partitions = MAX_PARTITIONS
+    max_rows = MAX_ROWS
 
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        clock: Clock,
-        *,
-        max_partitions: int = MAX_PARTITIONS,
-        max_rows: int = MAX_ROWS,
-        permissions: Permissions = EVERYTHING,
-    ) -> None:
-        self._permissions = permissions
-        self._store = store
-        self._bridge = bridge
-        self._clock = clock
-        self._max_partitions = max_partitions
-        self._max_rows = max_rows
-
-    def handlers(self, default_timeout: float) -> grpc.GenericRpcHandler[bytes, bytes]:
-        """What a server registers."""
-        return grpc.method_handlers_generic_handler(
-            SERVICE, {"GetLag": unary(groups_pb2.GetLagRequest, self.get_lag, default_timeout)}
-        )
-
+    # Without a group's name, the answer holds the groups that the caller may see.
+    @call("Groups/GetLag", lambda request: [Need(None, "group", request.group)] if request.group else [])
     async def get_lag(self, request: groups_pb2.GetLagRequest, timeout: float) -> groups_pb2.GetLagResponse:
         """A page of lags by group and partition, without waiting for another node unless asked to.
 
@@ -79,7 +53,7 @@ class GroupLagService:
         end = self._clock.monotonic() + timeout
         if request.linearizable:
             await self._bridge.barrier(timeout)
-        await self._permissions.catch_up()
+        await self._policy.catch_up()
         left = max(end - self._clock.monotonic(), 0.0)
         return await self._bridge.read_repaired(lambda: self._page(request.group, cursor, limit), left)
 
@@ -97,7 +71,7 @@ class GroupLagService:
                 for name in names:
                     if is_hidden(name) or not groups.exists(reader, name):
                         continue
-                    if not self._permissions.may(Need(None, "group", name)):
+                    if not self._policy.may(Need(None, "group", name)):
                         continue
                     for lag in lags.group(name, cursor.key if name == cursor.group else None):
                         if page.partitions and self._full(page):
@@ -115,7 +89,7 @@ class GroupLagService:
         return page.end(self._bridge.stamp_us(), None)
 
     def _full(self, page: _Page) -> bool:
-        return page.partitions >= self._max_partitions or page.looked >= self._max_rows
+        return page.partitions >= self.max_partitions or page.looked >= self.max_rows
 
 
 class _Cursor:

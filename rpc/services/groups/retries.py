@@ -4,45 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-import grpc
-
-from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.group_view import unknown_group
 from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.retry_view import Place, waiting
-from holdfast.rpc.access.audit import AuditEvent, Auditor
-from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.rpc.node.handlers import unary
+from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
-from holdfast.rpc.services.groups.service import MAX_PAGE, SERVICE, check_number, page_limit
+from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.services.groups.service import MAX_PAGE, check_number, page_limit
 from holdfast.storage import groups, retries, topics
-from holdfast.storage.port import Reader, Store
+from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow, State
 from holdfast.v1 import groups_pb2, log_pb2
 
 
-class GroupRetriesService:
-    """``ListRetries`` and ``Restore`` of ``holdfast.v1.Groups``; ``timeout`` is in seconds everywhere."""
+def _event(request: groups_pb2.RestoreRequest) -> AuditEvent:
+    action = "discard parked records" if request.discard else "restore parked records"
+    return AuditEvent(action, f"group:{request.group}", request)
 
-    def __init__(
-        self, store: Store, bridge: EngineBridge, clock: Clock, auditor: Auditor | None = None
-    ) -> None:
-        self._auditor = auditor or Auditor(bridge)
-        self._store = store
-        self._bridge = bridge
-        self._clock = clock
 
-    def handlers(self, default_timeout: float) -> grpc.GenericRpcHandler[bytes, bytes]:
-        """What a server registers."""
-        return grpc.method_handlers_generic_handler(
-            SERVICE,
-            {
-                "ListRetries": unary(groups_pb2.ListRetriesRequest, self.list_retries, default_timeout),
-                "Restore": unary(groups_pb2.RestoreRequest, self.restore, default_timeout),
-            },
-        )
+class GroupRetriesService(Service):
+    """Serves ``ListRetries`` and ``Restore`` of ``holdfast.v1.Groups``."""
 
+    @call("Groups/ListRetries", on_group("consume"))
     async def list_retries(
         self, request: groups_pb2.ListRetriesRequest, timeout: float
     ) -> groups_pb2.ListRetriesResponse:
@@ -70,7 +55,10 @@ class GroupRetriesService:
                 answer.next.partition, answer.next.offset = page.after[1:]
         return answer
 
-    async def restore(self, request: groups_pb2.RestoreRequest, timeout: float) -> groups_pb2.RestoreResponse:
+    @call("Groups/Restore", on_group("manage"), audit=_event)
+    async def restore(
+        self, request: groups_pb2.RestoreRequest, timeout: float, event: AuditEvent
+    ) -> groups_pb2.RestoreResponse:
         """Make parked records due, or settle them; those that are not parked stay as they are.
 
         Raises:
@@ -87,19 +75,21 @@ class GroupRetriesService:
                 raise unknown_group(request.group)
             named = [_place(reader, each) for each in request.places]
         if named:
-            return groups_pb2.RestoreResponse(records=await self._restore(request, named, end))
+            return groups_pb2.RestoreResponse(records=await self._restore(request, named, end, event))
         restored = 0
         after: Place | None = None
         while True:
             with self._store.read() as reader:
                 page = waiting(reader, request.group, after=after, limit=MAX_PAGE, parked_only=True)
             if page.found:
-                restored += await self._restore(request, [each.place for each in page.found], end)
+                restored += await self._restore(request, [each.place for each in page.found], end, event)
             if page.after is None:
                 return groups_pb2.RestoreResponse(records=restored)
             after = page.after
 
-    async def _restore(self, request: groups_pb2.RestoreRequest, places: Iterable[Place], end: float) -> int:
+    async def _restore(
+        self, request: groups_pb2.RestoreRequest, places: Iterable[Place], end: float, event: AuditEvent
+    ) -> int:
         """How many of these records were parked and are not any more."""
         by_flow: dict[tuple[int, int], list[int]] = {}
         for topic_id, partition, offset in sorted(set(places)):
@@ -107,12 +97,10 @@ class GroupRetriesService:
         op = log_pb2.Op(restore=log_pb2.RestoreOp(group=request.group, settle=request.discard))
         for (topic_id, partition), offsets in by_flow.items():
             op.restore.flows.add(topic_id=topic_id, partition=partition, base=offsets[0], runs=_runs(offsets))
-        what = "discard parked records" if request.discard else "restore parked records"
-        event = AuditEvent(what, f"group:{request.group}", request)
         restored = 0
         while True:
             left = max(end - self._clock.monotonic(), 0.0)
-            result, _ = await self._auditor.submit(event, op, left)
+            result, _ = await self._node.submit(op, left, event)
             restored += sum(len(flow.retries) for flow in result.settle.flows)
             if not result.more:
                 return restored

@@ -8,84 +8,44 @@ no leader answers. Groups of the brokers' own are not shown and cannot be named.
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Callable, Iterable
-
-import grpc
+from collections.abc import Iterable
 
 from holdfast.cluster import group_definition
-from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.log.positions import first_record_at, resolve
 from holdfast.cluster.delivery.log.reading import PartitionRef
-from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.group_ops import check_dead_letter_topic
 from holdfast.cluster.state.group_view import definition_of, group_message, unknown_group
 from holdfast.cluster.state.names import HIDDEN_PREFIX, MAX_NAME, check_name, is_hidden
-from holdfast.errors import NoLeaderError, UnknownPartitionError, UnknownTopicError
-from holdfast.rpc.access.audit import AuditEvent, Auditor
+from holdfast.errors import UnknownPartitionError, UnknownTopicError
+from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.consuming import to_define
-from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
-from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.rpc.node.feature_level import FeatureLevel
-from holdfast.rpc.node.handlers import unary
+from holdfast.rpc.access.policy import Need
+from holdfast.rpc.access.rules import Free, on_group
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.node.topic_cache import TopicCache, unknown_topic
+from holdfast.rpc.node.topic_cache import unknown_topic
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage import groups, partitions, topics
-from holdfast.storage.port import Reader, Store
+from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, groups_pb2, log_pb2
-
-logger = logging.getLogger("holdfast.rpc.services.groups")
-
-SERVICE = groups_pb2.DESCRIPTOR.services_by_name["Groups"].full_name
 
 #: Groups, or records, in one answer.
 MAX_PAGE = 1_000
 
 
-class GroupsService:
-    """Calls of ``holdfast.v1.Groups`` about groups; ``timeout`` is in seconds everywhere.
-
-    Args:
-        max_record_bytes: the largest record of a topic that sets no limit of its own.
-    """
-
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        cache: TopicCache,
-        clock: Clock,
-        max_record_bytes: int,
-        permissions: Permissions = EVERYTHING,
-        auditor: Auditor | None = None,
-        level: FeatureLevel | None = None,
-    ) -> None:
-        self._level = level
-        self._auditor = auditor or Auditor(bridge)
-        self._store = store
-        self._permissions = permissions
-        self._bridge = bridge
-        self._cache = cache
-        self._clock = clock
-        self._max_record_bytes = max_record_bytes
-
-    def handlers(self, default_timeout: float) -> grpc.GenericRpcHandler[bytes, bytes]:
-        """What a server registers."""
-        return grpc.method_handlers_generic_handler(
-            SERVICE,
-            {
-                "PutGroup": unary(groups_pb2.PutGroupRequest, self.put_group, default_timeout),
-                "GetGroup": unary(groups_pb2.GetGroupRequest, self.get_group, default_timeout),
-                "ListGroups": unary(groups_pb2.ListGroupsRequest, self.list_groups, default_timeout),
-                "SeekGroup": unary(groups_pb2.SeekGroupRequest, self.seek_group, default_timeout),
-                "DeleteGroup": unary(groups_pb2.DeleteGroupRequest, self.delete_group, default_timeout),
-            },
-        )
+class GroupsService(Service):
+    """Serves the calls of ``holdfast.v1.Groups`` about definitions and positions."""
 
     # -- definitions ------------------------------------------------------------
 
-    async def put_group(self, request: groups_pb2.PutGroupRequest, timeout: float) -> groups_pb2.Group:
+    @call(
+        "Groups/PutGroup",
+        Free.SERVICE,
+        audit=lambda request: AuditEvent("define group", f"group:{request.name}", request),
+    )
+    async def put_group(
+        self, request: groups_pb2.PutGroupRequest, timeout: float, event: AuditEvent
+    ) -> groups_pb2.Group:
         """Make a group or redefine it; topics that are new to it must be there.
 
         So a misspelt name is told at once. A topic that is gone since may stay in the definition.
@@ -105,15 +65,14 @@ class GroupsService:
             row = groups.read(reader, request.name)
         has = None if row is None else definition_of(row)
         definition = group_definition.check(group_definition.keeping_filter(request.definition, has))
-        await self._permissions.demand(to_define(self._permissions, request.name, definition))
-        if self._level is not None:
-            await self._level.require(group_definition.to_message(definition))
+        await self._policy.demand(to_define(self._policy, request.name, definition))
+        await self._node.level.require(group_definition.to_message(definition))
         with self._store.read() as reader:
             known = () if has is None else has.topics
             for topic in definition.topics:
                 if topic not in known and topics.find(reader, topic) is None:
                     raise _missing(topic)
-            check_dead_letter_topic(reader, definition, self._max_record_bytes)
+            check_dead_letter_topic(reader, definition, self._node.limits.max_record_bytes)
         op = log_pb2.Op()
         op.put_group.group = request.name
         op.put_group.definition.CopyFrom(group_definition.to_message(definition))
@@ -122,10 +81,10 @@ class GroupsService:
         if request.definition.HasField("where"):
             op.put_group.definition.where = request.definition.where
         op.put_group.create_only = request.create_only
-        event = AuditEvent("define group", f"group:{request.name}", request)
-        result, _ = await self._auditor.submit(event, op, timeout)
+        result, _ = await self._node.submit(op, timeout, event)
         return result.group
 
+    @call("Groups/GetGroup", on_group(None, "name"))
     async def get_group(self, request: groups_pb2.GetGroupRequest, timeout: float) -> groups_pb2.Group:
         """A group with its members and partitions; linearizable when a leader answers.
 
@@ -133,10 +92,11 @@ class GroupsService:
             UnknownGroupError: there is none of this name.
         """
         check_name(request.name, what="group", field="name")
-        await self._catch_up(timeout)
+        await self._node.catch_up(timeout)
         with self._store.read() as reader:
             return group_message(reader, request.name)
 
+    @call("Groups/ListGroups", Free.SERVICE)
     async def list_groups(
         self, request: groups_pb2.ListGroupsRequest, timeout: float
     ) -> groups_pb2.ListGroupsResponse:
@@ -148,21 +108,26 @@ class GroupsService:
         limit = page_limit(request.limit)
         if len(request.after) > len(HIDDEN_PREFIX) + MAX_NAME:
             raise invalid("after", "after is no name of a group: hand in what `next` said")
-        await self._catch_up(timeout)
-        await self._permissions.catch_up()
+        await self._node.catch_up(timeout)
+        await self._policy.catch_up()
         answer = groups_pb2.ListGroupsResponse()
         with self._store.read() as reader:
             names = _visible(reader, request.after, limit + 1)
             for name in names[:limit]:
-                if not self._permissions.may(Need(None, "group", name)):
+                if not self._policy.may(Need(None, "group", name)):
                     continue
                 answer.groups.append(group_message(reader, name, members=False, partitions=False))
         if len(names) > limit:
             answer.next = names[limit - 1]
         return answer
 
+    @call(
+        "Groups/DeleteGroup",
+        on_group("manage", "name"),
+        audit=lambda request: AuditEvent("delete group", f"group:{request.name}"),
+    )
     async def delete_group(
-        self, request: groups_pb2.DeleteGroupRequest, timeout: float
+        self, request: groups_pb2.DeleteGroupRequest, timeout: float, event: AuditEvent
     ) -> groups_pb2.DeleteGroupResponse:
         """Delete a group and all it holds; a call that ends early has deleted a part, and can be repeated.
 
@@ -172,17 +137,22 @@ class GroupsService:
         """
         check_name(request.name, what="group", field="name")
         op = log_pb2.Op(delete_group=log_pb2.DeleteGroupOp(group=request.name))
-        framed = self._auditor.encode(AuditEvent("delete group", f"group:{request.name}"), op)
-        left = self._deadline(timeout)
-        while True:
-            result, _ = await self._bridge.submit(framed, left())
-            if not result.more:
-                return groups_pb2.DeleteGroupResponse()
-            framed = encode_op(op)  # the first step has noted it
+        left = self._node.countdown(timeout)
+        result, _ = await self._node.submit(op, left(), event)
+        while result.more:
+            result, _ = await self._node.submit(op, left(), None)  # the first step has written the record
+        return groups_pb2.DeleteGroupResponse()
 
     # -- positions ----------------------------------------------------------------
 
-    async def seek_group(self, request: groups_pb2.SeekGroupRequest, timeout: float) -> groups_pb2.Group:
+    @call(
+        "Groups/SeekGroup",
+        on_group("manage", "name"),
+        audit=lambda request: AuditEvent("seek group", f"group:{request.name}", request),
+    )
+    async def seek_group(
+        self, request: groups_pb2.SeekGroupRequest, timeout: float, event: AuditEvent
+    ) -> groups_pb2.Group:
         """Set positions; a call that ends early has set a part of them, and can be repeated.
 
         Raises:
@@ -193,20 +163,19 @@ class GroupsService:
         check_name(request.name, what="group", field="name")
         if request.to.WhichOneof("position") is None:
             raise invalid("to", "to is missing: earliest, latest, a time, an offset or offsets by partition")
-        left = self._deadline(timeout)
+        left = self._node.countdown(timeout)
         await self._bridge.barrier(left())
-        topic = await self._cache.find(request.topic, left())
+        topic = await self._topics.find(request.topic, left())
         numbers = _partitions(request, topic)
         pending = await self._bridge.read_repaired(
             lambda: self._positions(request.name, topic, numbers, request.to), left()
         )
-        event = AuditEvent("seek group", f"group:{request.name}", request)
         while pending:
             op = log_pb2.Op()
             op.seek_group.group = request.name
             for partition, offset in pending.items():
                 op.seek_group.flows.add(topic_id=topic.id, partition=partition, offset=offset)
-            result, _ = await self._auditor.submit(event, op, left())
+            result, _ = await self._node.submit(op, left(), event)
             for done in result.group.partitions:
                 pending.pop(done.partition, None)
         with self._store.read() as reader:
@@ -230,19 +199,6 @@ class GroupsService:
                     offset = first_record_at(reader, ref, offset, to.time_us)
                 found[partition] = offset
         return found
-
-    # -- parts --------------------------------------------------------------------------
-
-    async def _catch_up(self, timeout: float) -> None:
-        try:
-            await self._bridge.barrier(timeout)
-        except NoLeaderError:
-            logger.debug("no leader: groups are read as this node knows them")
-
-    def _deadline(self, timeout: float) -> Callable[[], float]:
-        """How many seconds of ``timeout`` are left, from now on."""
-        end = self._clock.monotonic() + timeout
-        return lambda: max(end - self._clock.monotonic(), 0.0)
 
 
 def page_limit(asked: int) -> int:

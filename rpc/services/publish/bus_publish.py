@@ -14,24 +14,21 @@ from dataclasses import dataclass, replace
 
 import grpc
 
-from holdfast.cluster.ports import EventSink
 from holdfast.cluster.results import Completed
 from holdfast.errors import (
-    DuplicateKeysError,
     HoldfastError,
     OverloadedError,
     RecordTooLargeError,
     UnavailableError,
 )
 from holdfast.priorities import Priority, priority_of
-from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
-from holdfast.rpc.node.bridge import EngineBridge, unwrap
+from holdfast.rpc.access.rules import Free
+from holdfast.rpc.node.bridge import unwrap
 from holdfast.rpc.node.events import PublishHandled, TracedPublish
 from holdfast.rpc.node.status import abort, invalid, let_go, to_wire
-from holdfast.rpc.node.topic_cache import TopicCache
-from holdfast.rpc.overload.admission import Admission
-from holdfast.rpc.overload.load_shedding import LoadShedder
-from holdfast.rpc.overload.publish_gate import PublishGate
+from holdfast.rpc.services.common.intake import Ticket
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.publish.keyed_publish import KeyedPublish
 from holdfast.rpc.services.publish.publish_request import (
     Parsed,
@@ -42,99 +39,46 @@ from holdfast.rpc.services.publish.publish_request import (
 )
 from holdfast.rpc.services.publish.publish_stream import Flow, Incoming, InFlight
 from holdfast.rpc.services.publish.publish_traces import traced, traced_by_call
-from holdfast.rpc.settings import Limits
-from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2
 
 Context = grpc.aio.ServicerContext[bytes, bytes]
 
 _RETRY_S = 0.005
-#: Operations proposed for one publish with idempotency keys, before it is told to try again: each
-#: but the last met keys that others had just stored.
-_ROUNDS = 4
 #: Records with idempotency keys under way on this node, beyond which publishes of them are refused:
 #: they cost an entry's apply more than their bytes say. Critical ones have an eighth more.
 _MAX_KEYED = 10_000
 
 
-class PublishService:
-    """Publishes through the engine.
+class PublishService(Service):
+    """Serves ``EventBus.Publish`` and ``EventBus.PublishStream``."""
 
-    Args:
-        bridge: the engine.
-        topics: looked up per request.
-        encoder: checks and encodes requests.
-        admission: bounds what this node has in flight.
-        limits: of this broker.
-        emit: where events go; None: nowhere, and nothing is measured.
-        permissions: asked for each topic.
-        gate: decides what goes on into the log; None: only by the calls and bytes under way.
-    """
-
-    def __init__(
-        self,
-        bridge: EngineBridge,
-        topics: TopicCache,
-        encoder: PublishEncoder,
-        admission: Admission,
-        limits: Limits,
-        emit: EventSink | None = None,
-        permissions: Permissions = EVERYTHING,
-        gate: PublishGate | None = None,
-    ) -> None:
-        self._gate = gate or PublishGate(LoadShedder(limits.max_inflight_calls, limits.max_inflight_bytes))
-        self._bridge = bridge
-        self._permissions = permissions
-        self._topics = topics
-        self._encoder = encoder
-        self._admission = admission
-        self._limits = limits
-        self._default_timeout = limits.default_deadline_ms / 1000
-        self._emit = emit
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._intake, self._admission = node.intake, node.admission
+        self._limits, self._emit = node.limits, node.events
+        self._encoder = PublishEncoder(node.limits, node.clock)
         self._streams: set[Flow] = set()
         self._keyed = 0
 
-    @property
-    def observed(self) -> bool:
-        """Telemetry is on: serve ``publish_observed``."""
-        return self._emit is not None
-
     def close(self) -> None:
         """Read no more from streams; each ends once what it has read is answered."""
-        self._gate.close()
         for stream in self._streams:
             stream.close()
 
+    @call("EventBus/Publish", Free.SERVICE, raw=True)
     async def publish(self, raw: bytes, context: Context) -> bytes:
-        """One serialised PublishRequest to one serialised PublishResponse."""
-        try:
-            return await self._publish(raw, context, None)
-        except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
-            del raw  # see abort
-            await abort(context, error)
-
-    async def publish_observed(self, raw: bytes, context: Context) -> bytes:
-        """``publish`` for when telemetry is on: the same, measured."""
-        emit = self._emit
-        if emit is None:
-            return await self.publish(raw, context)
-        started = time.perf_counter()
-        seen = _Observed()
-        size = len(raw)
-        reason = ""
+        """Answer one serialised PublishRequest with one serialised PublishResponse."""
+        seen = None if self._emit is None else _Observed(len(raw), time.perf_counter())
         try:
             return await self._publish(raw, context, seen)
         except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
-            reason = error.reason if isinstance(error, HoldfastError) else "INTERNAL"
+            if seen is not None:
+                seen.reason = error.reason if isinstance(error, HoldfastError) else "INTERNAL"
             del raw  # see abort
             await abort(context, error)
         finally:
-            seconds = time.perf_counter() - started
-            handled = _handled(seen.topic, size, seconds, reason, seen.done, seen.traced(context))
-            if seen.repeats:
-                # Its topic exists, whether anything was stored or not.
-                handled = replace(handled, topic=seen.topic, repeats=seen.repeats)
-            emit(handled)
+            if seen is not None and self._emit is not None:
+                self._emit(seen.handled(context))
 
     async def _publish(self, raw: bytes, context: Context, seen: _Observed | None) -> bytes:
         size = len(raw)
@@ -142,7 +86,7 @@ class PublishService:
         try:
             self._admission.enter(size)
         except OverloadedError:
-            if not self._is_critical(raw):
+            if not self._is_critical_request(raw):
                 raise
             self._admission.enter(size, urgent=True)
         try:
@@ -150,92 +94,68 @@ class PublishService:
             if timeout is None:
                 timeout = self._default_timeout
             request = parse_publish(raw)
-            name = request.message.topic
-            if seen is not None:
-                seen.topic, seen.request = name, request.message
-            if not self._permissions.may_publish(name):
-                await self._permissions.demand((Need("publish", "topic", name),))
-            topic = self._topics.cached(name) or await self._topics.find(name, timeout)
             message = request.message
-            priority = priority_of(topic.priority, message.priority)
-            pause_ms = await self._gate.enter(
-                [(topic, size)], priority, timeout, refuse=message.takes_refusals
+            if seen is not None:
+                seen.topic, seen.request = message.topic, message
+            ticket = await self._intake.admit(
+                ((message.topic, size),), timeout, asked=message.priority, refuse=message.takes_refusals
             )
             try:
-                prepared = self._encoder.prepare(request, topic)
-                self._gate.add_backlog(topic, prepared.records)
+                prepared = self._encoder.prepare(request, ticket.topics[0])
                 if prepared.keyed is not None:
-                    response = await self._bounded_keyed(prepared.keyed, priority, timeout, seen)
+                    response = await self._publish_keyed(prepared.keyed, ticket, timeout, seen)
                 else:
-                    done = await self._bridge.propose(prepared.op, timeout)
+                    done = await ticket.propose(prepared.op, (prepared.records,), timeout)
                     response = _response(done, prepared.spread)
                     if seen is not None:
                         seen.done, seen.response = done, response
             finally:
-                self._gate.leave(size, priority)
-            if pause_ms:
-                response.pause_ms = pause_ms
+                ticket.release()
+            if ticket.pause_ms:
+                response.pause_ms = ticket.pause_ms
             return response.SerializeToString()
         finally:
             self._admission.leave(size)
 
-    def _is_critical(self, raw: bytes) -> bool:
-        """Whether a request that found no room may use what is kept for critical records."""
+    def _is_critical_request(self, raw: bytes) -> bool:
+        """Tell whether a request that found no capacity may use what is kept for critical records."""
         try:
-            message = parse_publish(raw).message
+            return self._is_critical(parse_publish(raw).message)
         except HoldfastError:
             return False
+
+    def _is_critical(self, message: bus_pb2.PublishRequest) -> bool:
         topic = self._topics.cached(message.topic)
         return topic is not None and priority_of(topic.priority, message.priority) is Priority.CRITICAL
 
-    async def _bounded_keyed(
-        self, keyed: KeyedPublish, priority: Priority, timeout: float, seen: _Observed | None
+    async def _publish_keyed(
+        self, keyed: KeyedPublish, ticket: Ticket, timeout: float, seen: _Observed | None
     ) -> bus_pb2.PublishResponse:
-        most = _MAX_KEYED + (_MAX_KEYED >> 3 if priority is Priority.CRITICAL else 0)
-        if self._keyed + keyed.records > most:
+        """Store the records that are new, and tell the places of those that are not."""
+        maximum = _MAX_KEYED + (_MAX_KEYED >> 3 if ticket.priority is Priority.CRITICAL else 0)
+        if self._keyed + keyed.records > maximum:
             raise OverloadedError(f"{self._keyed} records with idempotency keys are under way; try again")
         self._keyed += keyed.records
         try:
-            return await self._publish_keyed(keyed, timeout, seen)
+            done = await ticket.commit(keyed, (keyed.records,), timeout)
         finally:
             self._keyed -= keyed.records
-
-    async def _publish_keyed(
-        self, keyed: KeyedPublish, timeout: float, seen: _Observed | None
-    ) -> bus_pb2.PublishResponse:
-        """Store what is new, and answer what is not.
-
-        Raises:
-            OverloadedError: others go on storing the same keys; nothing was stored by this call.
-        """
-        now = asyncio.get_running_loop().time
-        deadline = now() + timeout
-        for _ in range(_ROUNDS):
-            if not keyed.left:
-                break
-            done = await self._bridge.propose(keyed.op(), max(0.0, deadline - now()))
-            if seen is not None:
-                seen.done = done
-            result = done.result
-            if result is not None and result.error.reason == DuplicateKeysError.reason:
-                keyed.repeated(result.marked)
-            else:
-                keyed.stored(unwrap(done)[0].append.acks)
-        if keyed.left:
-            raise OverloadedError("others publish the same idempotency keys at the same time; try again")
+        if done is not None:
+            keyed.stored(unwrap(done)[0].append.acks)
         response = keyed.response()
         if seen is not None:
-            seen.repeats, seen.response = keyed.repeats, response
+            seen.done, seen.repeats, seen.response = done, keyed.repeats, response
         return response
 
+    @call("EventBus/PublishStream", Free.SERVICE, raw=True)
     async def publish_stream(self, requests: AsyncIterator[bytes], context: Context) -> AsyncIterator[bytes]:
         """Pipelined publishing: serialised requests in, serialised results out, in order."""
         counted = ExitStack()
-        if self._gate.quotas is not None:
-            try:
-                counted.enter_context(self._gate.quotas.stream())
-            except HoldfastError as error:
-                await abort(context, error)
+        try:
+            await self._intake.quotas.catch_up()
+            counted.enter_context(self._intake.quotas.stream())
+        except HoldfastError as error:
+            await abort(context, error)
         stream = Flow(self._limits)
         incoming = Incoming(requests, context, self._admission)
         stream.reader = reader = asyncio.create_task(self._read(incoming, stream))
@@ -317,43 +237,40 @@ class PublishService:
         return True
 
     async def _start(self, request: Parsed, entry: InFlight, incoming: Incoming, stream: Flow) -> None:
-        if not self._permissions.may_publish(entry.topic):
-            await self._permissions.demand((Need("publish", "topic", entry.topic),))
-        topic = self._topics.cached(entry.topic) or await self._topics.find(
-            entry.topic, self._default_timeout
-        )
-        message, size = request.message, entry.size
-        priority = priority_of(topic.priority, message.priority)
-        incoming.urgent = priority is Priority.CRITICAL
+        message = request.message
         refuse = message.takes_refusals
         try:
-            entry.pause_ms = await self._gate.enter(
-                [(topic, size)], priority, self._default_timeout, refuse=refuse, own=stream.usage
+            ticket = await self._intake.admit(
+                ((entry.topic, entry.size),),
+                self._default_timeout,
+                asked=message.priority,
+                refuse=refuse,
+                usage=stream.usage,
             )
         except OverloadedError as error:
+            incoming.urgent = self._is_critical(message)
             if refuse:
                 # Those behind it could only tear a gap into the producer's sequence.
                 stream.refusal = error.copy()
                 entry.may_resume = True
             raise
+        incoming.urgent = ticket.priority is Priority.CRITICAL
+        entry.pause_ms = ticket.pause_ms
         try:
-            await self._propose(request, topic, entry)
+            entry.future = await self._propose(request, ticket, entry)
         except BaseException:
-            self._gate.leave(size, priority, stream.usage)
+            ticket.release()
             raise
-        if entry.future is not None:
-            # Not when the answer is taken: a caller that reads none would hold the room.
-            entry.future.add_done_callback(lambda _: self._gate.leave(size, priority, stream.usage))
+        # Not when the answer is taken: a caller that reads none would hold the room.
+        entry.future.add_done_callback(ticket.release)
 
-    async def _propose(self, request: Parsed, topic: TopicRow, entry: InFlight) -> None:
-        prepared: Prepared = self._encoder.prepare(request, topic, streamed=True)
-        self._gate.add_backlog(topic, prepared.records)
+    async def _propose(self, request: Parsed, ticket: Ticket, entry: InFlight) -> asyncio.Future[Completed]:
+        prepared: Prepared = self._encoder.prepare(request, ticket.topics[0], streamed=True)
         entry.spread = prepared.spread
         deadline = asyncio.get_running_loop().time() + self._default_timeout
         while True:
             try:
-                entry.future = self._bridge.propose(prepared.op, self._default_timeout)
-                return
+                return ticket.propose(prepared.op, (prepared.records,), self._default_timeout)
             except OverloadedError:
                 # To refuse this one and take the next would tear a gap into the
                 # producer's sequence: hold the stream instead.
@@ -366,16 +283,25 @@ class PublishService:
 class _Observed:
     """What telemetry wants to know of a publish."""
 
+    size: int
+    started: float
     topic: str = ""
+    reason: str = ""
     done: Completed | None = None
     repeats: int = 0
     request: bus_pb2.PublishRequest | None = None
     response: bus_pb2.PublishResponse | None = None
 
-    def traced(self, context: Context) -> tuple[TracedPublish, ...]:
+    def handled(self, context: Context) -> PublishHandled:
+        """Return the event of the publish, which has ended."""
         if self.request is not None and self.request.traces:
-            return traced(self.request.traces, self.response)
-        return traced_by_call(context, self.response)
+            traces = traced(self.request.traces, self.response)
+        else:
+            traces = traced_by_call(context, self.response)
+        seconds = time.perf_counter() - self.started
+        handled = _handled(self.topic, self.size, seconds, self.reason, self.done, traces)
+        # The topic of repeated records exists, whether anything was stored or not.
+        return replace(handled, topic=self.topic, repeats=self.repeats) if self.repeats else handled
 
 
 def _response(done: Completed, spread: list[int] | None) -> bus_pb2.PublishResponse:

@@ -11,46 +11,38 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
-from typing import Protocol
-
-from msgspec.structs import replace
+from contextlib import contextmanager, suppress
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.group_definition import Ordering
-from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.group_view import definition_of
-from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.names import check_name
 from holdfast.errors import (
     AlreadySettledError,
-    DuplicateKeysError,
     FencedError,
     HoldfastError,
     LeaseExpiredError,
     NotDeliveredError,
     OutcomeUnknownError,
-    OverloadedError,
 )
 from holdfast.priorities import Priority, priority_of
-from holdfast.rpc.access.policy import EVERYTHING, Need, Permissions
-from holdfast.rpc.forwarding.leader_call import LeaderCall
+from holdfast.rpc.access.policy import Need
+from holdfast.rpc.access.rules import Free
 from holdfast.rpc.forwarding.leader_channel import RemoteStatusError
-from holdfast.rpc.node.bridge import EngineBridge, unwrap
+from holdfast.rpc.node.bridge import unwrap
 from holdfast.rpc.node.events import TransactHandled
-from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.node.handlers import Context, parse
 from holdfast.rpc.node.status import abort, invalid
-from holdfast.rpc.node.topic_cache import TopicCache
-from holdfast.rpc.overload.admission import Admission
-from holdfast.rpc.overload.publish_gate import PublishGate
+from holdfast.rpc.services.common.group_host import SessionClaim
+from holdfast.rpc.services.common.intake import Ticket
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.publish.delay_request import name_outcomes
 from holdfast.rpc.services.publish.publish_request import PublishEncoder
 from holdfast.rpc.services.publish.publish_traces import traced_by_headers
 from holdfast.rpc.services.publish.transact_request import Transaction, check_request, too_large
-from holdfast.rpc.settings import Limits
 from holdfast.storage import flows, groups, marks
-from holdfast.storage.port import Reader, Store
+from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, log_pb2
 
@@ -59,101 +51,19 @@ PATH = f"/{bus_pb2.DESCRIPTOR.services_by_name['EventBus'].full_name}/Transact"
 #: Records are not the caller's to consume: not any more, it may be, for an earlier call has done it.
 _TAKEN = (AlreadySettledError, FencedError, LeaseExpiredError, NotDeliveredError)
 
-#: Proposals of one transaction: others may store records under its idempotency keys in between.
-_ROUNDS = 4
 
+class TransactService(Service):
+    """Serves ``EventBus.Transact`` on any node."""
 
-class Claim(Protocol):
-    """Records a session has given up to a transaction under way: until that has ended they neither
-
-    expire nor are handed out.
-    """
-
-    @property
-    def term(self) -> int:
-        """The leader's that leased them: no other one may have them settled, it has leased them anew."""
-        ...
-
-    @property
-    def settle(self) -> log_pb2.SettleOp:
-        """They, as runs of offsets, with the fences under which they were handed out."""
-        ...
-
-    def renounce(self) -> None:
-        """The member takes itself to be rid of them: unless they are settled, they are anybody's."""
-        ...
-
-    def ended(self, error: HoldfastError | None) -> None:
-        """Called once: the transaction is committed (None) or was refused; with OUTCOME_UNKNOWN or
-        DEADLINE_EXCEEDED nobody knows.
-        """
-        ...
-
-
-class Sessions(Protocol):
-    """The members whose streams end at this node."""
-
-    def claim(self, consumed: bus_pb2.Consumed) -> Claim:
-        """Take records out of a session.
-
-        Raises:
-            NotDeliveredError: no such session, or it was not handed all of them.
-            LeaseExpiredError, FencedError: they are not its any more.
-        """
-        ...
-
-
-class TransactService:
-    """``EventBus.Transact`` on any node.
-
-    Args:
-        store: read in short snapshots.
-        bridge: the engine.
-        cache: topics.
-        encoder: checks and encodes records; the one of publishes.
-        admission: bounds what this node has in flight; the one of publishes.
-        limits: of this broker.
-        leader: passes calls on.
-        gate: holds up transactions that only publish; the one of publishes.
-        state: bounds of the state.
-        emit: where events go; None: nowhere.
-        level: of the cluster; None: it is the latest.
-
-    Attributes:
-        sessions: where consumption by session is looked up; None: this node has none.
-    """
-
-    def __init__(
-        self,
-        store: Store,
-        bridge: EngineBridge,
-        cache: TopicCache,
-        encoder: PublishEncoder,
-        admission: Admission,
-        limits: Limits,
-        leader: LeaderCall,
-        gate: PublishGate,
-        state: StateLimits | None = None,
-        emit: EventSink | None = None,
-        permissions: Permissions = EVERYTHING,
-        level: FeatureLevel | None = None,
-    ) -> None:
-        self._level = level
-        self._permissions = permissions
-        self.sessions: Sessions | None = None
-        self._store = store
-        self._bridge = bridge
-        self._topics = cache
-        self._encoder = encoder
-        self._admission = admission
-        self._limits = limits
-        self._leader = leader
-        self._gate = gate
-        self._state = state or StateLimits()
-        self._emit = emit
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._admission, self._leader = node.admission, node.leader
+        self._limits, self._state, self._emit = node.limits, node.state_limits, node.events
+        self._encoder = PublishEncoder(node.limits, node.clock)
         #: Ids of the transactions that this node proposes.
         self._under_way = Counter[bytes]()
 
+    @call("EventBus/Transact", Free.SERVICE, raw=True)
     async def transact(self, raw: bytes, context: Context) -> bytes:
         """One serialised TransactRequest to one serialised TransactResponse.
 
@@ -163,7 +73,7 @@ class TransactService:
         """
         try:
             left = context.time_remaining()
-            timeout = self._limits.default_deadline_ms / 1000 if left is None else left
+            timeout = self._default_timeout if left is None else left
             return await self._transact(raw, context, timeout)
         except RemoteStatusError as error:
             del raw  # see abort
@@ -172,6 +82,13 @@ class TransactService:
         except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
             del raw  # see abort
             await abort(context, error)
+
+    @call("Delays/Transact", Free.SERVICE, raw=True)
+    async def transact_with_delays(self, raw: bytes, context: Context) -> bytes:
+        """Serve ``transact`` under a name that older brokers refuse, because they would ignore its delays."""
+        answer = self.transact(raw, context)
+        del raw  # see abort
+        return await answer
 
     async def _transact(self, raw: bytes, context: Context, timeout: float) -> bytes:
         size = len(raw)
@@ -184,21 +101,25 @@ class TransactService:
             priority = _priority([self._topics.cached(item.topic) for item in request.appends])
             self._admission.enter(size, urgent=priority is Priority.CRITICAL)
         try:
-            check_request(request, self._state)
-            for item in request.consume:
-                _check_consumed(item)
-            if self._permissions.required:
-                await self._permissions.demand(_needs(request))
-            if request.delays and self._level is not None:
-                await self._level.require(log_pb2.TransactOp(delays=[log_pb2.DelayItem()]))
             # A delay begins on the leader's clock, because that clock decides when it ends.
             if not self._leader.leads and (request.delays or any(item.session for item in request.consume)):
+                await self._check(request)
                 return await self._leader.unary(PATH, raw, context, timeout)
-            return (await self._measured(request, timeout)).SerializeToString()
+            return (await self.commit(request, timeout)).SerializeToString()
         finally:
             self._admission.leave(size)
 
-    async def _measured(self, request: bus_pb2.TransactRequest, timeout: float) -> bus_pb2.TransactResponse:
+    async def _check(self, request: bus_pb2.TransactRequest) -> None:
+        check_request(request, self._state)
+        for item in request.consume:
+            _check_consumed(item)
+        await self._policy.demand(_needs(request))
+        if request.delays:
+            await self._node.level.require(log_pb2.TransactOp(delays=[log_pb2.DelayItem()]))
+
+    async def commit(self, request: bus_pb2.TransactRequest, timeout: float) -> bus_pb2.TransactResponse:
+        """Check and commit a transaction on this node, and raise the errors that ``transact`` reports."""
+        await self._check(request)
         started = time.perf_counter()
         reason = ""
         response: bus_pb2.TransactResponse | None = None
@@ -218,17 +139,18 @@ class TransactService:
         names += [item.topic for item in request.delays]
         names += [place.topic for item in request.consume for place in item.places]
         rows: dict[str, TopicRow] = {}
-        claims: list[Claim] = []
-        room = ExitStack()
+        claims: list[SessionClaim] = []
+        ticket: Ticket | None = None
         # What the claims are told when this call itself is cancelled: the operation goes on.
         outcome: HoldfastError | None = OutcomeUnknownError("the caller did not wait for the answer")
         try:
             try:
                 for name in names:
                     rows[name] = self._topics.cached(name) or await self._find(name, deadline)
-                if not request.consume:
-                    await self._pass_gate(request, rows, deadline, room)
                 consume = [self._settle(item, rows, claims) for item in request.consume]
+                # The records are claimed first, so that their leases do not end while the guards wait.
+                with self._at_work(request.transaction_id):
+                    ticket = await self._admit(request, deadline)
                 transaction = Transaction(request, rows, consume, self._encoder, self._state)
             except HoldfastError as refused:
                 if isinstance(refused, _TAKEN):
@@ -238,10 +160,8 @@ class TransactService:
                     raise
                 response = known
             else:
-                for item, records in zip(request.appends, transaction.records, strict=True):
-                    self._gate.add_backlog(rows[item.topic], records)
                 with self._at_work(request.transaction_id):
-                    response = await self._propose(transaction, claims[0].term if claims else 0, deadline)
+                    response = await self._propose(transaction, ticket, claims, deadline)
             outcome = None
             if response.repeated_call:
                 # An earlier call has settled them. Could they be claimed all the same, they are open again:
@@ -254,30 +174,21 @@ class TransactService:
             outcome = error
             raise
         finally:
-            room.close()
+            if ticket is not None:
+                ticket.release()
             for claim in claims:
                 claim.ended(outcome)
 
-    async def _pass_gate(
-        self, request: bus_pb2.TransactRequest, rows: Mapping[str, TopicRow], deadline: float, room: ExitStack
-    ) -> None:
-        """Hold up a transaction that consumes nothing as a publish would be: it is new work, too.
-
-        Args:
-            room: keeps its room in the log's queue.
-
-        Raises:
-            OverloadedError: after half of its time, so that its caller still hears that nothing was done.
-        """
-        parts = [(rows[item.topic], item.ByteSize()) for item in request.appends]
-        # A backlog limit applies to delayed records when they are due, and not now.
+    async def _admit(self, request: bus_pb2.TransactRequest, deadline: float) -> Ticket:
+        """Pass the guards of publishes in half of the time, so that the caller still hears of a refusal."""
+        parts = [(item.topic, item.ByteSize()) for item in request.appends]
+        consumers = [item.group for item in request.consume]
         delayed = Counter[str]()
         for change in request.delays:
             delayed[change.topic] += change.ByteSize()
-        parts += [(replace(rows[name], backlog=b""), size) for name, size in delayed.items()]
-        priority = _priority(rows.values())
-        await self._gate.enter(parts, priority, _until(deadline) / 2, refuse=False)
-        room.callback(self._gate.leave, sum(size for _, size in parts), priority)
+        return await self._node.intake.admit(
+            [*parts, *delayed.items()], _until(deadline) / 2, consumers=consumers, delayed=len(delayed)
+        )
 
     @contextmanager
     def _at_work(self, transaction_id: bytes) -> Iterator[None]:
@@ -290,23 +201,18 @@ class TransactService:
                 del self._under_way[transaction_id]
 
     async def _propose(
-        self, transaction: Transaction, term: int, deadline: float
+        self, transaction: Transaction, ticket: Ticket, claims: list[SessionClaim], deadline: float
     ) -> bus_pb2.TransactResponse:
-        for _ in range(_ROUNDS):
-            if not transaction.left:
-                break
-            done = await self._bridge.propose(transaction.op(), _until(deadline), term)
-            if done.result is not None and done.result.error.reason == DuplicateKeysError.reason:
-                transaction.repeated(done.result.marked)
-                continue
+        # Only the leader that leased the records may have them settled: another one has leased them anew.
+        term = claims[0].term if claims else 0
+        done = await ticket.commit(transaction, transaction.records, _until(deadline), term)
+        if done is not None:
             result, index = unwrap(done)
             if result.transact.repeated_call:
                 await self._bridge.wait_applied(index, _until(deadline))
                 with self._store.read() as reader:
                     return _recall(reader, transaction, result.transact)
             transaction.stored(result.transact)
-        if transaction.left:
-            raise OverloadedError("others publish the same idempotency keys at the same time; try again")
         return transaction.answer()
 
     async def _decide(self, request: bus_pb2.TransactRequest, deadline: float) -> None:
@@ -338,7 +244,7 @@ class TransactService:
             if known is None:
                 return None
             result = log_pb2.TransactResult.FromString(known)
-            if all(name in rows for name in _written_topics(request)):
+            if all(name in rows for name in written_topics(request)):
                 with suppress(HoldfastError):
                     return _recall(reader, Transaction(request, rows, (), self._encoder, self._state), result)
         # Which of the records is where cannot be worked out any more.
@@ -352,7 +258,7 @@ class TransactService:
     # -- what is consumed ---------------------------------------------------------
 
     def _settle(
-        self, consumed: bus_pb2.Consumed, rows: Mapping[str, TopicRow], claims: list[Claim]
+        self, consumed: bus_pb2.Consumed, rows: Mapping[str, TopicRow], claims: list[SessionClaim]
     ) -> log_pb2.SettleOp:
         """
         Raises:
@@ -361,12 +267,7 @@ class TransactService:
         if not consumed.session:
             with self._store.read() as reader:
                 return _settle_places(reader, consumed, rows)
-        if self.sessions is None:
-            raise NotDeliveredError(
-                f"no session {consumed.session[:40]!r} at this broker; subscribe anew, they come again",
-                metadata={"group": consumed.group},
-            )
-        claim = self.sessions.claim(consumed)
+        claim = self._node.groups.claim(consumed)
         claims.append(claim)
         return claim.settle
 
@@ -415,13 +316,14 @@ def _settle_places(
     return settle
 
 
-def _written_topics(request: bus_pb2.TransactRequest) -> list[str]:
+def written_topics(request: bus_pb2.TransactRequest) -> list[str]:
+    """Return the topics that a transaction appends to, or delays records for."""
     return [item.topic for item in request.appends] + sorted({item.topic for item in request.delays})
 
 
 def _needs(request: bus_pb2.TransactRequest) -> list[Need]:
     """What the caller has to be allowed; of records consumed by session, it has joined their group."""
-    needs = [Need("publish", "topic", name) for name in _written_topics(request)]
+    needs = [Need("publish", "topic", name) for name in written_topics(request)]
     for item in request.consume:
         needs.append(Need("consume", "group", item.group))
         needs += (Need("consume", "topic", place.topic) for place in item.places)

@@ -17,20 +17,11 @@ from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import HoldfastError
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.clock import SystemClock
-from holdfast.rpc.node.topic_cache import TopicCache
 from holdfast.rpc.node.topology import Topology
-from holdfast.rpc.overload.admission import Admission
-from holdfast.rpc.overload.load_shedding import LoadShedder
-from holdfast.rpc.overload.publish_gate import PublishGate
 from holdfast.rpc.process import server
-from holdfast.rpc.services import bus
-from holdfast.rpc.services.admin import cluster, topics
-from holdfast.rpc.services.groups import lag as group_lag
-from holdfast.rpc.services.groups import retries as group_retries
-from holdfast.rpc.services.groups import service as groups
-from holdfast.rpc.services.publish.bus_publish import PublishService
-from holdfast.rpc.services.publish.publish_request import PublishEncoder
-from holdfast.rpc.settings import Address, Limits, make
+from holdfast.rpc.process.node_services import NodeServices
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.settings import Address, Limits, Settings
 from holdfast.storage import journal
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.memory_store import MemoryStore
@@ -131,42 +122,28 @@ def make_engine() -> FakeEngine:
     return engine
 
 
+def make_node(engine: FakeEngine, clock: Any = None, emit: Any = None, **settings: Any) -> Node:
+    """A node over a fake engine, with these sections of the settings."""
+    found = Settings(node_id="n1", **settings)
+    parts = (engine.store, engine.bridge, engine, clock or SystemClock())
+    return Node(found, Topology(found), *parts, "1", events=emit)
+
+
 class Served:
     """The services over a fake engine on a real gRPC port."""
 
     def __init__(
-        self, engine: FakeEngine, limits: Limits | None = None, emit: EventSink | None = None, **parts: Any
+        self, engine: FakeEngine, limits: Limits | None = None, emit: EventSink | None = None, **guards: Any
     ) -> None:
         self.engine = engine
-        #: Further ones of the publish service.
-        self.parts = parts
         self.limits = limits or Limits()
-        self.emit = emit
-        self.admission = Admission(self.limits.max_inflight_calls, self.limits.max_inflight_bytes)
+        self.node = make_node(engine, emit=emit, limits=self.limits)
+        vars(self.node.intake).update(guards)
+        self.admission, self.topology = self.node.admission, self.node.topology
 
     async def __aenter__(self) -> Served:
-        engine, limits = self.engine, self.limits
-        cache = TopicCache(engine.store, engine.bridge)
-        encoder = PublishEncoder(limits, SystemClock())
-        shedder = LoadShedder(limits.max_inflight_calls, limits.max_inflight_bytes)
-        gate = PublishGate(**{"shedder": shedder} | self.parts)
-        publish = PublishService(engine.bridge, cache, encoder, self.admission, limits, self.emit, gate=gate)
-        self.topology = Topology(make())
         self.server = server.create()
-        self.server.add_generic_rpc_handlers(
-            (
-                bus.handlers(publish, None, None),
-                topics.TopicsService(engine.store, engine.bridge, cache).handlers(10),
-                groups.GroupsService(
-                    engine.store, engine.bridge, cache, SystemClock(), limits.max_record_bytes
-                ).handlers(10),
-                group_retries.GroupRetriesService(engine.store, engine.bridge, SystemClock()).handlers(10),
-                group_lag.GroupLagService(engine.store, engine.bridge, SystemClock()).handlers(10),
-                cluster.ClusterService(
-                    engine.store, engine.bridge, engine, cache, self.topology, "1"
-                ).handlers(10),
-            )
-        )
+        self.server.add_generic_rpc_handlers(NodeServices(self.node).handlers)
         address = server.bind(self.server, Address("127.0.0.1", 0))
         await self.server.start()
         self.channel = grpc.aio.insecure_channel(str(address))

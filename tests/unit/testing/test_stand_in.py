@@ -100,9 +100,8 @@ async def test_the_client_reads_too() -> None:
         assert (await waiting).value == b"2"
         await following.aclose()
         assert (await shop.bus.status()).role == "leader"
-        with pytest.raises(FailedPreconditionError, match="embedded"):
-            async for _ in shop.bus.join("others", GroupDefinition(topics=["audit"])):
-                pass
+        async with shop.bus.join("others", GroupDefinition(topics=["audit"], start="earliest")) as member:
+            assert (await anext(aiter(member))).value == b"0"
 
 
 async def test_dead_letters_are_redriven() -> None:

@@ -230,10 +230,9 @@ async def test_a_broker_that_is_behind_asks_for_the_feature_level_before_it_refu
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     engine = rpc_fakes.make_engine()
-    level = level_of(engine, lambda: LevelStatus(1, 3, rises_at_us=1))
-    auditor = Auditor(engine.bridge, Trail(engine.store, Clock(), "n1", level))
-    policy = Policy(engine.store, engine.bridge, Auth())
-    service = AccessService(engine.store, engine.bridge, policy, auditor, level)
+    node = rpc_fakes.make_node(engine)
+    node.level = level_of(engine, lambda: LevelStatus(1, 3, rises_at_us=1))
+    service = AccessService(node)
     revoke = access_pb2.RevokeTokenRequest(id="a" * 12)
     with pytest.raises(FailedPreconditionError, match="need feature level 3"):
         await service.revoke_token(revoke, 5)

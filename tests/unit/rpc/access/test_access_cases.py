@@ -7,15 +7,13 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
+from rpc_fakes import make_node
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.levels import LATEST
-from holdfast.cluster.results import LevelStatus
 from holdfast.errors import UnauthenticatedError
-from holdfast.rpc.access.audit import Auditor
 from holdfast.rpc.access.consuming import to_consume
 from holdfast.rpc.access.identify import Identifier, passed_on
-from holdfast.rpc.access.policy import WRITE_TRAIL, Policy
+from holdfast.rpc.access.policy import WRITE_TRAIL
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.node.caller import CALLER, Caller, Port
 from holdfast.rpc.services.admin.access import AccessService
@@ -23,7 +21,7 @@ from holdfast.rpc.settings import Auth, Tls
 from holdfast.storage import groups
 from holdfast.v1 import access_pb2, bus_pb2, log_pb2
 
-from .test_access import AUTHORITY, Clock, called, change, level_of, make_engine
+from .test_access import AUTHORITY, Clock, called, change, make_engine
 
 
 async def test_brokers_need_no_common_name() -> None:
@@ -58,9 +56,8 @@ async def test_a_member_that_redefines_an_implicit_group_needs_the_dead_letter_t
 
 async def test_explanations_agree_with_what_is_refused() -> None:
     engine = make_engine()
-    policy = Policy(engine.store, engine.bridge, Auth(required=True, admins="root"))
-    level = level_of(engine, lambda: LevelStatus(LATEST, LATEST))
-    service = AccessService(engine.store, engine.bridge, policy, Auditor(engine.bridge), level)
+    node = make_node(engine, auth=Auth(required=True, admins="root"))
+    service = AccessService(node)
     CALLER.set(Caller("root", "certificate"))
     publish = access_pb2.ACTION_PUBLISH
     await change(engine, allow=[access_pb2.Grant(identity="shop", action=publish, pattern="*")])

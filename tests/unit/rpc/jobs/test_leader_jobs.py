@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
-from rpc_fakes import FakeEngine, Served, make_engine
+from rpc_fakes import FakeEngine, Served, make_engine, make_node
 
 from holdfast.cluster.commands import encode_op
 from holdfast.records import encode_batch
-from holdfast.rpc.jobs.leader_jobs import LeaderJobs
+from holdfast.rpc.jobs.retention import Retention
+from holdfast.rpc.settings import Maintenance
 from holdfast.storage import marks
 from holdfast.storage.port import Table
 from holdfast.v1 import bus_pb2, log_pb2, records_pb2, topics_pb2
@@ -25,8 +26,8 @@ class Clock:
         return self.us
 
 
-def leader_jobs(engine: FakeEngine, clock: Clock) -> LeaderJobs:
-    return LeaderJobs(engine.store, engine.bridge, clock, interval_s=3600, producer_idle_s=100)
+def retention(engine: FakeEngine, clock: Clock) -> Retention:
+    return Retention(make_node(engine, clock, maintenance=Maintenance(producer_idle_ms=100_000)))
 
 
 async def test_old_records_are_trimmed_and_idle_producers_forgotten() -> None:
@@ -42,10 +43,10 @@ async def test_old_records_are_trimmed_and_idle_producers_forgotten() -> None:
         request = bus_pb2.PublishRequest(topic="t", batches=[batch], producer_id=3)
         await served.bus.Publish(request)
         clock.us = engine.time_us
-        assert await leader_jobs(engine, clock).run_once() == 1  # looks at producers, forgets none
+        assert await retention(engine, clock).clean() == 1  # looks at producers, forgets none
         assert (await served.bus.Publish(request)).acks[0].duplicate
         clock.us = engine.time_us + 2_000_000
-        assert await leader_jobs(engine, clock).run_once() == 2
+        assert await retention(engine, clock).clean() == 2
         topic = await served.topics.GetTopic(topics_pb2.GetTopicRequest(name="t"))
         assert topic.partition_info[0].start_offset == topic.partition_info[0].end_offset == 1
 
@@ -63,17 +64,17 @@ async def test_what_groups_keep_of_a_deleted_topic_is_swept() -> None:
         (log_pb2.Op(settle=log_pb2.SettleOp(group="g", flows=[flow])), b""),
     ):
         await engine.bridge.submit(encode_op(op, [blob]), 5.0)
-    leader = leader_jobs(engine, Clock())
+    leader = retention(engine, Clock())
     index = engine.index
-    assert await leader.run_once() == 0
+    assert await leader.clean() == 0
     assert engine.index == index  # nothing is proposed for nothing
     await engine.bridge.submit(encode_op(log_pb2.Op(delete_topic=log_pb2.DeleteTopicOp(name="t"))), 5.0)
     with engine.store.read() as reader:
         assert (reader.count(Table.FLOWS), reader.count(Table.RETRIES)) == (1, 1)
-    assert await leader.run_once() == 1
+    assert await leader.clean() == 1
     with engine.store.read() as reader:
         assert (reader.count(Table.FLOWS), reader.count(Table.RETRIES)) == (0, 0)
-    assert await leader.run_once() == 0
+    assert await leader.clean() == 0
 
 
 async def test_idempotency_keys_whose_time_is_over_are_forgotten() -> None:
@@ -91,20 +92,20 @@ async def test_idempotency_keys_whose_time_is_over_are_forgotten() -> None:
                 )
             )
         clock.us = engine.time_us
-        assert await leader_jobs(engine, clock).run_once() == 0
+        assert await retention(engine, clock).clean() == 0
         with engine.store.read() as reader:
             assert marks.count(reader) == 4900
         clock.us = engine.time_us = engine.time_us + 1_000_000
-        assert await leader_jobs(engine, clock).run_once() == 20
+        assert await retention(engine, clock).clean() == 20
         with engine.store.read() as reader:
             assert marks.count(reader) == 0
-        assert await leader_jobs(engine, clock).run_once() == 0
+        assert await retention(engine, clock).clean() == 0
 
 
 async def test_followers_do_nothing() -> None:
     engine = make_engine()
     engine.bridge._progress = engine.progress().__class__(1, 1, 1, "follower", "n2")  # type: ignore[arg-type]
-    assert await leader_jobs(engine, Clock()).run_once() == 0
+    assert await retention(engine, Clock()).clean() == 0
     assert engine.index == 1
 
 
@@ -125,7 +126,7 @@ async def test_publishes_wait_for_one_step_of_a_deletion_at_most() -> None:
         left = reader.count(Table.PARTITIONS)
     assert left > 20, "the deletion itself is a step, too"
     engine.hold = True
-    running = asyncio.create_task(leader_jobs(engine, Clock()).run_once())
+    running = asyncio.create_task(retention(engine, Clock()).clean())
     steps = 0
     async with asyncio.timeout(30):
         while not running.done():

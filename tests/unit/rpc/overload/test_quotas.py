@@ -38,9 +38,7 @@ def run(work: Work, *given: quotas_pb2.Quota, max_calls: int = 10) -> float:
         bridge = EngineBridge(loop, SystemClock(), START)
         bridge.attach(FakeEngine(bridge, store))
         quotas = Quotas(store, bridge, max_calls, 10_000)
-        assert not quotas.exist, "they are read first"
-        await asyncio.sleep(0.001)
-        assert quotas.exist
+        await quotas.catch_up()
         await work(quotas)
 
     began = world.now

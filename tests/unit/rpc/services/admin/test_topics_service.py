@@ -6,11 +6,10 @@ import asyncio
 
 import grpc
 import pytest
-from rpc_fakes import Served, error_of, make_engine
+from rpc_fakes import Served, error_of, make_engine, make_node
 
 from holdfast.errors import FailedPreconditionError, NoLeaderError, OverloadedError
 from holdfast.rpc.node.feature_level import FeatureLevel
-from holdfast.rpc.node.topic_cache import TopicCache
 from holdfast.rpc.services.admin.topics import TopicsService
 from holdfast.v1 import bus_pb2, cluster_pb2, records_pb2, topics_pb2
 
@@ -107,7 +106,7 @@ async def test_status_and_digest() -> None:
 async def test_few_topics_are_deleted_at_a_time() -> None:
     """A thousand in one log entry would hold up every publish for seconds."""
     engine = make_engine()
-    service = TopicsService(engine.store, engine.bridge, TopicCache(engine.store, engine.bridge))
+    service = TopicsService(make_node(engine))
     for number in range(12):
         await service.create_topic(create(f"t{number}"), 5)
     engine.hold = True
@@ -140,8 +139,9 @@ async def test_limits_of_a_later_level_wait_for_a_cluster_that_has_just_begun(li
         async def wait(self, level) -> None:
             waited.append(level)
 
-    cache = TopicCache(engine.store, engine.bridge)
-    service = TopicsService(engine.store, engine.bridge, cache, level=Level(engine.store, None, None))
+    node = make_node(engine)
+    node.level = Level(engine.store, None, None)
+    service = TopicsService(node)
     await service.create_topic(create("plain"), 5)
     assert not waited
     request = create("limited")

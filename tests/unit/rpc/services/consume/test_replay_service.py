@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from rpc_fakes import FakeEngine
+from rpc_fakes import FakeEngine, make_node
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.results import Completed, Progress, Role
@@ -15,7 +15,6 @@ from holdfast.errors import NoLeaderError, OffsetOutOfRangeError, UnknownPartiti
 from holdfast.records import encode_batch
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.clock import SystemClock
-from holdfast.rpc.node.topic_cache import TopicCache
 from holdfast.rpc.services.consume.replay import ReplayService
 from holdfast.v1 import bus_pb2, log_pb2
 
@@ -61,7 +60,7 @@ class Follower:
         self._append(loop, 0)
         self.engine.hold = True
         self._append(loop, 5)
-        self.service = ReplayService(self.engine.store, bridge, TopicCache(self.engine.store, bridge))
+        self.service = ReplayService(make_node(self.engine))
 
     def _append(self, loop: Any, first: int) -> None:
         times = range(first, first + 5)

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from rpc_fakes import FakeEngine, make_engine
+from rpc_fakes import FakeEngine, make_engine, make_node
 
 from holdfast import headers as names
 from holdfast.cluster.commands import encode_op
@@ -26,11 +26,10 @@ from holdfast.errors import (
 )
 from holdfast.records import decode_batch
 from holdfast.rpc.node.events import DeadLettersTaken
-from holdfast.rpc.node.topic_cache import TopicCache
-from holdfast.rpc.overload.egress import Egress
+from holdfast.rpc.overload.waiting import Rate
 from holdfast.rpc.services.groups import dead_letter_steps
 from holdfast.rpc.services.groups import dead_letters as service_module
-from holdfast.rpc.services.groups.dead_letter_steps import Pace, Time
+from holdfast.rpc.services.groups.dead_letter_steps import Time
 from holdfast.rpc.services.groups.dead_letters import DeadLetterService
 from holdfast.storage import groups, partitions, topics
 from holdfast.v1 import bus_pb2, groups_pb2, log_pb2
@@ -77,15 +76,9 @@ class Node:
         self.engine = engine
         self.events: list[DeadLettersTaken] = []
         self.time = Virtual()
-        self.cache = TopicCache(engine.store, engine.bridge)
-        self.service = DeadLetterService(
-            engine.store,
-            engine.bridge,
-            self.cache,
-            Egress(1 << 20, 1 << 20, 10),
-            self.events.append,  # type: ignore[arg-type]
-            self.time,
-        )
+        shared = make_node(engine, emit=self.events.append)
+        self.cache = shared.topics
+        self.service = DeadLetterService(shared, self.time)
 
     async def start(self) -> Node:
         await self.create("orders")
@@ -345,13 +338,13 @@ async def test_the_rate_holds(node: Node) -> None:
     assert node.values("orders") == [b"%d" % n for n in range(30)]
 
 
-def test_pace() -> None:
-    pace = Pace(100)
-    assert pace.wait(10, 5.0) == 0
-    assert pace.wait(10, 5.0) == pytest.approx(0.1)
-    assert pace.wait(50, 5.05) == pytest.approx(0.15)
-    assert pace.wait(1, 9.0) == 0, "what was not used is not saved up"
-    assert pace.wait(1, 9.0) == pytest.approx(0.01)
+def test_a_rate_spaces_steps() -> None:
+    rate = Rate()
+    assert rate.take(0.1, 5.0) == 0
+    assert rate.take(0.1, 5.0) == pytest.approx(0.1)
+    assert rate.take(0.5, 5.05) == pytest.approx(0.15)
+    assert rate.take(0.01, 9.0) == 0, "what was not used is not saved up"
+    assert rate.take(0.01, 9.0) == pytest.approx(0.01)
 
 
 async def test_a_topic_that_is_gone_keeps_its_letters(node: Node) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 import grpc
 import pytest
-from rpc_fakes import Served, error_of, make_engine
+from rpc_fakes import Served, error_of, make_engine, make_node
 
 from holdfast.cluster.ports import Clock
 from holdfast.errors import NoLeaderError
@@ -49,8 +49,9 @@ async def ask(served: Served, **more: Any) -> groups_pb2.GetLagResponse:
 
 
 def service(served: Served, clock: Clock | None = None, **bounds: int) -> GroupLagService:
-    engine = served.engine
-    return GroupLagService(engine.store, engine.bridge, clock or SystemClock(), **bounds)
+    found = GroupLagService(make_node(served.engine, clock))
+    vars(found).update(bounds)
+    return found
 
 
 def shown(answer: groups_pb2.GetLagResponse) -> list[tuple[str, str, int, int]]:

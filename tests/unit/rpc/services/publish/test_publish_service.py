@@ -16,7 +16,6 @@ from holdfast.errors import NoLeaderError, OverloadedError
 from holdfast.priorities import Priority
 from holdfast.records import decode_batch, encode_batch, partition_for
 from holdfast.rpc.overload.load_shedding import LoadShedder
-from holdfast.rpc.overload.quotas import Quotas
 from holdfast.rpc.settings import Limits
 from holdfast.storage import partitions, topics
 from holdfast.storage import quotas as quota_rows
@@ -392,11 +391,9 @@ async def test_what_finds_no_room_does_not_count_for_a_quota(streamed: bool) -> 
     quota = quotas_pb2.Quota(identity="*", requests_per_second=1)
     quota_rows.write(engine.store.writer(), "*", "", quota.SerializeToString())
     engine.store.commit()
-    quotas, shedder = Quotas(engine.store, engine.bridge, 10, 10_000), LoadShedder(1, 1000)
-    while not quotas.exist:
-        await asyncio.sleep(0.001)
+    shedder = LoadShedder(1, 1000)
     assert shedder.enter(1000, Priority.CRITICAL)
-    async with Served(engine, quotas=quotas, shedder=shedder) as served:
+    async with Served(engine, shedder=shedder) as served:
         await with_topic(served)
         for _ in range(4):
             request = batch_request(takes_refusals=True)
@@ -413,8 +410,11 @@ async def test_all_waits_of_a_publish_together_are_bounded() -> None:
     class Slow:
         """Holds up publishes as quotas do."""
 
-        exist = True
+        may_apply = True
         stream = staticmethod(nullcontext)
+
+        async def catch_up(self) -> None:
+            pass
 
         async def admit(self, *_: object, **__: object) -> int:
             await asyncio.sleep(0.05)

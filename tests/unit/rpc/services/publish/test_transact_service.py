@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from google.rpc import error_details_pb2, status_pb2
-from rpc_fakes import FakeEngine, make_engine
+from rpc_fakes import FakeEngine, make_engine, make_node
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.results import Role
@@ -21,17 +21,8 @@ from holdfast.errors import (
     OutcomeUnknownError,
 )
 from holdfast.records import decode_batch, encode_batch, partition_for
-from holdfast.rpc.forwarding.leader_call import LeaderCall
-from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.node.events import TransactHandled
-from holdfast.rpc.node.topic_cache import TopicCache
-from holdfast.rpc.node.topology import Topology
-from holdfast.rpc.overload.admission import Admission
-from holdfast.rpc.overload.load_shedding import LoadShedder
-from holdfast.rpc.overload.publish_gate import PublishGate
-from holdfast.rpc.services.publish.publish_request import PublishEncoder
 from holdfast.rpc.services.publish.transact import TransactService
-from holdfast.rpc.settings import Limits, make
 from holdfast.storage import flows, groups, partitions, topics
 from holdfast.storage.flows import FlowRow
 from holdfast.v1 import bus_pb2, log_pb2, records_pb2, topics_pb2
@@ -106,24 +97,11 @@ class Node:
     def __init__(self, engine: FakeEngine, **limits: int) -> None:
         self.engine = engine
         self.events: list[TransactHandled] = []
-        bridge = engine.bridge
-        self.cache = TopicCache(engine.store, bridge)
-        admission = Admission(100, 100 << 20)
-        self.leader = LeaderCall(bridge, Topology(make()))
-        self.service = TransactService(
-            engine.store,
-            bridge,
-            self.cache,
-            PublishEncoder(Limits(), SystemClock()),
-            admission,
-            Limits(),
-            self.leader,
-            PublishGate(LoadShedder(100, 100 << 20)),
-            StateLimits(**limits),
-            self.events.append,  # type: ignore[arg-type]
-        )
+        self.shared = shared = make_node(engine, emit=self.events.append)
+        shared.state_limits = StateLimits(**limits)
+        self.cache, self.leader, self.admission = shared.topics, shared.leader, shared.admission
+        self.service = TransactService(shared)
         self.number = 0
-        self.admission = admission
 
     async def do(self, **op: Any) -> log_pb2.OpResult:
         result, _ = await self.engine.bridge.submit(encode_op(log_pb2.Op(**op)), 5)
@@ -287,7 +265,7 @@ async def test_a_seek_fences_out_what_was_on_its_way(node: Node) -> None:
 
 async def test_sessions_are_asked_and_told(node: Node) -> None:
     assert (await node.refused(consume=[session(0, slot=node.partition)]))[0] == "NOT_DELIVERED"
-    node.service.sessions = sessions = Sessions(node.topic_id)
+    node.shared.groups = sessions = Sessions(node.topic_id)
     await node.transact(appends=[plain("t", record(b"out"))], consume=[session(0, 1, slot=node.partition)])
     assert node.floor(node.partition) == 2
     assert [claim.ends for claim in sessions.claims] == [[None]]
@@ -322,7 +300,7 @@ async def test_a_repeat_is_answered_when_a_topic_is_gone_by_then(node: Node) -> 
 
 async def test_what_a_repeat_could_claim_is_not_settled_by_it(node: Node) -> None:
     """The first call did that, and somebody has set the group's position since."""
-    node.service.sessions = sessions = Sessions(node.topic_id)
+    node.shared.groups = sessions = Sessions(node.topic_id)
     request = {"transaction_id": b"r" * 16, "consume": [session(0, slot=node.partition)]}
     await node.transact(**request)
     assert (await node.transact(**request)).repeated_call
@@ -333,7 +311,7 @@ async def test_what_a_repeat_could_claim_is_not_settled_by_it(node: Node) -> Non
 
 
 async def test_a_caller_that_goes_away_leaves_its_claim_open(node: Node) -> None:
-    node.service.sessions = sessions = Sessions(node.topic_id)
+    node.shared.groups = sessions = Sessions(node.topic_id)
     node.engine.hold = True
     task = asyncio.create_task(node.transact(consume=[session(0, slot=node.partition)]))
     while not node.engine.held:
@@ -348,7 +326,7 @@ async def test_a_caller_that_goes_away_leaves_its_claim_open(node: Node) -> None
 
 async def test_a_session_that_is_gone_is_told_what_was_done(node: Node) -> None:
     """The answer was lost with the leader: its sessions are not known to the next one."""
-    node.service.sessions = sessions = Sessions(node.topic_id)
+    node.shared.groups = sessions = Sessions(node.topic_id)
     request: dict[str, Any] = {
         "transaction_id": b"r" * 16,
         "appends": [plain("t", record(b"a"))],
@@ -365,7 +343,7 @@ async def test_a_session_that_is_gone_is_told_what_was_done(node: Node) -> None:
 
 async def test_one_that_nobody_waits_for_is_decided_before_its_repeat_is_refused(node: Node) -> None:
     """Who passed it on is gone, and it is in the log of a leader that cannot commit at the moment."""
-    node.service.sessions = sessions = Sessions(node.topic_id)
+    node.shared.groups = sessions = Sessions(node.topic_id)
     request: dict[str, Any] = {
         "transaction_id": b"r" * 16,
         "appends": [plain("t", record(b"a"))],
@@ -389,7 +367,7 @@ async def test_one_that_nobody_waits_for_is_decided_before_its_repeat_is_refused
 
 
 async def test_one_that_is_under_way_is_not_refused(node: Node) -> None:
-    node.service.sessions = sessions = Sessions(node.topic_id)
+    node.shared.groups = sessions = Sessions(node.topic_id)
     request: dict[str, Any] = {"transaction_id": b"r" * 16, "consume": [session(0, slot=node.partition)]}
     node.engine.hold = True
     first = asyncio.create_task(node.transact(**request))

@@ -1,0 +1,175 @@
+"""Builds the parts that the services and jobs of one node share."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection
+from typing import Protocol
+
+from holdfast.cluster.commands import encode_op
+from holdfast.cluster.delivery.settings import DeliverySettings
+from holdfast.cluster.ports import Clock, EventSink
+from holdfast.cluster.raft.changes import Change
+from holdfast.cluster.results import EngineStatus
+from holdfast.cluster.state.limits import StateLimits
+from holdfast.errors import NoLeaderError
+from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
+from holdfast.rpc.access.policy import Policy
+from holdfast.rpc.access.refusals import Refusals
+from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel
+from holdfast.rpc.forwarding.leader_call import LeaderCall
+from holdfast.rpc.node.bridge import EngineBridge, Outcome
+from holdfast.rpc.node.feature_level import FeatureLevel
+from holdfast.rpc.node.leader_waits import LeaderWaits
+from holdfast.rpc.node.topic_cache import TopicCache
+from holdfast.rpc.node.topology import Topology
+from holdfast.rpc.overload.admission import Admission
+from holdfast.rpc.overload.backlog import Backlogs
+from holdfast.rpc.overload.egress import Egress
+from holdfast.rpc.overload.load_shedding import LoadShedder
+from holdfast.rpc.overload.quotas import Quotas
+from holdfast.rpc.services.common.coordinator import Coordinator
+from holdfast.rpc.services.common.group_host import GroupHost
+from holdfast.rpc.services.common.intake import Intake
+from holdfast.rpc.settings import MIB, Settings
+from holdfast.storage.port import Store
+from holdfast.v1 import log_pb2
+
+logger = logging.getLogger(__name__)
+
+
+class Engine(Protocol):
+    """Names what services ask ``cluster.engine.Engine`` directly, and not through the bridge."""
+
+    def status(self) -> EngineStatus: ...
+
+    def reconfigure(self, change: Change, token: object, deadline: float) -> None: ...
+
+    def raise_level(self, without: Collection[str], token: object, deadline: float) -> None: ...
+
+    def found(self, token: object, deadline: float) -> None: ...
+
+    def hand_over(self, node_id: str, timeout: float) -> None: ...
+
+    def rewind_clock(self) -> None: ...
+
+
+class Node:
+    """Holds everything that a service or a job may use. Make it on the event loop that serves the calls.
+
+    Args:
+        store: read in short snapshots.
+        version: shown by ``GetStatus``.
+        events: where events go; None: nowhere, and nothing is measured.
+        logged_events: where the events of groups, dead letters and refused publishes go instead.
+        connect: makes channels to other brokers.
+        delivery: bounds of readers and consumers; None: as the settings have them.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        topology: Topology,
+        store: Store,
+        bridge: EngineBridge,
+        engine: Engine,
+        clock: Clock,
+        version: str,
+        *,
+        events: EventSink | None = None,
+        logged_events: EventSink | None = None,
+        connect: ChannelFactory = insecure_channel,
+        delivery: DeliverySettings | None = None,
+    ) -> None:
+        self.settings, self.topology, self.version, self.connect = settings, topology, version, connect
+        self.store, self.bridge, self.engine, self.clock = store, bridge, engine, clock
+        self.started = clock.monotonic()
+        self.events = events
+        self.logged_events = logged = logged_events or events
+        self.limits = limits = settings.limits
+        self.state_limits = StateLimits()
+        self.delivery = bounds = delivery or _delivery_settings(settings)
+        #: The seconds that a call may take when its caller sets no deadline.
+        self.default_timeout = timeout = limits.default_deadline_ms / 1000
+
+        self.topics = TopicCache(store, bridge)
+        self.level = FeatureLevel(store, lambda: engine.status().level, lambda: bridge.barrier(timeout))
+        self.leader = LeaderCall(bridge, topology, connect)
+        self.leader_waits = LeaderWaits(bridge, bounds.max_sessions)
+        self.groups = Coordinator(bridge, topology, self._make_host)
+
+        self.policy = Policy(store, bridge, settings.auth, Refusals(clock, events))
+        is_secure = bool(settings.tls.cert) or self.policy.required
+        self.auditor = Auditor(
+            bridge, Trail(store, clock, settings.node_id, self.level) if is_secure else None
+        )
+
+        calls, size = limits.max_inflight_calls, limits.max_inflight_bytes
+        self.admission = Admission(calls, size)
+        self.egress = Egress(
+            bounds.max_outgoing_bytes, bounds.max_outgoing_bytes_per_peer, bounds.stalled_after
+        )
+        self.intake = Intake(
+            bridge,
+            self.policy,
+            self.topics,
+            Quotas(store, bridge, calls // 4, size // 4, logged),
+            Backlogs(store, clock, max_calls=calls // 4, max_bytes=size // 4, emit=logged),
+            LoadShedder(calls, size, limits.max_wait_ms / 1000, lambda: engine.status().queue, logged),
+        )
+
+    async def submit(self, op: log_pb2.Op, timeout: float, event: AuditEvent | None) -> Outcome:
+        """Propose an operation once the cluster knows it, and wait until its effects can be read here.
+
+        Args:
+            event: what the audit topic records; None: no caller asked for this operation.
+
+        Raises:
+            FailedPreconditionError: the cluster is below the feature level of the operation or of a field.
+            HoldfastError: the engine or the state machine refused the operation.
+        """
+        await self.level.require(op)
+        if event is None:
+            return await self.bridge.submit(encode_op(op), timeout)
+        return await self.auditor.submit(event, op, timeout)
+
+    async def catch_up(self, timeout: float) -> None:
+        """Wait until the store shows all that was acknowledged; without a leader, return at once."""
+        try:
+            await self.bridge.barrier(timeout)
+        except NoLeaderError:
+            logger.debug("no leader: a call reads the state as this node knows it")
+
+    def countdown(self, timeout: float) -> Callable[[], float]:
+        """Return a function that tells how many seconds of ``timeout`` are left."""
+        end = self.clock.monotonic() + timeout
+        return lambda: max(end - self.clock.monotonic(), 0.0)
+
+    def _make_host(self, term: int) -> GroupHost:
+        return GroupHost(
+            term,
+            self.store,
+            self.bridge,
+            self.delivery,
+            self.state_limits,
+            self.logged_events,
+            lambda: self.topology.configuration.level,
+            self.auditor,
+        )
+
+
+def _delivery_settings(settings: Settings) -> DeliverySettings:
+    given = settings.delivery
+    outgoing = given.max_outgoing_mib * MIB
+    return DeliverySettings(
+        max_sessions=given.max_sessions,
+        max_replays=given.max_replays,
+        max_receivers_per_group=given.max_receivers_per_group,
+        max_outgoing_bytes=outgoing,
+        max_outgoing_bytes_per_peer=outgoing // 3,
+        batch_cache_bytes=given.batch_cache_mib * MIB,
+        settle_delay=given.settle_delay_ms / 1000,
+        commit_delay=given.commit_delay_ms / 1000,
+        rejoin=given.rejoin_ms / 1000,
+        handover=given.handover_ms / 1000,
+    )
