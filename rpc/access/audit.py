@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
@@ -61,6 +62,10 @@ class AuditEvent:
         """The same with further details."""
         return replace(self, details=_plain(self.details) | facts)
 
+    def at_stage(self, stage: str) -> AuditEvent:
+        """Return the event for a change that is not complete, such as `add brokers: started`."""
+        return replace(self, action=f"{self.action}: {stage}")
+
 
 @dataclass(frozen=True, slots=True)
 class Trail:
@@ -107,11 +112,25 @@ class Auditor:
             await self._trail.level.wait(AUDIT.level)
         return await self._bridge.submit(self.encode(event, op), timeout)
 
-    async def note(self, event: AuditEvent) -> None:
-        """Write a record of what has been done already, outside of the state: of members.
+    @asynccontextmanager
+    async def recording(self, event: AuditEvent) -> AsyncIterator[None]:
+        """Record the start and the outcome of a change that is no operation of the log, such as of members.
 
-        One that cannot be written stands in this broker's log.
+        The first record is committed before the change begins, so it also survives a crash of this broker.
         """
+        await self.note(event.at_stage("started"))
+        try:
+            yield
+        except asyncio.CancelledError:
+            await self.note(event.at_stage("interrupted"))
+            raise
+        except HoldfastError as error:
+            await self.note(event.at_stage("failed").adding(error=error.message))
+            raise
+        await self.note(event)
+
+    async def note(self, event: AuditEvent) -> None:
+        """Write a record by itself; if the cluster does not take it, write it to this broker's log."""
         trail = self._writable
         if trail is None:
             return

@@ -1,15 +1,59 @@
-"""What it takes to read through a group, or to define one. No I/O but a given reader."""
+"""Decides what it takes to read through a group, or to define one."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.group_view import stored
-from holdfast.rpc.access.policy import WRITE_TRAIL, Need, Policy
+from holdfast.rpc.access.policy import HELD, WRITE_TRAIL, Need, Policy
 from holdfast.storage import groups
-from holdfast.storage.port import Reader
+from holdfast.storage.port import Reader, Store
 from holdfast.v1 import bus_pb2
+
+
+class MemberAccess:
+    """Checks one call that reads through a group; the arguments are those of ``to_consume``."""
+
+    def __init__(
+        self,
+        policy: Policy,
+        store: Store,
+        group: str,
+        topics: Sequence[str],
+        wanted: bus_pb2.GroupDefinition | None,
+    ) -> None:
+        self._policy = policy
+        self._store = store
+        self._asked = group, topics, wanted
+        self._checked: Definition | None = None
+
+    async def demand(self) -> None:
+        """Require the grants for joining. Even without ``auth.required`` this protects the audit topic.
+
+        Raises:
+            PermissionDeniedError, UnauthenticatedError: the caller lacks a grant.
+        """
+        await self._policy.demand(self._needs())
+        if (held := HELD.get()) is not None:
+            held.again = self._needs  # The group may be redefined while the call lasts.
+
+    def check(self, definition: Definition) -> None:
+        """Check the grants again if the group has another definition now. Call this before each fetch.
+
+        Raises:
+            PermissionDeniedError, UnauthenticatedError: the caller lacks a grant.
+        """
+        if definition is self._checked or not self._policy.required:
+            return
+        for need in self._needs():
+            if not self._policy.may(need) and (error := self._policy.refuse(need)):
+                raise error
+        self._checked = definition
+
+    def _needs(self) -> list[Need]:
+        with self._store.read() as reader:
+            return to_consume(reader, *self._asked)
 
 
 def to_consume(

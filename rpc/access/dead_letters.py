@@ -1,39 +1,98 @@
-"""Whose dead letters a caller may look at, or take."""
+"""Decides which dead letters a caller may read, redrive or discard.
+
+The headers of a dead letter name its group and its origin. Whoever may publish to the dead-letter topic can
+forge them, so they alone never permit a write.
+"""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import Literal
 
+from holdfast.cluster.delivery.dead_letters.record_format import Letter
+from holdfast.cluster.delivery.dead_letters.redrive import GroupFacts, is_copy_of_origin
 from holdfast.cluster.state.group_view import stored
-from holdfast.cluster.state.names import is_hidden
-from holdfast.rpc.access.policy import Need, Policy
+from holdfast.cluster.state.names import check_name, is_hidden
+from holdfast.errors import HoldfastError, InvalidArgumentError
+from holdfast.rpc.access.policy import WRITE_TRAIL, Need, Policy
 from holdfast.storage import groups
-from holdfast.storage.port import Store
+from holdfast.storage.port import Reader, Store
 
 #: Definitions read in one step; then others run.
 _STEP = 100
 
 
-async def groups_of(
-    policy: Policy, store: Store, topic: str, group: str, action: Literal["consume", "manage"]
-) -> frozenset[str] | None:
-    """Give the groups whose letters in a dead-letter topic the call is about; None: all.
+class LetterAccess:
+    """Checks one call about the dead letters in ``topic``."""
 
-    It takes the right to each of these groups, or to the topic.
+    def __init__(self, policy: Policy, store: Store, topic: str) -> None:
+        self._policy = policy
+        self._store = store
+        self._topic = topic
+        #: The groups whose letters the call covers; None: all letters.
+        self._groups: frozenset[str] | None = None
 
-    Args:
-        group: the one that the caller names; empty: none.
+    async def demand(self, action: Literal["consume", "manage"], group: str) -> None:
+        """Require the action on the topic, or else on the named group, or on all groups that write there.
 
-    Raises:
-        PermissionDeniedError: the caller has neither.
-    """
-    whole = Need(action, "topic", topic)
-    if policy.may(whole):
-        return None
-    found = {group} if group else await _writers(store, topic)
-    await policy.demand([Need(action, "group", name) for name in sorted(found)] or [whole])
-    return frozenset(found) or None
+        Raises:
+            PermissionDeniedError: the caller lacks a grant.
+        """
+        whole = Need(action, "topic", self._topic)
+        await self._policy.catch_up()
+        found: set[str] = set()
+        if not self._policy.may(whole):
+            found = {group} if group else await _writers(self._store, self._topic)
+        await self._policy.demand([Need(action, "group", name) for name in sorted(found)] or [whole])
+        if found and self._policy.refuses:
+            self._groups = frozenset(found)
+
+    def covers(self, letter: Letter) -> bool:
+        """Tell whether a letter is among those that ``demand`` has permitted."""
+        return self._groups is None or letter.death.group in self._groups
+
+    async def demand_reading(self, letters: Iterable[Letter]) -> None:
+        """Require the permission to read the keys, values, headers and errors of these letters.
+
+        Raises:
+            PermissionDeniedError: the caller may not consume the topic that one of them came from.
+        """
+        if self._policy.required:
+            await self._policy.demand(sorted({self._to_read(letter) for letter in letters}))
+
+    def shows(self, letter: Letter) -> bool:
+        """Tell whether a letter may be shown as a sample."""
+        return self._policy.shows(self._to_read(letter))
+
+    def redrive_refusal(
+        self, reader: Reader, letter: Letter, target: str, group: GroupFacts
+    ) -> HoldfastError | None:
+        """Return the error that forbids the caller to redrive a letter to ``target``, or None.
+
+        Without the permission to publish, a letter may only go back to its group, and only while its origin
+        still holds the same record.
+
+        Raises:
+            DamagedRowError: the original record is damaged on this node.
+        """
+        need = Need("publish", "topic", target)
+        if self._policy.may(need):
+            return None
+        goes_back = need != WRITE_TRAIL and target == letter.death.topic and group.reads(target)
+        if goes_back and is_copy_of_origin(reader, letter):
+            return None
+        return self._policy.refuse(need)
+
+    def _to_read(self, letter: Letter) -> Need:
+        # Whoever may consume the dead-letter topic can replay it, too.
+        whole = Need("consume", "topic", self._topic)
+        if self._policy.may(whole):
+            return whole
+        try:
+            return Need("consume", "topic", check_name(letter.death.topic, what="topic", field="topic"))
+        except InvalidArgumentError:
+            return whole  # The record names no origin, so it is an ordinary record of this topic.
 
 
 async def _writers(store: Store, topic: str) -> set[str]:

@@ -149,6 +149,12 @@ class Policy:
         allowed = self.rules.allows(CALLER.get().identity, "publish", "topic", topic) is not None
         return allowed and topic != AUDIT_TOPIC
 
+    def shows(self, need: Need) -> bool:
+        """Tell whether an answer may include a part that needs a grant. A trial logs it, and shows it."""
+        if self.may(need):
+            return True
+        return not self.refuses and self.refuse(need) is None
+
     def allows(self, identity: str, need: Need) -> bool:
         """Whether somebody may do something."""
         if need.action is None:

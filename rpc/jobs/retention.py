@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from functools import partial
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.log.retention_losses import AtRisk, at_risk, losses
@@ -16,6 +17,7 @@ from holdfast.cluster.results import Role
 from holdfast.cluster.state.retention import plan_expiry, plan_mark_expiry, plan_trims
 from holdfast.cluster.state.sweep import plan_sweep
 from holdfast.errors import StorageError
+from holdfast.rpc.access.audit_retention import frame_trim
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.jobs.retention_clock import RetentionClock, Times
 from holdfast.rpc.services.common.node import Node
@@ -64,29 +66,38 @@ class Retention(Job):
                 return proposed
             # A plan looks at every partition: not on the event loop.
             ops = await asyncio.to_thread(self._plan_trims, self._times())
-            if not ops:
+            trimmed = await self._trim(ops) if ops else 0
+            if not trimmed:
                 break
-            await self._trim(ops)
-            proposed += len(ops)
+            proposed += trimmed
         expiry = await asyncio.to_thread(self._plan_expiry, self._times())
         if expiry is not None and self._bridge.progress.role is Role.LEADER:
             await self._propose(expiry)
             proposed += 1
         return proposed + await self._expire_marks() + await self._sweep()
 
-    async def _trim(self, ops: list[log_pb2.Op]) -> None:
-        """Propose trims, and report the records that they take from groups."""
+    async def _trim(self, ops: list[log_pb2.Op]) -> int:
+        """Propose trims, report the records that they take from groups, and return how many were proposed."""
+        proposed = 0
         risks = await asyncio.to_thread(self._at_risk, ops)
         try:
             for op in ops:
                 # One that fails is not to hold up those behind it.
                 self._after = (op.trim.topic_id, op.trim.partition)
-                await self._propose(op)
+                framed = await self._bridge.read_repaired(partial(self._frame_trim, op), _TIMEOUT_S)
+                if framed is not None:
+                    await self._submit(framed)
+                    proposed += 1
         finally:
             if risks and self._emit is not None:
                 with self._store.read() as reader:
                     for event in losses(reader, risks):
                         self._emit(event)
+        return proposed
+
+    def _frame_trim(self, op: log_pb2.Op) -> bytes | None:
+        with self._store.read() as reader:
+            return frame_trim(reader, op)
 
     def _at_risk(self, ops: list[log_pb2.Op]) -> list[AtRisk]:
         trims = {(op.trim.topic_id, op.trim.partition): op.trim.before_offset for op in ops}
@@ -121,6 +132,9 @@ class Retention(Job):
         return proposed
 
     async def _propose(self, op: log_pb2.Op) -> log_pb2.OpResult:
+        return await self._submit(encode_op(op))
+
+    async def _submit(self, framed: bytes) -> log_pb2.OpResult:
         """Have a step done, and leave the engine to others for as long as that took.
 
         A step deletes hundreds of rows, which takes milliseconds. Of several at a time the log would make
@@ -128,7 +142,7 @@ class Retention(Job):
         """
         loop = asyncio.get_running_loop()
         began = loop.time()
-        result, _ = await self._bridge.submit(encode_op(op), _TIMEOUT_S)
+        result, _ = await self._bridge.submit(framed, _TIMEOUT_S)
         await asyncio.sleep(min(loop.time() - began, _MAX_REST_S))
         return result
 

@@ -44,3 +44,11 @@ async def secured(folder, auth=REQUIRED, **more):
         found = Secured(broker, folder, closing)
         found.admin = await found.as_("admin")
         yield found
+
+
+async def forge_letter(bus, topic, *, group, origin, offset=0):
+    """Publish a record whose headers claim that it is a dead letter."""
+    claims = {"group": group, "topic": origin, "partition": "0", "offset": str(offset)}
+    await bus.publish(
+        topic, b"forged", headers={f"holdfast-dead-{name}": text for name, text in claims.items()}
+    )

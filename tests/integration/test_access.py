@@ -337,6 +337,7 @@ async def test_who_changed_what_is_written_down(tmp_path: Path) -> None:
             ("shop", "token", "define group", "group:shop.h"),
             ("shop", "token", "delete topic", "topic:shop.orders"),
             ("admin", "certificate", "revoke token", f"token:{token_id}"),
+            ("admin", "certificate", "raise feature level: started", "cluster"),
             ("admin", "certificate", "raise feature level", "cluster"),
         ]
         assert records[0]["details"]["grants"][0] == {

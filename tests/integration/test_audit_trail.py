@@ -4,13 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import getpass
+import socket
+from contextlib import suppress
 
+import grpc
 import pytest
 
+import holdfast
 from holdfast.cli.commands.recover import recover
-from holdfast.errors import PermissionDeniedError
+from holdfast.cluster.state.retention import plan_trims
+from holdfast.errors import OffsetOutOfRangeError, PermissionDeniedError, UnknownBrokerError
+from holdfast.rpc.access.audit_retention import frame_trim
+from holdfast.rpc.node.caller import Port
+from holdfast.v1 import bus_pb2, cluster_pb2
 
-from .secure_clients import secured
+from .secure import AUTHORITY, client
+from .secure_clients import REQUIRED, forge_letter, secured
 
 pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
@@ -41,3 +50,98 @@ async def test_recover_is_in_the_trail(tmp_path):
         records = await cluster.trail()
     assert [each["action"] for each in records] == ["create topic", "recover", "create topic"]
     assert records[1]["details"]["user"] == getpass.getuser()
+
+
+@pytest.mark.parametrize("auth", [REQUIRED, {"trial": True}, {}], ids=["required", "trial", "open"])
+async def test_no_client_writes_to_the_trail(tmp_path, auth):
+    async with secured(tmp_path, auth=auth) as cluster:
+        admin = cluster.admin
+        await cluster.topics("orders", "dead")
+        await admin.create_group("auditors", holdfast.GroupDefinition(topics=[TRAIL]))
+        await forge_letter(admin, "dead", group="auditors", origin=TRAIL)
+        before = await cluster.trail()
+
+        async def transact():
+            async with admin.transaction() as tx:
+                tx.publish(TRAIL, b"x")
+
+        for write in (
+            lambda: admin.publish(TRAIL, b"x"),
+            transact,
+            lambda: admin.publish_later(TRAIL, b"x", delay=0),
+            lambda: admin.set_schedule("s", TRAIL, b"x", every=1),
+            lambda: admin.redrive_dead_letters("dead", to=TRAIL),
+            lambda: admin.create_group("g", holdfast.GroupDefinition(topics=["orders"], dead_letter=TRAIL)),
+        ):
+            with pytest.raises(PermissionDeniedError, match="only the brokers write"):
+                await asyncio.wait_for(write(), 20)
+        raw = client(cluster.broker, Port.CERTIFICATE, AUTHORITY.issue_client("admin"))
+        definition = bus_pb2.GroupDefinition(topics=["orders"], dead_letter_topic=TRAIL)
+        with pytest.raises(grpc.aio.AioRpcError, match="only the brokers write"):
+            await raw.bus.Receive(bus_pb2.ReceiveRequest(group="polled", definition=definition), timeout=20)
+        stream = raw.bus.Subscribe(timeout=20)
+        start = bus_pb2.SubscribeStart(group="joined", protocol=2, member_id="m", definition=definition)
+        await stream.write(bus_pb2.SubscribeRequest(start=start))
+        with pytest.raises(grpc.aio.AioRpcError, match="only the brokers write"):
+            await stream.read()
+        await raw.close()
+        result = await admin.redrive_dead_letters("dead")
+        assert (result.redriven, result.refused) == (0, 1)
+        assert await cluster.trail() == before
+
+
+@pytest.mark.parametrize("limit", ["retention_ms", "retention_bytes"])
+async def test_a_retention_removes_everything_but_the_changes_of_the_trail(tmp_path, limit):
+    async with secured(tmp_path, maintenance={"interval_ms": 50}) as cluster:
+        await cluster.topics("before")
+        await cluster.admin.update_topic(TRAIL, retention_ms=10**9)
+        await cluster.topics("between")
+        await cluster.admin.update_topic(TRAIL, **{limit: 1})
+        await cluster.topics("after")
+
+        async def is_trimmed():
+            with suppress(OffsetOutOfRangeError):  # Retention may overtake the replay.
+                return [each["target"] for each in await cluster.trail()] == [f"topic:{TRAIL}"] * 2
+
+        async with asyncio.timeout(20):
+            while not await is_trimmed():
+                await asyncio.sleep(0.02)
+        with cluster.broker.store.read() as reader:
+            later = plan_trims(reader, 1 << 62)
+            assert [frame_trim(reader, op) for op in later] == [None]  # The two records do not circle.
+
+
+async def test_a_change_of_members_is_recorded_before_it_starts_and_when_it_ends_badly(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("orders")
+        with pytest.raises(UnknownBrokerError):
+            await cluster.admin.remove_broker("n9")
+        raw = client(cluster.broker, Port.CERTIFICATE, AUTHORITY.issue_client("admin"))
+
+        async def wait_for(action):
+            async with asyncio.timeout(20):
+                while (await cluster.trail())[-1]["action"] != action:
+                    await asyncio.sleep(0.02)
+
+        # The new broker's address never answers, so the call lasts until it is cancelled.
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            address = f"127.0.0.1:{silent.getsockname()[1]}"
+            new = cluster_pb2.NewBroker(node_id="n2", client_address=address, peer_address=address)
+            call = raw.cluster.AddBrokers(cluster_pb2.AddBrokersRequest(brokers=[new]), timeout=30)
+            await wait_for("add brokers: started")
+            call.cancel()
+            await wait_for("add brokers: interrupted")
+        await raw.close()
+        _, started, failed, _, interrupted = await cluster.trail()
+        assert (started["action"], failed["action"]) == ("remove broker: started", "remove broker: failed")
+        assert "no member" in failed["details"]["error"]
+        assert (interrupted["identity"], interrupted["details"]["brokers"][0]["node_id"]) == ("admin", "n2")
+
+
+async def test_a_token_is_in_neither_the_trail_nor_the_data_directory(tmp_path):
+    async with secured(tmp_path) as cluster:
+        secret = (await cluster.admin.create_token("shop")).split("_", 2)[2]
+        assert secret not in str(await cluster.trail())
+    stored = b"".join(file.read_bytes() for file in (tmp_path / "data").rglob("*") if file.is_file())
+    assert b"shop" in stored
+    assert secret.encode() not in stored

@@ -22,7 +22,7 @@ from holdfast.cluster.delivery.log.reading import PartitionRef, Slice, read_step
 from holdfast.cluster.group_definition import Definition, check
 from holdfast.errors import HoldfastError, RedriveLoopError, UnknownTopicError
 from holdfast.records import decode_batch
-from holdfast.storage import acks, bits, flow_keys, groups, partitions
+from holdfast.storage import acks, bits, flow_keys, groups, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
@@ -112,13 +112,23 @@ class Filter(msgspec.Struct, frozen=True):
             message.partition if message.HasField("partition") else None,
         )
 
-    def fits(self, found: Found) -> bool:
+    @property
+    def reads_content(self) -> bool:
+        """Tell whether a match reveals something about a record's key or errors."""
+        return bool(self.key or self.error)
+
+    def fits_content(self, letter: Letter) -> bool:
+        """Tell whether a letter matches the fields ``key`` and ``error``."""
+        return (not self.key or letter.record.key == self.key) and (
+            not self.error or any(self.error in text for _, text in letter.death.errors)
+        )
+
+    def fits_place(self, found: Found) -> bool:
+        """Tell whether a letter matches all other fields."""
         death = found.letter.death
         return (
             (not self.group or death.group == self.group)
             and (not self.origin_topic or death.topic == self.origin_topic)
-            and (not self.error or any(self.error in text for _, text in death.errors))
-            and (not self.key or found.letter.record.key == self.key)
             and (not self.from_us or found.dead_us >= self.from_us)
             and (not self.to_us or found.dead_us < self.to_us)
             and (not self.offsets or found.offset in self.offsets)
@@ -221,6 +231,25 @@ class Redrive(msgspec.Struct, frozen=True):
             op.transact.appends.append(append)
             batches += blobs
         return op, batches
+
+
+def is_copy_of_origin(reader: Reader, letter: Letter) -> bool:
+    """Tell whether the place that a letter names as its origin holds the same record.
+
+    Raises:
+        DamagedRowError: the batch at that place is damaged.
+    """
+    death = letter.death
+    topic = topics.find(reader, death.topic)
+    state = None if topic is None else partitions.read_state(reader, topic.id, death.partition)
+    if topic is None or state is None or not state.start_offset <= death.offset < state.next_offset:
+        return False
+    row = partitions.index_at(reader, topic.id, death.partition, death.offset)
+    if row is None:
+        return False
+    batch = decode_batch(partitions.read_batch(reader, row))
+    original = dead_letters.column(batch, death.offset - row.base_offset)
+    return dead_letters.read(original).record == letter.record
 
 
 def settle_step(dead: TopicRow, chosen: Iterable[Found], to: str | None = None) -> log_pb2.Op:

@@ -19,6 +19,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.hello import Hello
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settling.pending import Receipt
+from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, LimitExceededError, NotDeliveredError, UnavailableError
 from holdfast.storage import members
@@ -227,6 +228,10 @@ class LiveGroups:
         group = self._of.get(session)
         if group is not None:
             group.notifications.carry_news(session, delivery)
+
+    def definition_for(self, session: Session) -> Definition:
+        """Return the definition by which a member's next delivery would be fetched."""
+        return self._of[session].state.definition
 
     def fetch(
         self, reader: Reader, session: Session, room: int, *, settles_next: bool = False

@@ -53,8 +53,8 @@ def _cluster_change(name: str, action: str) -> Callable[[Callable[..., Awaitable
         async def answer(
             self: MembershipService, request: Message, timeout: float, event: AuditEvent
         ) -> cluster_pb2.ChangeClusterResponse:
-            await behaviour(self, request, timeout)
-            await self._node.auditor.note(event)
+            async with self._node.auditor.recording(event):
+                await behaviour(self, request, timeout)
             return self._answer()
 
         return answer

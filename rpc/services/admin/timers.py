@@ -164,6 +164,6 @@ class TimerService(Service):
         info = timers_pb2.ScheduleInfo(
             schedule=row.schedule, defined_by=row.defined_by, next_at_us=row.next_us, last_at_us=row.last_us
         )
-        if not self._policy.may(Need("consume", "topic", row.schedule.topic)):
+        if not self._policy.shows(Need("consume", "topic", row.schedule.topic)):
             info.schedule.ClearField("record")
         return info

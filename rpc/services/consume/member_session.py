@@ -14,6 +14,7 @@ from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.ports import EventSink
 from holdfast.errors import HoldfastError, InternalError, UnavailableError
+from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.node.handlers import parse
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.overload.egress import EgressStream
@@ -52,6 +53,7 @@ class MemberSession:
         records: deliver decoded records instead of batches.
         repaired: reads, and has damaged rows fetched from another node.
         egress: bounds what is on its way to the client.
+        access: checks the member's grants again when its group is redefined.
     """
 
     def __init__(
@@ -66,6 +68,7 @@ class MemberSession:
         repaired: Repaired,
         emit: EventSink | None,
         egress: EgressStream,
+        access: MemberAccess,
     ) -> None:
         self._live = host.live
         self._host = host
@@ -79,6 +82,7 @@ class MemberSession:
         self._repaired = repaired
         self._emit = emit
         self._egress = egress
+        self._access = access
         self._heartbeat_s = settings.first_heartbeat
         self._loop = asyncio.get_running_loop()
         self._alarm = Alarm(wake.set)
@@ -295,6 +299,7 @@ class MemberSession:
         session, settings = self._session, self._settings
         if session.ended is not None:
             return None
+        self._access.check(self._live.definition_for(session))
         wanted = settings.decoded_message_bytes if self._records else settings.default_message_bytes
         room = self._egress.allowance(wanted)
         with self._store.read() as reader:

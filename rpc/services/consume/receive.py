@@ -11,8 +11,8 @@ from functools import partial
 from holdfast.cluster.delivery.group.settle_handler import MAX_EXTENSION_MS
 from holdfast.cluster.state.names import check_name
 from holdfast.errors import DeadlineExceededError, HoldfastError, OverloadedError
-from holdfast.rpc.access.consuming import to_consume
-from holdfast.rpc.access.policy import HELD, Need
+from holdfast.rpc.access.consuming import MemberAccess
+from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.status import invalid, to_wire
 from holdfast.rpc.services.common.group_host import GroupHost
@@ -78,17 +78,10 @@ class ReceiveService(Service):
         if request.HasField("definition"):
             await self._node.level.require(request.definition)
         receivers = await self._receivers(request.group)
-        if self._policy.required:
-            wanted = request.definition if request.HasField("definition") else None
-
-            def needs() -> list[Need]:
-                with self._store.read() as reader:
-                    return to_consume(reader, request.group, (), wanted)
-
-            await self._policy.demand(needs())
-            if (held := HELD.get()) is not None:
-                held.again = needs  # the group may be defined anew while the call waits
-        return await receivers.receive(request, until)
+        wanted = request.definition if request.HasField("definition") else None
+        access = MemberAccess(self._policy, self._store, request.group, (), wanted)
+        await access.demand()
+        return await receivers.receive(request, until, access)
 
     @call("EventBus/Settle", Free.SERVICE, leader=True)
     async def settle(self, request: bus_pb2.SettleRequest, timeout: float) -> bus_pb2.SettleResponse:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from itertools import islice
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched
@@ -26,6 +27,7 @@ from holdfast.errors import (
     LeaseExpiredError,
     OverloadedError,
 )
+from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.services.common.group_host import GroupHost
 from holdfast.rpc.services.consume.delivery_wire import add_plain
 from holdfast.rpc.services.consume.receive_tokens import HISTORY_BYTES, Token
@@ -71,7 +73,9 @@ class Receivers:
 
     # -- Receive ----------------------------------------------------------------
 
-    async def receive(self, request: bus_pb2.ReceiveRequest, until: float) -> bus_pb2.ReceiveResponse:
+    async def receive(
+        self, request: bus_pb2.ReceiveRequest, until: float, access: MemberAccess
+    ) -> bus_pb2.ReceiveResponse:
         """Return records as soon as there are some, or an empty response at the time ``until``.
 
         Raises:
@@ -81,7 +85,7 @@ class Receivers:
         with self._call():
             while True:
                 full = self._look(request)
-                found = self._again(request.request_id) or await self._take(request)
+                found = self._again(request.request_id) or await self._take(request, access)
                 if found is not None:
                     self._wake()  # there may be more, for others
                     return found
@@ -101,11 +105,15 @@ class Receivers:
         answer = None if known is None else known.answer_again(self._state.partitions)
         return answer if answer is not None and answer.records else None
 
-    async def _take(self, request: bus_pb2.ReceiveRequest) -> bus_pb2.ReceiveResponse | None:
+    async def _take(
+        self, request: bus_pb2.ReceiveRequest, access: MemberAccess
+    ) -> bus_pb2.ReceiveResponse | None:
         for member, receiver in list(self._receivers.items()):
             if not receiver.idle:
                 continue
-            fetched = await receiver.take(request.max_records or 1, self._read, self._repaired)
+            fetched = await receiver.take(
+                request.max_records or 1, partial(self._read, access), self._repaired
+            )
             if fetched is not None:
                 # The partitions of the others come first next time.
                 if self._receivers.get(member) is receiver:
@@ -115,8 +123,9 @@ class Receivers:
                 return receiver.answer
         return None
 
-    def _read(self, session: Session) -> Fetched | None:
+    def _read(self, access: MemberAccess, session: Session) -> Fetched | None:
         self._host.look()
+        access.check(self._host.live.definition_for(session))
         with self._store.read() as reader:
             return self._host.live.fetch(reader, session, self._settings.decoded_message_bytes)
 

@@ -23,9 +23,8 @@ from holdfast.errors import (
     OverloadedError,
     UnavailableError,
 )
-from holdfast.rpc.access.consuming import to_consume
+from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.access.identify import FORWARDED
-from holdfast.rpc.access.policy import HELD, Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.forwarding.leader_channel import RemoteStatusError
 from holdfast.rpc.node.caller import CALLER
@@ -138,15 +137,8 @@ class SubscribeService(Service):
             await self._node.level.require(start.definition)
         # Everything the leaders before this one committed must be visible.
         await self._bridge.barrier(settings.call_timeout)
-        if self._policy.required:
-
-            def needs() -> list[Need]:
-                with self._store.read() as reader:
-                    return to_consume(reader, start.group, start.topics, hello.definition)
-
-            await self._policy.demand(needs())
-            if (held := HELD.get()) is not None:
-                held.again = needs  # the group may be defined anew under its members
+        access = MemberAccess(self._policy, self._store, start.group, start.topics, hello.definition)
+        await access.demand()
         host = self._node.groups.host()
         self._returning.check(start, self._bridge.progress)
         host.look()
@@ -162,6 +154,7 @@ class SubscribeService(Service):
             repaired=self._repaired,
             emit=self._emit,
             egress=egress,
+            access=access,
         )
         listener = asyncio.create_task(stream.listen(requests))
         try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Collection, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 
 from holdfast.cluster.delivery.dead_letters.redrive import Filter, Found, Page, read_page, still_listed
 from holdfast.cluster.delivery.log.reading import PartitionRef
@@ -20,6 +20,7 @@ from holdfast.errors import (
     UnknownTopicError,
 )
 from holdfast.rpc.access.audit import AuditEvent, Auditor
+from holdfast.rpc.access.dead_letters import LetterAccess
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.status import invalid
 from holdfast.storage import partitions
@@ -62,7 +63,8 @@ class Scan:
     Args:
         reader: to find that end.
         topic: of dead letters.
-        groups: only letters of these groups are read; None: of all.
+        access: says which letters the call covers.
+        reveals: the caller gets the content of the letters.
 
     Raises:
         InvalidArgumentError: a filter that makes no sense.
@@ -76,12 +78,15 @@ class Scan:
         reader: Reader,
         topic: TopicRow,
         wanted: groups_pb2.DeadLetterFilter,
-        groups: Collection[str] | None = None,
+        access: LetterAccess,
+        *,
+        reveals: bool,
     ) -> None:
-        self._groups = groups
+        self._access = access
         self._store = store
         self._bridge = bridge
         self._filter = Filter.of(wanted)
+        self._reveals = reveals or self._filter.reads_content
         _check_filter(self._filter, topic)
         self._spans: list[tuple[PartitionRef, int, int]] = []
         only = self._filter.partition
@@ -99,6 +104,7 @@ class Scan:
 
         Raises:
             UnknownTopicError: the topic was deleted meanwhile.
+            PermissionDeniedError: the caller would learn something of a letter that it may not read.
             DamagedRowError: a batch cannot be read here, nor fetched from elsewhere.
         """
         for ref, first, end in self._spans:
@@ -108,7 +114,7 @@ class Scan:
                     lambda ref=ref, at=at, end=end: self._read(ref, at, end, max_records, max_bytes),  # type: ignore[misc]
                     CALL_SECONDS,
                 )
-                found = [each for each in page.found if self._filter.fits(each) and self._is_meant(each)]
+                found = await self._select(page.found)
                 if found:
                     yield found
                 if page.next_offset <= at:
@@ -116,8 +122,12 @@ class Scan:
                 at = page.next_offset
                 await asyncio.sleep(0)  # a long list is read in many turns of the loop
 
-    def _is_meant(self, found: Found) -> bool:
-        return self._groups is None or found.letter.death.group in self._groups
+    async def _select(self, page: Sequence[Found]) -> list[Found]:
+        found = [each for each in page if self._access.covers(each.letter) and self._filter.fits_place(each)]
+        # The check comes before the comparison of keys and errors, or a refusal would confirm a guess.
+        if self._reveals:
+            await self._access.demand_reading(each.letter for each in found)
+        return [each for each in found if self._filter.fits_content(each.letter)]
 
     def _read(self, ref: PartitionRef, at: int, end: int, max_records: int, max_bytes: int) -> Page:
         with self._store.read() as reader:

@@ -15,10 +15,9 @@ from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.cluster.state.names import check_name
 from holdfast.errors import HoldfastError, OverloadedError, RedriveLoopError
 from holdfast.rpc.access.audit import AuditEvent
-from holdfast.rpc.access.dead_letters import groups_of
-from holdfast.rpc.access.policy import WRITE_TRAIL, Need, refusal
+from holdfast.rpc.access.dead_letters import LetterAccess
+from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free
-from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.events import DeadLettersTaken, TracedLetter
 from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.node.status import invalid, to_wire
@@ -70,7 +69,7 @@ class DeadLetterService(Service):
             OverloadedError: too many such calls on this node.
         """
         with self._call():
-            _, scan = await self._begin(request.topic, request.filter, "consume")
+            _, scan, _ = await self._begin(request.topic, request.filter, "consume", reveals=True)
             stream = self._egress.stream(context.peer())
             left = request.limit or (1 << 64)
             async with aclosing(scan.pages(min(_PAGE_RECORDS, left), _PAGE_BYTES)) as pages:
@@ -107,7 +106,9 @@ class DeadLetterService(Service):
         if rate > MAX_RATE:
             raise invalid("per_second", f"{rate} records a second; at most {MAX_RATE}")
         with self._call():
-            topic, scan = await self._begin(request.topic, request.filter, "manage")
+            topic, scan, access = await self._begin(
+                request.topic, request.filter, "manage", reveals=bool(request.to)
+            )
             await self._check_target(request, topic)
             plan = Redrive(topic, request.to, request.force)
             progress = groups_pb2.RedriveProgress()
@@ -117,10 +118,10 @@ class DeadLetterService(Service):
             spacing = Rate()
             async with aclosing(scan.pages(_REDRIVE_STEP, _STEP_BYTES)) as pages:
                 async for page in pages:
-                    chosen, facts = self._choose(plan, page, left, progress)
+                    chosen, facts = self._choose(plan, access, page, left, progress)
                     if request.dry_run:
                         left -= len(chosen)
-                        _show(progress, topic.name, chosen)
+                        _show(progress, topic.name, [each for each in chosen if access.shows(each.letter)])
                     build = _Builder(self._store, plan, facts)
                     steps = Steps(self._store, self._bridge, topic, build, self._time, self._auditor, event)
                     for step in () if request.dry_run else cut(chosen, size, _STEP_BYTES):
@@ -152,7 +153,7 @@ class DeadLetterService(Service):
             UnknownTopicError, InvalidArgumentError, OverloadedError: as ``list_letters``.
         """
         with self._call():
-            topic, scan = await self._begin(request.topic, request.filter, "manage")
+            topic, scan, access = await self._begin(request.topic, request.filter, "manage", reveals=False)
             steps = Steps(
                 self._store,
                 self._bridge,
@@ -170,7 +171,7 @@ class DeadLetterService(Service):
                     progress.matched += len(chosen)
                     if request.dry_run:
                         left -= len(chosen)
-                        _show(progress, topic.name, chosen)
+                        _show(progress, topic.name, [each for each in chosen if access.shows(each.letter)])
                     else:
                         taken = await steps.take(chosen)
                         if taken.error is not None:
@@ -197,15 +198,25 @@ class DeadLetterService(Service):
             self._calls -= 1
 
     async def _begin(
-        self, name: str, wanted: groups_pb2.DeadLetterFilter, action: Literal["consume", "manage"]
-    ) -> tuple[TopicRow, Scan]:
+        self,
+        name: str,
+        wanted: groups_pb2.DeadLetterFilter,
+        action: Literal["consume", "manage"],
+        *,
+        reveals: bool,
+    ) -> tuple[TopicRow, Scan, LetterAccess]:
         check_name(name, what="topic", field="topic")
         # Everything acknowledged so far is to be listed, whichever node is asked.
         await self._bridge.barrier(CALL_SECONDS)
-        only = await groups_of(self._policy, self._store, name, wanted.group, action)
+        access = LetterAccess(self._policy, self._store, name)
+        await access.demand(action, wanted.group)
         topic = await self._topics.find(name, CALL_SECONDS)
         with self._store.read() as reader:
-            return topic, Scan(self._store, self._bridge, reader, topic, wanted, only)
+            return (
+                topic,
+                Scan(self._store, self._bridge, reader, topic, wanted, access, reveals=reveals),
+                access,
+            )
 
     async def _check_target(self, request: groups_pb2.RedriveRequest, topic: TopicRow) -> None:
         if not request.to:
@@ -224,7 +235,12 @@ class DeadLetterService(Service):
                 raise
 
     def _choose(
-        self, plan: Redrive, page: Sequence[Found], left: int, progress: groups_pb2.RedriveProgress
+        self,
+        plan: Redrive,
+        access: LetterAccess,
+        page: Sequence[Found],
+        left: int,
+        progress: groups_pb2.RedriveProgress,
     ) -> tuple[list[Found], Mapping[str, GroupFacts]]:
         """Return up to ``left`` letters of a page that may be redriven, and facts about their groups.
 
@@ -243,24 +259,15 @@ class DeadLetterService(Service):
                 if name not in targets:
                     targets[name] = topics.find(reader, name) if name else None
                 progress.matched += 1
-                error = plan.refusal(found, targets[name], facts[group]) or self._barred(name, facts[group])
+                error = plan.refusal(found, targets[name], facts[group]) or access.redrive_refusal(
+                    reader, found.letter, name, facts[group]
+                )
                 if error is None:
                     chosen.append(found)
                 else:
                     progress.refused += 1
                     progress.last_error.CopyFrom(to_wire(error))
         return chosen, facts
-
-    def _barred(self, target: str, group: GroupFacts) -> HoldfastError | None:
-        """Return the error that forbids the caller to redrive a letter to ``target``, or None.
-
-        A letter may go back to a topic that its group reads, except the audit topic. Any other target needs
-        the permission to publish, because only the letter's own headers say where it came from.
-        """
-        need = Need("publish", "topic", target)
-        if self._policy.may(need) or (need != WRITE_TRAIL and group.reads(target)):
-            return None
-        return refusal(CALLER.get().identity, need)
 
     def _tell(self, topic: str, how: Literal["redriven", "discarded"], taken: Sequence[Found]) -> None:
         if self._emit is not None and taken:

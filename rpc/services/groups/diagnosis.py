@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from holdfast.cluster.delivery.group.diagnosis import diagnose
 from holdfast.cluster.state.names import check_name
+from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.v1 import groups_pb2
@@ -23,9 +24,17 @@ class GroupDiagnosisService(Service):
         """
         check_name(request.name, what="group", field="name")
         await self._bridge.barrier(timeout)
+        await self._policy.catch_up()
         return await self._bridge.read_repaired(lambda: self._look(request.name), timeout)
 
     def _look(self, name: str) -> groups_pb2.Diagnosis:
         live = self._node.groups.host().live
+        group = live.groups.get(name)
         with self._store.read() as reader:
-            return diagnose(reader, name, live.groups.get(name), live.now)
+            found = diagnose(reader, name, group, live.now)
+        if group is not None and found.HasField("name"):
+            # The name is a key or a header of a record in one of these topics.
+            topics = {partition.flow.topic for partition in group.state.partitions}
+            if not all(self._policy.shows(Need("consume", "topic", topic)) for topic in topics):
+                found.ClearField("name")
+        return found

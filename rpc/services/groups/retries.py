@@ -8,6 +8,7 @@ from holdfast.cluster.state.group_view import unknown_group
 from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.retry_view import Place, waiting
 from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
@@ -41,6 +42,7 @@ class GroupRetriesService(Service):
         check_name(request.group, what="group", field="group")
         limit = page_limit(request.limit)
         await self._bridge.barrier(timeout)
+        await self._policy.catch_up()
         answer = groups_pb2.ListRetriesResponse()
         with self._store.read() as reader:
             if not groups.exists(reader, request.group):
@@ -48,7 +50,12 @@ class GroupRetriesService(Service):
             after = _place(reader, request.after) if request.HasField("after") else None
             page = waiting(reader, request.group, after=after, limit=limit, parked_only=request.parked_only)
             for each in page.found:
-                fill_retry(answer.retries.add(), each.topic, each.place, each.row)
+                retry = answer.retries.add()
+                fill_retry(retry, each.topic, each.place, each.row)
+                # Error texts often quote the record.
+                if not self._policy.shows(Need("consume", "topic", each.topic)):
+                    for attempt in retry.errors:
+                        attempt.error = f"(not shown: the error text needs consume on {each.topic})"
             if page.after is not None:
                 topic = topics.read(reader, page.after[0])
                 answer.next.topic = "" if topic is None else topic.name

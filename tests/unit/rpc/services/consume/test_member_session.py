@@ -23,6 +23,7 @@ async def test_acks_that_wait_for_a_delivery_are_taken_once(cut_off: bool) -> No
         repaired=Mock(),
         emit=None,
         egress=Mock(),
+        access=Mock(),
     )
 
     async def requests():

@@ -1,0 +1,56 @@
+"""Keeps retention from removing the audit records of changes to the audit topic itself.
+
+Otherwise an administrator could set a short retention, and the record of that would disappear with the rest.
+"""
+
+from __future__ import annotations
+
+from itertools import islice, takewhile
+
+from holdfast.cluster.commands import encode_audited, encode_op
+from holdfast.cluster.configuration import applied_level
+from holdfast.cluster.state.audited import AUDIT_TOPIC
+from holdfast.cluster.state.limits import StateLimits
+from holdfast.cluster.state.operations import AUDIT
+from holdfast.records import decode_batch
+from holdfast.storage import partitions, topics
+from holdfast.storage.partitions import IndexRow
+from holdfast.storage.port import Reader
+from holdfast.v1 import log_pb2
+
+#: The key of an audit record is its target.
+_OWN_KEY = f"topic:{AUDIT_TOPIC}".encode()
+
+
+def frame_trim(r: Reader, op: log_pb2.Op) -> bytes | None:
+    """Frame a planned trim for the log; return None if the trim must not be proposed.
+
+    A trim of the audit topic ends behind the first record that must stay, and the same log entry appends
+    that record again. A trim that would remove only such records is dropped, so that they do not circle.
+
+    Raises:
+        DamagedRowError: a batch of the audit topic is damaged on this node.
+    """
+    trim = op.trim
+    topic = topics.find(r, AUDIT_TOPIC)
+    if topic is None or (trim.topic_id, trim.partition) != (topic.id, 0):
+        return encode_op(op)
+    state = partitions.read_state(r, topic.id, 0)
+    if state is None or applied_level(r) < AUDIT.level:
+        return encode_op(op)
+    following = partitions.index_scan(r, topic.id, 0, state.start_offset)
+    expired = takewhile(lambda row: row.next_offset <= trim.before_offset, following)
+    rows = list(islice(expired, StateLimits().step_rows))
+    staying = [row for row in rows if _must_stay(r, row)]
+    if len(staying) == len(rows) and all(_must_stay(r, row) for row in expired):
+        return None
+    last = staying[0] if staying else rows[-1]
+    cut = log_pb2.Op(trim=log_pb2.TrimOp(topic_id=topic.id, before_offset=last.next_offset))
+    if not staying:
+        return encode_op(cut)
+    record = bytes(partitions.read_batch(r, last))
+    return encode_audited(cut, record, decode_batch(record).timestamps_us[0])
+
+
+def _must_stay(r: Reader, row: IndexRow) -> bool:
+    return list(decode_batch(partitions.read_batch(r, row)).keys) == [_OWN_KEY]
