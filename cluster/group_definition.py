@@ -302,6 +302,21 @@ def _parse(message: bus_pb2.GroupDefinition) -> Definition:
     return Definition(**found)
 
 
+def fits_pattern(topic: str, pattern: str) -> bool:
+    """Tell whether a topic's name fits a pattern, in which * stands for any characters and ? for one."""
+    return _compiled(pattern).fullmatch(topic) is not None
+
+
+def check_sources(topics: Iterable[str], patterns: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the topics and patterns that a route reads, checked and sorted like those of a group.
+
+    Raises:
+        InvalidArgumentError: they are too many, or one is malformed.
+    """
+    message = bus_pb2.GroupDefinition(topics=topics, patterns=patterns)
+    return _topics(message), _patterns(message)
+
+
 @lru_cache(maxsize=1_024)
 def _compiled(pattern: str) -> re.Pattern[str]:
     # What stands between two stars is found once, where it comes first, and not looked for again further

@@ -66,6 +66,7 @@ if TYPE_CHECKING:
     from holdfast.client.model.health import ClientHealth
     from holdfast.client.model.options import ClientOptions
     from holdfast.client.model.retry import Retry
+    from holdfast.client.model.routes import RecordInRoute, RouteInfo, RouteTrial, RouteVerdict
     from holdfast.client.model.timers import Delayed, ScheduleInfo
     from holdfast.client.model.types import (
         Ack,
@@ -132,6 +133,7 @@ _HOMES = {
     "client.calls.quotas": ("Quota",),
     "client.model.timers": ("Delayed", "ScheduleInfo"),
     "client.model.retry": ("Retry",),
+    "client.model.routes": ("RecordInRoute", "RouteInfo", "RouteTrial", "RouteVerdict"),
     "client.blocking.client": ("SyncClient", "SyncSubscription", "connect_sync"),
     "client.blocking.transaction": ("SyncTransaction",),
     "client.publishing.transaction": ("Transaction", "TransactionResult"),
@@ -198,12 +200,16 @@ __all__ = [
     "Quota",
     "Record",
     "RecordInGroup",
+    "RecordInRoute",
     "RedriveResult",
     "RejectRecord",
     "Retry",
     "RetryLater",
     "RetryingRecord",
     "Revoking",
+    "RouteInfo",
+    "RouteTrial",
+    "RouteVerdict",
     "ScheduleInfo",
     "Subscription",
     "SubscriptionEvent",

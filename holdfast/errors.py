@@ -133,6 +133,13 @@ class UnknownScheduleError(HoldfastError):
     code = "NOT_FOUND"
 
 
+class UnknownRouteError(HoldfastError):
+    """No route of this name."""
+
+    reason = "UNKNOWN_ROUTE"
+    code = "NOT_FOUND"
+
+
 class TopicExistsError(HoldfastError):
     """A topic of this name exists already."""
 

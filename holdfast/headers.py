@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
+
 #: Headers whose names begin so are Holdfast's own. Up to the following number and bytes they do not count
 #: against a record's limits.
 OWN = "holdfast-"
@@ -40,6 +43,8 @@ REDRIVE_PREVIOUS = REDRIVE + "previous"
 
 #: Of the records of a schedule: its name.
 SCHEDULE = "holdfast-schedule"
+#: Of copies that a route made: ROUTE/TOPIC/PARTITION/OFFSET, the route and the place of the original.
+ROUTE = "holdfast-route"
 
 #: W3C trace context.
 TRACEPARENT = "traceparent"
@@ -47,3 +52,13 @@ TRACESTATE = "tracestate"
 
 #: Not a header of records, but gRPC metadata: the history that a call is meant for, in hexadecimal digits.
 HISTORY_METADATA = "holdfast-history"
+
+_ROUTE_VALUE = re.compile(rb"([\w.-]{1,249})/([\w.-]{1,249})/(\d{1,9})/(\d{1,18})")
+
+
+def route_origin(headers: Iterable[tuple[str, bytes]]) -> tuple[str, str, int, int] | None:
+    """Return the route that made a copy and the original's topic, partition and offset, or None."""
+    for name, value in headers:
+        if name == ROUTE and (found := _ROUTE_VALUE.fullmatch(value)):
+            return found[1].decode(), found[2].decode(), int(found[3]), int(found[4])
+    return None

@@ -393,6 +393,7 @@ class Broker:
                     shedder=node.intake.shedder,
                     subscriptions=lambda: services[SubscribeService].sessions,
                     status_waiting=lambda: len(node.leader_waits),
+                    waiting_routes=lambda: node.waiting_routes,
                 ),
                 partial(missing, store),
             )

@@ -47,6 +47,7 @@ class Table(Enum):
     DELAYED = "delayed"  # delayed.py: topic, due time, number -> record
     DELAYED_NAMES = "delayed_names"  # delayed.py: topic, name -> due time, number
     TICKS = "ticks"  # ticks.py: topic, next tick, schedule
+    ROUTES = "routes"  # routes.py: route, topic -> its offsets; empty below feature level 4
 
     # Enum hashes by name in Python code; members are singletons, and every
     # store operation looks a table up in a dict.

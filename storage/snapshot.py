@@ -67,6 +67,7 @@ TABLE_NUMBERS: dict[Table, int] = {
     Table.DELAYED: 22,
     Table.DELAYED_NAMES: 23,
     Table.TICKS: 24,
+    Table.ROUTES: 25,
 }
 _TABLE = {number: table for table, number in TABLE_NUMBERS.items()}
 

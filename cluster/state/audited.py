@@ -6,14 +6,12 @@ from collections.abc import Callable, Iterator
 
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.names import AUDIT_TOPIC as AUDIT_TOPIC  # noqa: PLC0414
 from holdfast.cluster.state.topic_ops import define_topic
 from holdfast.errors import InvalidArgumentError, MalformedBatchError
 from holdfast.storage import topics
 from holdfast.storage.port import Table, Writer
 from holdfast.v1 import log_pb2
-
-#: Made by the first record. Users may change and delete it like any other; the record of that is in it, too.
-AUDIT_TOPIC = "holdfast.audit"
 
 #: Carries out an operation whose blob is the given part of the entry.
 CarryOut = Callable[[EntryContext, log_pb2.Op, int, int], log_pb2.OpResult]

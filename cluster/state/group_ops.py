@@ -10,6 +10,7 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import GroupCreated, GroupDeleted
 from holdfast.cluster.state.group_view import definition_of, group_message, stored, unknown_group
 from holdfast.cluster.state.names import check_group_name
+from holdfast.cluster.state.route_circles import check_group_closes_no_circle
 from holdfast.cluster.state.seek import clear_flow
 from holdfast.errors import (
     FailedPreconditionError,
@@ -54,6 +55,7 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
             return _result(context, name)
     else:
         about.created_at_us = context.time_us
+    check_group_closes_no_circle(w, name, wanted)
     about.definition.CopyFrom(group_definition.to_message(wanted))
     about.implicit = op.implicit
     generation = max(row.generation + 1, context.index)

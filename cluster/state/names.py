@@ -6,6 +6,9 @@ import re
 
 from holdfast.errors import InvalidArgumentError
 
+#: Made by the first record. Users may change and delete it like any other; the record of that is in it, too.
+AUDIT_TOPIC = "holdfast.audit"
+
 MAX_NAME = 249
 _NAME = re.compile(rf"[A-Za-z0-9._-]{{1,{MAX_NAME}}}")
 MAX_MEMBER_ID = 64

@@ -20,6 +20,7 @@ from holdfast.cluster.state.quotas import change_quota
 from holdfast.cluster.state.reshape import reshape
 from holdfast.cluster.state.restore import restore
 from holdfast.cluster.state.rewind import rewind_clock
+from holdfast.cluster.state.route_ops import delete_route, route_step, set_route
 from holdfast.cluster.state.schedules import delete_schedule, set_schedule
 from holdfast.cluster.state.seek import seek_group
 from holdfast.cluster.state.settle import settle
@@ -85,6 +86,8 @@ AUDIT = Feature(3, "the audit topic needs")
 DELAYS = Feature(4, "delayed records need")
 SCHEDULES = Feature(4, "schedules need")
 
+ROUTES = Feature(4, "routes need")
+
 #: Every operation, by its name in log.proto.
 OPERATIONS: Mapping[str, Operation] = {
     "append": Operation(apply_append, has_blob=True),
@@ -113,4 +116,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "fire": Operation(fire, DELAYS, has_blob=True),
     "set_schedule": Operation(set_schedule, SCHEDULES),
     "delete_schedule": Operation(delete_schedule, SCHEDULES),
+    "set_route": Operation(set_route, ROUTES),
+    "delete_route": Operation(delete_route, ROUTES),
+    "route_step": Operation(route_step, ROUTES, has_blob=True),
 }

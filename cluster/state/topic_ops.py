@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from google.protobuf.field_mask_pb2 import FieldMask
 
-from holdfast.cluster.state import backlog_limits
+from holdfast.cluster.state import backlog_limits, route_ops
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.delays import TIMERS_CHANGED
 from holdfast.cluster.state.events import TopicCreated, TopicDeleted, TopicUpdated
@@ -109,6 +109,7 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
     """
     row = _find(context.w, op.name)
     check_unscheduled(context.w, row)
+    route_ops.release_topic(context.w, row)
     topics.remove(context.w, row.id)
     if delayed.totals(context.w, row.id).records:
         context.touched.add(TIMERS_CHANGED)  # The leader's job drops them.

@@ -201,3 +201,29 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The filter of group {{ $labels.group }} fails on every record, so all are skipped'
+
+      - alert: HoldfastRouteWaits
+        expr: max by (route) (holdfast_route_waiting) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Route {{ $labels.route }} waits for its target'
+
+      # The counts are replicated, and each leader shows them under its own instance.
+      - alert: HoldfastRouteErrors
+        expr: >-
+          max by (route) (holdfast_route_errors_total) > 0
+          unless max by (route) (holdfast_route_errors_total)
+          == max by (route) (max_over_time(holdfast_route_errors_total[5m] offset 10m))
+        labels: {severity: warning}
+        annotations:
+          summary: 'Route {{ $labels.route }} could not copy some records'
+
+      - alert: HoldfastRouteMissed
+        expr: >-
+          max by (route) (holdfast_route_missed_total) > 0
+          unless max by (route) (holdfast_route_missed_total)
+          == max by (route) (max_over_time(holdfast_route_missed_total[5m] offset 10m))
+        labels: {severity: critical}
+        annotations:
+          summary: 'Retention removed records before route {{ $labels.route }} read them'

@@ -21,6 +21,7 @@ from holdfast.cli.commands import (
     quota,
     recover,
     replay,
+    route,
     schedule,
     security,
     serve,
@@ -84,6 +85,7 @@ app.add_typer(delayed.app, name="delayed", rich_help_panel=_DATA)
 app.add_typer(schedule.app, name="schedule", rich_help_panel=_DATA)
 app.add_typer(topic.app, name="topic", rich_help_panel=_STATE)
 app.add_typer(group.app, name="group", rich_help_panel=_STATE)
+app.add_typer(route.app, name="route", rich_help_panel=_STATE)
 app.add_typer(cluster.app, name="cluster", rich_help_panel=_STATE)
 app.add_typer(context.app, name="context", rich_help_panel=_STATE)
 app.add_typer(dead_letter.app, name="dead-letter", rich_help_panel=_STATE)

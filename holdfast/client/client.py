@@ -21,6 +21,7 @@ from holdfast.client.calls.groups import GroupCalls
 from holdfast.client.calls.joining import MemberCalls
 from holdfast.client.calls.quotas import QuotaCalls
 from holdfast.client.calls.reading import ReadingCalls
+from holdfast.client.calls.routes import RouteCalls
 from holdfast.client.calls.timers import TimerCalls
 from holdfast.client.calls.topic_requests import Admin
 from holdfast.client.calls.topics import TopicCalls
@@ -53,6 +54,7 @@ class Client(
     AccessCalls,
     QuotaCalls,
     TimerCalls,
+    RouteCalls,
 ):
     """A connection to a cluster. Made by ``holdfast.connect``; use it with ``async with``.
 

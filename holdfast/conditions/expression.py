@@ -7,7 +7,7 @@ from typing import Protocol
 
 from holdfast.conditions.compiler import compile_tree
 from holdfast.conditions.lexer import MistakeError
-from holdfast.conditions.parser import parse
+from holdfast.conditions.parser import Call, Constant, Node, Path, Variable, parse
 from holdfast.conditions.subject import Subject
 from holdfast.conditions.values import EvaluationError, type_name
 from holdfast.errors import InvalidArgumentError
@@ -39,6 +39,7 @@ class _Expression:
     Attributes:
         text: the expression as it was written.
         variables: the parts of a record that the expression names. A caller need not decode the others.
+        header_names: the headers that the expression reads; None: it may read any.
     """
 
     def __init__(self, text: str, field: str) -> None:
@@ -50,6 +51,7 @@ class _Expression:
         except MistakeError as mistake:
             raise _refusal(text, field, mistake) from None
         self.text = text
+        self.header_names = _header_names(tree)
         self._evaluate = compile_tree(tree)
 
     def __str__(self) -> str:
@@ -124,6 +126,26 @@ class KeyExpression(_Expression):
         if type(result) not in (str, int):
             raise EvaluationError(f"the new key is {type_name(result)}, not a string or an integer")
         return str(result).encode()
+
+
+def _header_names(node: Node) -> frozenset[str] | None:
+    """Return the names of the headers that a tree reads, or None if it uses the map of all headers."""
+    below: Sequence[Node] = ()
+    match node:
+        case (
+            Path(Variable("headers"), [(Constant(str(name)), _)])
+            | Call("has", [Variable("headers"), Constant(str(name))])
+            | Call("in", [Constant(str(name)), Variable("headers")])
+        ):
+            return frozenset((name,))
+        case Variable("headers"):
+            return None
+        case Path(base, steps):
+            below = (base, *(index for index, _ in steps))
+        case Call(_, operands):
+            below = operands
+    found = [names for names in map(_header_names, below) if names is not None]
+    return frozenset[str]().union(*found) if len(found) == len(below) else None
 
 
 def _refusal(text: str, field: str, mistake: MistakeError) -> InvalidArgumentError:

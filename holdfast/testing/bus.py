@@ -26,6 +26,7 @@ from typing import Any, ClassVar, cast
 
 from holdfast.client.calls import dead_letter_requests as dead_letters
 from holdfast.client.calls.dead_letter_requests import DeadLetter
+from holdfast.client.calls.routes import set_route_request
 from holdfast.client.client import Client
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.host import failure_of, pass_on, settling
@@ -35,6 +36,7 @@ from holdfast.client.model.encoding import Value, to_value
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.inputs import HeadersInput
 from holdfast.client.model.parameters import method_like_function
+from holdfast.client.model.positions import Place
 from holdfast.client.model.timers import Delayed
 from holdfast.client.model.types import Ack, Batch, Record
 from holdfast.client.publishing.transaction import Transaction
@@ -43,6 +45,7 @@ from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.errors import ClosedError, HoldfastError, InternalError, InvalidArgumentError
 from holdfast.records import decode_batch
+from holdfast.rpc.services.admin.routes import RouteService
 from holdfast.rpc.services.groups.dead_letters import to_message
 from holdfast.rpc.services.publish.transact import TransactService, written_topics
 from holdfast.testing.broker import PARTITIONS, LocalBroker
@@ -368,6 +371,24 @@ class TestBus:
         async with self.transaction() as transaction:
             transaction.cancel_delayed(topic, name)
         return transaction.result.cancelled[0]
+
+    async def set_route(
+        self,
+        name: str,
+        topics: str | Sequence[str],
+        *,
+        to: str,
+        where: str | None = None,
+        new_key: str | None = None,
+        start: Place = "latest",
+        dead_letter: str | None = None,
+    ) -> None:
+        """Set a route, as ``Client.set_route`` does. Without a client, its named topics are created."""
+        request = set_route_request(name, topics, to, where, new_key, start, dead_letter)
+        if self._stand_in is None:
+            for topic in filter(None, (*request.definition.topics, to, dead_letter)):
+                self._broker.need_topic(topic)
+        await self._node.services[RouteService].set(request, 30.0)
 
     def transaction(self, *, timeout: float | None = None) -> Transaction:
         """As ``Client.transaction``: records published and consumed ones settled, all or nothing."""

@@ -10,6 +10,15 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class RouteStage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    ROUTE_STAGE_UNSPECIFIED: _ClassVar[RouteStage]
+    ROUTE_STAGE_PENDING: _ClassVar[RouteStage]
+    ROUTE_STAGE_COPIED: _ClassVar[RouteStage]
+    ROUTE_STAGE_NO_MATCH: _ClassVar[RouteStage]
+    ROUTE_STAGE_FAILED: _ClassVar[RouteStage]
+    ROUTE_STAGE_NOT_FOUND: _ClassVar[RouteStage]
+
 class RecordCaveat(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     RECORD_CAVEAT_UNSPECIFIED: _ClassVar[RecordCaveat]
@@ -42,6 +51,12 @@ class Bottleneck(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOTTLENECK_RECORD: _ClassVar[Bottleneck]
     BOTTLENECK_RESTING: _ClassVar[Bottleneck]
     BOTTLENECK_DELIVERY: _ClassVar[Bottleneck]
+ROUTE_STAGE_UNSPECIFIED: RouteStage
+ROUTE_STAGE_PENDING: RouteStage
+ROUTE_STAGE_COPIED: RouteStage
+ROUTE_STAGE_NO_MATCH: RouteStage
+ROUTE_STAGE_FAILED: RouteStage
+ROUTE_STAGE_NOT_FOUND: RouteStage
 RECORD_CAVEAT_UNSPECIFIED: RecordCaveat
 RECORD_CAVEAT_BEFORE_START: RecordCaveat
 RECORD_CAVEAT_FOR_ANOTHER_GROUP: RecordCaveat
@@ -304,14 +319,32 @@ class FindRecordRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., idempotency_key: _Optional[bytes] = ...) -> None: ...
 
 class FindRecordResponse(_message.Message):
-    __slots__ = ("place", "append_time_us", "groups")
+    __slots__ = ("place", "append_time_us", "groups", "routes", "routed_by", "routed_from")
     PLACE_FIELD_NUMBER: _ClassVar[int]
     APPEND_TIME_US_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
+    ROUTES_FIELD_NUMBER: _ClassVar[int]
+    ROUTED_BY_FIELD_NUMBER: _ClassVar[int]
+    ROUTED_FROM_FIELD_NUMBER: _ClassVar[int]
     place: RetryPlace
     append_time_us: int
     groups: _containers.RepeatedCompositeFieldContainer[RecordInGroup]
-    def __init__(self, place: _Optional[_Union[RetryPlace, _Mapping]] = ..., append_time_us: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[RecordInGroup, _Mapping]]] = ...) -> None: ...
+    routes: _containers.RepeatedCompositeFieldContainer[RecordInRoute]
+    routed_by: str
+    routed_from: RetryPlace
+    def __init__(self, place: _Optional[_Union[RetryPlace, _Mapping]] = ..., append_time_us: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[RecordInGroup, _Mapping]]] = ..., routes: _Optional[_Iterable[_Union[RecordInRoute, _Mapping]]] = ..., routed_by: _Optional[str] = ..., routed_from: _Optional[_Union[RetryPlace, _Mapping]] = ...) -> None: ...
+
+class RecordInRoute(_message.Message):
+    __slots__ = ("route", "stage", "copy", "detail")
+    ROUTE_FIELD_NUMBER: _ClassVar[int]
+    STAGE_FIELD_NUMBER: _ClassVar[int]
+    COPY_FIELD_NUMBER: _ClassVar[int]
+    DETAIL_FIELD_NUMBER: _ClassVar[int]
+    route: str
+    stage: RouteStage
+    copy: RetryPlace
+    detail: str
+    def __init__(self, route: _Optional[str] = ..., stage: _Optional[_Union[RouteStage, str]] = ..., copy: _Optional[_Union[RetryPlace, _Mapping]] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class RecordInGroup(_message.Message):
     __slots__ = ("group", "stage", "member", "retry", "dead_letter", "taken_off", "redriven_as", "caveat")

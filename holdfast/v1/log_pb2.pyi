@@ -3,6 +3,7 @@ from holdfast.v1 import errors_pb2 as _errors_pb2
 from holdfast.v1 import bus_pb2 as _bus_pb2
 from holdfast.v1 import groups_pb2 as _groups_pb2
 from holdfast.v1 import quotas_pb2 as _quotas_pb2
+from holdfast.v1 import routes_pb2 as _routes_pb2
 from holdfast.v1 import timers_pb2 as _timers_pb2
 from holdfast.v1 import topics_pb2 as _topics_pb2
 from google.protobuf.internal import containers as _containers
@@ -63,7 +64,7 @@ ADDRESS_KIND_CLIENT: AddressKind
 ADDRESS_KIND_PEER: AddressKind
 
 class Op(_message.Message):
-    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "principal")
+    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "principal")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     UPDATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -87,6 +88,9 @@ class Op(_message.Message):
     FIRE_FIELD_NUMBER: _ClassVar[int]
     SET_SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     DELETE_SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    SET_ROUTE_FIELD_NUMBER: _ClassVar[int]
+    DELETE_ROUTE_FIELD_NUMBER: _ClassVar[int]
+    ROUTE_STEP_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     append: AppendOp
     create_topic: CreateTopicOp
@@ -111,8 +115,11 @@ class Op(_message.Message):
     fire: FireOp
     set_schedule: SetScheduleOp
     delete_schedule: DeleteScheduleOp
+    set_route: SetRouteOp
+    delete_route: DeleteRouteOp
+    route_step: RouteStepOp
     principal: str
-    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class AppendOp(_message.Message):
     __slots__ = ("topic_id", "producer_id", "producer_epoch", "batches")
@@ -513,6 +520,76 @@ class ChangeQuotaOp(_message.Message):
     quota: _quotas_pb2.Quota
     remove: bool
     def __init__(self, quota: _Optional[_Union[_quotas_pb2.Quota, _Mapping]] = ..., remove: _Optional[bool] = ...) -> None: ...
+
+class SetRouteOp(_message.Message):
+    __slots__ = ("name", "definition", "defined_by", "starts", "earliest", "checked_target")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    DEFINITION_FIELD_NUMBER: _ClassVar[int]
+    DEFINED_BY_FIELD_NUMBER: _ClassVar[int]
+    STARTS_FIELD_NUMBER: _ClassVar[int]
+    EARLIEST_FIELD_NUMBER: _ClassVar[int]
+    CHECKED_TARGET_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    definition: _routes_pb2.RouteDefinition
+    defined_by: str
+    starts: _containers.RepeatedCompositeFieldContainer[FlowStart]
+    earliest: bool
+    checked_target: str
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., defined_by: _Optional[str] = ..., starts: _Optional[_Iterable[_Union[FlowStart, _Mapping]]] = ..., earliest: _Optional[bool] = ..., checked_target: _Optional[str] = ...) -> None: ...
+
+class DeleteRouteOp(_message.Message):
+    __slots__ = ("name", "checked_target")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    CHECKED_TARGET_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    checked_target: str
+    def __init__(self, name: _Optional[str] = ..., checked_target: _Optional[str] = ...) -> None: ...
+
+class RouteStepOp(_message.Message):
+    __slots__ = ("name", "generation", "moves", "appends", "counts")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    MOVES_FIELD_NUMBER: _ClassVar[int]
+    APPENDS_FIELD_NUMBER: _ClassVar[int]
+    COUNTS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    generation: int
+    moves: _containers.RepeatedCompositeFieldContainer[RouteMove]
+    appends: _containers.RepeatedCompositeFieldContainer[AppendOp]
+    counts: _routes_pb2.RouteCounts
+    def __init__(self, name: _Optional[str] = ..., generation: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[RouteMove, _Mapping]]] = ..., appends: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ...) -> None: ...
+
+class RouteMove(_message.Message):
+    __slots__ = ("topic_id", "partition", "from_offset", "to_offset")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    TO_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    from_offset: int
+    to_offset: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., from_offset: _Optional[int] = ..., to_offset: _Optional[int] = ...) -> None: ...
+
+class RouteRow(_message.Message):
+    __slots__ = ("definition", "version", "defined_by", "defined_at_us")
+    DEFINITION_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    DEFINED_BY_FIELD_NUMBER: _ClassVar[int]
+    DEFINED_AT_US_FIELD_NUMBER: _ClassVar[int]
+    definition: _routes_pb2.RouteDefinition
+    version: int
+    defined_by: str
+    defined_at_us: int
+    def __init__(self, definition: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., version: _Optional[int] = ..., defined_by: _Optional[str] = ..., defined_at_us: _Optional[int] = ...) -> None: ...
+
+class RouteProgress(_message.Message):
+    __slots__ = ("generation", "counts")
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    COUNTS_FIELD_NUMBER: _ClassVar[int]
+    generation: int
+    counts: _routes_pb2.RouteCounts
+    def __init__(self, generation: _Optional[int] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ...) -> None: ...
 
 class TokenRow(_message.Message):
     __slots__ = ("id", "secret_hash", "identity", "created_at_us", "expires_at_us", "note")

@@ -92,6 +92,8 @@ class EngineBridge:
         self._pending: dict[asyncio.Future[Completed], float] = {}
         self._visible_waiters: list[tuple[int, int, asyncio.Future[None]]] = []
         self._answered_index = 0
+        #: Open watches have been told of every append up to this log index.
+        self.reported_index = 0
         self._ticket = itertools.count()
         self._watches = Watches()
         self._listeners: list[Callable[[Progress], None]] = []
@@ -354,6 +356,7 @@ class EngineBridge:
             self._release_visible()
         touched = progress.touched
         if touched:
+            self.reported_index = progress.visible_index
             self._watches.touch(touched)
             if self._audience is not None:
                 self._audience.touch(touched)

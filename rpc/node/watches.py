@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import Protocol, Self
 
@@ -84,13 +84,15 @@ class Watch:
     several changes may come as one, and one may come without a change.
     """
 
-    __slots__ = ("_all", "_keys", "_touched", "_waiter")
+    __slots__ = ("_all", "_keys", "_touched", "_waiter", "on_touch")
 
     def __init__(self, all_: Watches) -> None:
         self._all = all_
         self._keys: set[PartitionKey] = set()
         self._touched: set[PartitionKey] = set()
         self._waiter: asyncio.Future[None] | None = None
+        #: Called for each touched partition, for an owner that calls ``take`` instead of ``wait``.
+        self.on_touch: Callable[[], None] | None = None
 
     def add(self, keys: Iterable[PartitionKey]) -> None:
         """Watch further partitions."""
@@ -115,7 +117,7 @@ class Watch:
 
     def _notify(self, key: PartitionKey) -> None:
         self._touched.add(key)
-        self.wake()
+        (self.on_touch or self.wake)()
 
     def _fail(self, error: HoldfastError) -> None:
         waiter = self._waiter
@@ -142,6 +144,10 @@ class Watch:
                 self._waiter = None
                 if timer is not None:
                     timer.cancel()
+        return self.take()
+
+    def take(self) -> set[PartitionKey]:
+        """Return the partitions that were touched since the last call, without waiting."""
         touched, self._touched = self._touched, set()
         return touched
 

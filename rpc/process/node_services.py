@@ -11,6 +11,7 @@ import grpc
 from holdfast.rpc.access.rules import GRPC_RULES, Free, Rule
 from holdfast.rpc.jobs.leader_jobs import Job, LeaderJobs
 from holdfast.rpc.jobs.retention import Retention
+from holdfast.rpc.jobs.routing import Routing
 from holdfast.rpc.jobs.timers import Timers
 from holdfast.rpc.node.history_check import HistoryCheck
 from holdfast.rpc.services.admin.access import AccessService
@@ -18,6 +19,7 @@ from holdfast.rpc.services.admin.backup import BackupService
 from holdfast.rpc.services.admin.cluster import ClusterService
 from holdfast.rpc.services.admin.cluster_changes import MembershipService
 from holdfast.rpc.services.admin.quotas import QuotaService
+from holdfast.rpc.services.admin.routes import RouteService
 from holdfast.rpc.services.admin.timers import TimerService
 from holdfast.rpc.services.admin.topics import TopicsService
 from holdfast.rpc.services.common.node import Node
@@ -56,10 +58,11 @@ SERVICES: tuple[type[Service], ...] = (
     BackupService,
     AccessService,
     QuotaService,
+    RouteService,
     TimerService,
 )
 
-JOBS: tuple[type[Job], ...] = (Retention, Timers)
+JOBS: tuple[type[Job], ...] = (Retention, Timers, Routing)
 
 #: The access rule of each method, by path. The guard refuses a method that has none.
 RULES: Mapping[str, Rule | Free] = {

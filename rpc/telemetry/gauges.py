@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from holdfast.rpc.telemetry.prometheus import full_name, head, labelled
+from holdfast.v1 import routes_pb2
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +134,8 @@ class BrokerGauges:
     voters: int = 1
     subscriptions: int = 0
     status_waiting: int = 0
+    routes: tuple[routes_pb2.Route, ...] = ()
+    waiting_routes: Collection[str] = ()
     clock_ahead_s: float = 0.0
 
 
@@ -164,6 +167,13 @@ def _of_lags(name: str, unit: str, description: str, value: Callable[[GroupLag],
         labels,
         lambda g: [((lag.group, lag.topic, lag.partition), value(lag)) for lag in g.groups.lags],
     )
+
+
+def _route_count(field: str, description: str) -> Gauge:
+    def rows(now: BrokerGauges) -> Collection[Row]:
+        return [((route.name,), getattr(route.counts, field)) for route in now.routes]
+
+    return Gauge(f"holdfast.route.{field}", "{record}", description, ("route",), rows, counts=True)
 
 
 def _left_out(now: BrokerGauges) -> Collection[Row]:
@@ -384,6 +394,23 @@ GAUGES = (
         "{partition}",
         "Partitions of groups that holdfast_group_lag does not show, for there are too many",
         lambda g: g.groups.truncated,
+    ),
+    _route_count("routed", "Copies that a route has appended"),
+    _route_count("errors", "Records that gave a route an error or were too large for its target"),
+    _route_count("missed", "Records that retention removed before a route read them"),
+    Gauge(
+        "holdfast.route.lag",
+        "{record}",
+        "Records of its sources that a route has not passed",
+        ("route",),
+        lambda g: [((route.name,), route.lag) for route in g.routes],
+    ),
+    Gauge(
+        "holdfast.route.waiting",
+        "1",
+        "Whether a route waits (1) or runs (0)",
+        ("route",),
+        lambda g: [((route.name,), route.name in g.waiting_routes) for route in g.routes],
     ),
     Gauge(
         "holdfast.metrics.left_out",

@@ -8,6 +8,7 @@ from typing import Any
 
 from holdfast.cluster import events as engine
 from holdfast.cluster.delivery import events as delivery
+from holdfast.cluster.routing.events import RouteStepped
 from holdfast.cluster.state import events as state
 from holdfast.cluster.timers import events as timers
 from holdfast.rpc.node import events as rpc
@@ -262,6 +263,8 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         fired.add(event.records, {"topic": event.topic, "kind": event.kind})
         lateness.record(event.late)
 
+    route_steps = counter("holdfast.route.steps", "{step}", "Steps of routes that this broker has stored")
+
     def on_backup(event: rpc.BackupSent) -> None:
         backups.add(1)
         backup_bytes.add(event.bytes)
@@ -341,6 +344,7 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         rpc.PublishHandled: on_publish,
         rpc.TransactHandled: on_transact,
         rpc.BackupSent: on_backup,
+        RouteStepped: lambda e: route_steps.add(1),
         rpc.PublishShed: lambda e: shed.add(1, {"priority": e.priority, "cause": e.cause}),
         rpc.CallRefused: lambda e: rejections.add(1, {"call": "access", "reason": e.reason}),
         rpc.DeadLettersTaken: lambda e: taken[e.how].add(e.records, {"topic": e.topic}),

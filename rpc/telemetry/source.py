@@ -12,6 +12,7 @@ from pathlib import Path
 
 from holdfast.cluster.results import EngineStatus, Role
 from holdfast.cluster.state import backlog_limits
+from holdfast.cluster.state.route_view import describe_routes, scan_routes
 from holdfast.cluster.timers.planner import earliest_timers
 from holdfast.errors import HoldfastError
 from holdfast.rpc.node import descriptors
@@ -30,7 +31,7 @@ from holdfast.rpc.telemetry.gauges import (
 from holdfast.storage import delayed, marks, partitions, topics
 from holdfast.storage import groups as group_rows
 from holdfast.storage.port import Reader, Store, Table
-from holdfast.v1 import topics_pb2
+from holdfast.v1 import routes_pb2, topics_pb2
 
 #: Topics that are shown, and partitions read for them: more would make a scrape long for everybody.
 MAX_TOPICS = 1_000
@@ -62,7 +63,9 @@ class GaugeSource:
         subscriptions: Callable[[], int] = int,
         status_waiting: Callable[[], int] = int,
         stamp_us: Callable[[], int] = _wall_us,
+        waiting_routes: Callable[[], Collection[str]] = tuple,
     ) -> None:
+        self._waiting_routes = waiting_routes
         self._stamp_us = stamp_us
         self._subscriptions = subscriptions
         self._status_waiting = status_waiting
@@ -88,6 +91,8 @@ class GaugeSource:
                     gauges,
                     subscriptions=self._subscriptions(),
                     status_waiting=self._status_waiting(),
+                    routes=_routes(self._store) if gauges.is_leader else (),
+                    waiting_routes=self._waiting_routes(),
                     clock_ahead_s=max(0, self._stamp_us() - _wall_us()) / 1_000_000,
                 )
                 self._read_at = now
@@ -145,6 +150,15 @@ def read_gauges(
         publishes_waiting=0 if shedder is None else shedder.waiting,
         voters=len(now.configuration.voters) if now.configuration else 1,
     )
+
+
+def _routes(store: Store) -> tuple[routes_pb2.Route, ...]:
+    try:
+        with store.read() as reader:
+            found = list(scan_routes(reader))
+            return tuple(describe_routes(reader, found)) if found else ()
+    except HoldfastError:
+        return ()  # The store is closing.
 
 
 def missing(store: Store, kind: str, names: Collection[str]) -> Collection[str]:

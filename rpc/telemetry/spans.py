@@ -19,6 +19,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from holdfast.cluster import events as engine
 from holdfast.cluster.delivery import events as delivery
+from holdfast.cluster.routing.events import RouteStepped
 from holdfast.rpc.node import events as rpc
 from holdfast.trace_context import TraceContext
 
@@ -99,6 +100,17 @@ def handlers(tracer: Tracer, ratio: float = 1.0) -> dict[type, Handler]:
             }
             span(f"holdfast.{operation}", now, now, attributes, context=context_of(each.context))
 
+    def on_routed(event: RouteStepped) -> None:
+        now = time.time_ns()
+        for each in event.traced:
+            attributes = _of_record("route", f"_route/{event.route}", *each.origin) | {
+                "messaging.holdfast.route": event.route,
+                "messaging.holdfast.route.target": event.target,
+            }
+            if each.error:
+                attributes["messaging.holdfast.route.error"] = each.error
+            span("holdfast.route", now, now, attributes, context=context_of(each.context))
+
     def on_entry(event: engine.ProposalTimings) -> None:
         if not kept():
             return
@@ -141,6 +153,7 @@ def handlers(tracer: Tracer, ratio: float = 1.0) -> dict[type, Handler]:
         rpc.PublishHandled: on_publish,
         rpc.TransactHandled: on_transact,
         rpc.DeadLettersTaken: on_taken,
+        RouteStepped: on_routed,
         engine.ProposalTimings: on_entry,
         engine.TurnCompleted: on_turn,
         delivery.RecordsDelivered: on_delivered,

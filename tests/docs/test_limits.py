@@ -18,6 +18,8 @@ ROWS = {
     "size of a record that a topic may allow": "max_record_bytes",
     "groups with a [backlog limit](operations.md#backlog-limits) in a topic": "max_backlog_limits",
     "consumer groups": "max_groups",
+    "routes": "max_routes",
+    "source topics of all routes, counted for each route": "max_route_sources",
     "members of a group": "max_members_per_group",
     "members of all groups": "max_members",
     "partitions read by groups, counted for each group": "max_flows",

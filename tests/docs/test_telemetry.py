@@ -100,6 +100,14 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         },
         {"HoldfastGroupWithoutMembers", "HoldfastGroupStandsStill", "HoldfastGroupLate"},
     ),
+    "a route waits, fails and misses records": (
+        {
+            'holdfast_route_waiting{route="r"}': "1x480",
+            'holdfast_route_errors_total{route="r"}': "0+1x480",
+            'holdfast_route_missed_total{route="r"}': "0x470 5x10",
+        },
+        {"HoldfastRouteWaits", "HoldfastRouteErrors", "HoldfastRouteMissed"},
+    ),
     "consumers hold up producers": (
         {'holdfast_topic_backlog_used{group="g",topic="t"}': "1.02x480"},
         {"HoldfastBacklogFull"},

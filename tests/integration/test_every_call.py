@@ -29,6 +29,7 @@ from holdfast.v1 import (
     cluster_pb2,
     groups_pb2,
     quotas_pb2,
+    routes_pb2,
     timers_pb2,
     topics_pb2,
 )
@@ -78,6 +79,9 @@ OTHER.CopyFrom(DEFINITION)
 OTHER.dead_letter_topic = "spare"
 SETTLED = Token("g", "s", 1, 1, 1, 0, 0, 1, 1).encode()
 QUOTA = quotas_pb2.Quota(identity="x", requests_per_second=1)
+ROUTE = routes_pb2.RouteDefinition(
+    topics=["in"], patterns=["orders.*"], target="routed", dead_letter_topic="failed"
+)
 GRANT = access_pb2.Grant(identity="x", action=access_pb2.ACTION_CONSUME, pattern="x")
 MADE = tokens.parse(tokens.make())
 assert MADE is not None
@@ -147,6 +151,16 @@ CALLS: dict[str, Call] = {
     "Schedules/GetSchedule": Call(timers_pb2.GetScheduleRequest(name="s"), ("publish out",)),
     "Schedules/ListSchedules": Call(timers_pb2.ListSchedulesRequest(), free="everybody"),
     "Schedules/DeleteSchedule": Call(timers_pb2.DeleteScheduleRequest(name="s"), ("manage out",)),
+    # A route must not deliver where its author may not (nats-server#8274).
+    "Routes/SetRoute": Call(
+        routes_pb2.SetRouteRequest(name="r", definition=ROUTE),
+        ("consume topic:in", "consume topic:orders.*", "manage topic:routed", "manage topic:failed"),
+    ),
+    "Routes/GetRoute": Call(routes_pb2.GetRouteRequest(name="r"), ("consume topic:routed",)),
+    "Routes/ListRoutes": Call(routes_pb2.ListRoutesRequest(), free="known"),
+    "Routes/ExplainRoutes": Call(routes_pb2.ExplainRoutesRequest(topic="in"), ("consume topic:in",)),
+    "Routes/TestRoute": Call(routes_pb2.TestRouteRequest(topic="in"), ("consume topic:in",)),
+    "Routes/DeleteRoute": Call(routes_pb2.DeleteRouteRequest(name="r"), ("manage topic:routed",)),
     "Health/Check": Call(health_pb2.HealthCheckRequest(), free="everybody"),
     "Health/List": Call(health_pb2.HealthListRequest(), free="everybody"),
     "Health/Watch": Call(health_pb2.HealthCheckRequest(), free="everybody"),
@@ -221,7 +235,7 @@ def to_grants(words: Iterable[str], identity: str = "billing") -> list[access_pb
 
 
 async def prepare(admin: Client) -> None:
-    for name in ("in", "out", "dead", "spare", "orders.eu"):
+    for name in ("in", "out", "dead", "spare", "routed", "failed", "orders.eu"):
         await admin.create_topic(name)
     schedule = timers_pb2.SetScheduleRequest(schedule=SCHEDULE).SerializeToString()
     await admin.channel.unary_unary("/holdfast.v1.Schedules/SetSchedule")(schedule, timeout=10)

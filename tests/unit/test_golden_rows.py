@@ -34,6 +34,7 @@ from holdfast.storage import (
     members,
     quotas,
     retries,
+    routes,
     snapshot,
     ticks,
     topics,
@@ -53,6 +54,7 @@ SINCE = {
     Table.DELAYED: 4,
     Table.DELAYED_NAMES: 4,
     Table.TICKS: 4,
+    Table.ROUTES: 4,
 }
 
 GOLDEN = Path(__file__).parent.parent / "golden"
@@ -110,6 +112,8 @@ def history(level: int) -> MemoryStore:
         definitions.write(writer, definitions.Kind.ROUTE, "big", b"definition")
         delayed.add(writer, 1, "cart-17", START_US + 9, b"record")
         ticks.add(writer, 1, START_US + 60, "nightly")
+        routes.write_progress(writer, "big", b"progress")
+        routes.write_offsets(writer, "big", 1, [3, 1])
     journal.append(writer, 5, 3, journal.EntryKind.NO_OP, b"")
     journal.trim_to(writer, 3, 3, 100)
     store.commit()

@@ -146,12 +146,12 @@ def publish(
 
 def parse_header(text: str) -> tuple[str, bytes]:
     """Return the name and the value of a ``--header``."""
-    from holdfast.headers import REDRIVE
+    from holdfast.headers import REDRIVE, ROUTE
 
     name, equals, value = text.partition("=")
     if not name or not equals:
         raise typer.BadParameter(f"{text!r} is not NAME=VALUE.", param_hint="'--header'")
-    if name.startswith(REDRIVE):
+    if name.startswith(REDRIVE) or name == ROUTE:
         raise typer.BadParameter(f"{name!r}: Holdfast writes these itself.", param_hint="'--header'")
     return name, value.encode("utf-8", "surrogateescape")
 

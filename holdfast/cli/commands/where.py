@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -42,7 +44,7 @@ def where(
     timeout: Timeout = 10.0,
     as_json: Json = False,
 ) -> None:
-    """Show what became of an event in each group: waiting, with whom, failed, done, dead or redriven."""
+    """Show what became of an event in each group and route: waiting, failed, done, dead or copied."""
     from holdfast.cli.output import note, print_json
     from holdfast.cli.reading import to_place
     from holdfast.cli.session import with_client
@@ -57,13 +59,13 @@ def where(
             one = await bus.find_record(
                 topic, partition or 0, offset or 0, idempotency_key=idempotency_key, timeout=timeout
             )
-            return [one] if as_json else await _with_copies(bus, one, timeout)
+            return [one] if as_json else await _with_copies(bus, [one], timeout)
         found = await bus.find_records(
             topic, key=key, trace_id=trace, start=begin, limit=_MOST, timeout=timeout
         )
         if len(found) == _MOST:
             note(f"the search ended after {_MOST} events; Client.find_records(limit=…) finds more")
-        return found
+        return found if as_json else await _with_copies(bus, found, timeout)
 
     found = with_client(endpoints, look)
     if not found:
@@ -76,14 +78,21 @@ def where(
 
 
 async def _with_copies(
-    bus: holdfast.Client, first: holdfast.FoundRecord, timeout: float
+    bus: holdfast.Client, events: list[holdfast.FoundRecord], timeout: float
 ) -> list[holdfast.FoundRecord]:
-    """List an event, its redriven copies, and the copies of these."""
-    found = [first]
+    """List events, their redriven and routed copies, and the copies of these."""
+    from holdfast.errors import PermissionDeniedError, UnauthenticatedError
+
+    found = list(events)
+    seen = {(each.topic, each.partition, each.offset) for each in found}
     for event in found:  # grows meanwhile
-        for each in event.groups:
-            if each.redriven_as is not None and len(found) < _MOST:
-                found.append(await bus.find_record(*each.redriven_as, timeout=timeout))
+        copies = [each.copy for each in event.routes if each.stage == "copied"]
+        for place in (*(each.redriven_as for each in event.groups), *copies):
+            if place is not None and place not in seen and len(found) < len(events) + _MOST:
+                seen.add(place)
+                # The route's line names the copy even if the caller may not read the copy's topic.
+                with suppress(PermissionDeniedError, UnauthenticatedError):
+                    found.append(await bus.find_record(*place, timeout=timeout))
     return found
 
 
@@ -91,13 +100,28 @@ def _show(found: holdfast.FoundRecord) -> None:
     from holdfast.cli.output import print_table, say
 
     appended = "removed by retention" if found.appended_at is None else _time(found.appended_at)
-    say(f"{found.topic} {found.partition}:{found.offset}  {appended}")
+    origin = (
+        f"  copied by route {found.routed_by} from {_place(found.routed_from)}" if found.routed_from else ""
+    )
+    say(f"{found.topic} {found.partition}:{found.offset}  {appended}{origin}")
     if found.groups:
         print_table(
             ["GROUP", "EVENT IS", ""], [[each.group, _stage(each), _details(each)] for each in found.groups]
         )
     else:
         say("no group reads it")
+    if found.routes:
+        rows = [[each.route, each.stage, _route_details(each)] for each in found.routes]
+        print_table(["ROUTE", "RESULT", ""], rows)
+
+
+def _route_details(each: holdfast.RecordInRoute) -> str:
+    what = "copy" if each.stage == "copied" else "dead letter"
+    return "; ".join(filter(None, (each.detail, each.copy and f"its {what} is {_place(each.copy)}")))
+
+
+def _place(place: tuple[str, int, int]) -> str:
+    return "{} {}:{}".format(*place)
 
 
 def _stage(each: holdfast.RecordInGroup) -> str:
@@ -156,6 +180,9 @@ def _as_dict(found: holdfast.FoundRecord) -> dict[str, Any]:
             }
             for each in found.groups
         ],
+        "routes": [asdict(each) for each in found.routes],
+        "routed_by": found.routed_by,
+        "routed_from": found.routed_from,
     }
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
@@ -25,6 +25,7 @@ from holdfast.client.model.group_diagnosis import GroupDiagnosis
 from holdfast.client.model.groups import FoundRecord, GroupDefinition, GroupInfo, RecordPlace, RetryingRecord
 from holdfast.client.model.inputs import HeadersInput
 from holdfast.client.model.positions import Place, TimeBasis
+from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict
 from holdfast.client.model.timers import Delayed, Missed, ScheduleInfo
 from holdfast.client.model.types import Batch, ClusterInfo, PartitionDigest, TopicInfo
 from holdfast.conditions import Condition
@@ -301,6 +302,14 @@ class BlockingCalls:
         """
         self._inner.run(self._client.delete_group(name, timeout=timeout))
 
+    def delete_route(self, name: str, *, timeout: float | None = None) -> None:
+        """Delete a route with its position. Its copies stay in the target.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+        """
+        self._inner.run(self._client.delete_route(name, timeout=timeout))
+
     def delete_schedule(self, name: str, *, timeout: float | None = None) -> None:
         """Delete a schedule. No tick of it fires after this call has returned.
 
@@ -377,6 +386,29 @@ class BlockingCalls:
         return self._inner.run(
             self._client.discard_dead_letters(
                 topic, chosen, limit=limit, dry_run=dry_run, on_progress=on_progress
+            )
+        )
+
+    def explain_routes(
+        self,
+        topic: str,
+        value: Value,
+        key: bytes | str | None = None,
+        *,
+        headers: HeadersInput = None,
+        timestamp: datetime | int | None = None,
+        timeout: float | None = None,
+    ) -> list[RouteVerdict]:
+        """Say what each route would do with a record, and with its copies. Nothing is published.
+
+        The arguments are those of ``publish``.
+
+        Raises:
+            UnknownTopicError: there is no such topic.
+        """
+        return self._inner.run(
+            self._client.explain_routes(
+                topic, value, key, headers=headers, timestamp=timestamp, timeout=timeout
             )
         )
 
@@ -688,6 +720,18 @@ class BlockingCalls:
         """
         self._inner.run(self._client.rewind_clock(timeout=timeout))
 
+    def route(self, name: str, *, timeout: float | None = None) -> RouteInfo:
+        """Return a route's definition, state, lag and counts.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+        """
+        return self._inner.run(self._client.route(name, timeout=timeout))
+
+    def routes(self, *, timeout: float | None = None) -> list[RouteInfo]:
+        """List the routes by name: those for whose target or sources the caller has any grant."""
+        return self._inner.run(self._client.routes(timeout=timeout))
+
     def schedule(self, name: str, *, timeout: float | None = None) -> ScheduleInfo:
         """Describe a schedule.
 
@@ -758,6 +802,48 @@ class BlockingCalls:
             )
         )
 
+    def set_route(
+        self,
+        name: str,
+        topics: str | Sequence[str],
+        *,
+        to: str,
+        where: str | Condition | None = None,
+        new_key: str | None = None,
+        start: Place = "latest",
+        dead_letter: str | None = None,
+        timeout: float | None = None,
+    ) -> RouteInfo:
+        """Create or change a route: the brokers copy each matching record to a topic, exactly once.
+
+        The same definition again changes nothing. A change keeps the route's position and ignores ``start``.
+
+        Args:
+            topics: the sources, as names or as patterns with ``*`` and ``?``.
+            to: the target, which must exist.
+            where: a condition, such as ``"json.cents >= 10000"``; None: every record matches.
+            new_key: an expression for the key of the copy, such as ``"json.customer"``; None: the key stays.
+            start: "latest", "earliest", an event time, or offsets if there is a single source.
+            dead_letter: the topic for records that give an error; None: they are only counted.
+
+        Raises:
+            InvalidArgumentError: an expression is malformed, or records would go in a circle.
+            UnknownTopicError: a named source, the target or the dead-letter topic does not exist.
+            FailedPreconditionError: the cluster's feature level is below 4.
+        """
+        return self._inner.run(
+            self._client.set_route(
+                name,
+                topics,
+                to=to,
+                where=where,
+                new_key=new_key,
+                start=start,
+                dead_letter=dead_letter,
+                timeout=timeout,
+            )
+        )
+
     def set_schedule(
         self,
         name: str,
@@ -813,6 +899,25 @@ class BlockingCalls:
     def statuses(self, *, timeout: float = 2.0) -> dict[str, ClusterInfo | HoldfastError]:
         """Every known broker's own view, by address; the error of those that gave none."""
         return self._inner.run(self._client.statuses(timeout=timeout))
+
+    def test_route(
+        self,
+        topic: str,
+        *,
+        where: str | Condition | None = None,
+        new_key: str | None = None,
+        last: int = 10000,
+        timeout: float | None = None,
+    ) -> RouteTrial:
+        """Try a condition and a new key on the ``last`` records of a topic. Nothing is published.
+
+        Raises:
+            InvalidArgumentError: an expression is malformed.
+            UnknownTopicError: there is no such topic.
+        """
+        return self._inner.run(
+            self._client.test_route(topic, where=where, new_key=new_key, last=last, timeout=timeout)
+        )
 
     def tokens(self, identity: str = "", *, timeout: float | None = None) -> list[TokenInfo]:
         """All tokens, or those of one identity, without their secrets."""
@@ -890,3 +995,12 @@ class BlockingCalls:
             FailedPreconditionError: a member runs an older release, or is away.
         """
         self._inner.run(self._client.upgrade_cluster(without=without, timeout=timeout))
+
+    def wait_for_route(self, name: str, *, timeout: float | None = None) -> RouteInfo:
+        """Return when a route has passed every record that was acknowledged before this call.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+            DeadlineExceededError: the route is still behind after ``timeout`` seconds.
+        """
+        return self._inner.run(self._client.wait_for_route(name, timeout=timeout))

@@ -14,6 +14,7 @@ from typing import Any, Literal, TypeAlias, cast
 
 from holdfast.client.model.inputs import U32, to_whole
 from holdfast.client.model.retry import Retry
+from holdfast.client.model.routes import RecordInRoute, from_record_in_route
 from holdfast.client.model.tenants import TenantRate, add_tenants, tenant_rate_of
 from holdfast.client.model.times import moment, to_us
 from holdfast.conditions import Condition
@@ -211,6 +212,8 @@ class FoundRecord:
 
     Attributes:
         appended_at: None: retention has removed it.
+        routes: what each route that reads its topic did with it.
+        routed_by, routed_from: of a copy, the route that made it and the place of its original.
     """
 
     topic: str
@@ -218,6 +221,9 @@ class FoundRecord:
     offset: int
     appended_at: datetime | None
     groups: tuple[RecordInGroup, ...] = ()
+    routes: tuple[RecordInRoute, ...] = ()
+    routed_by: str | None = None
+    routed_from: tuple[str, int, int] | None = None
 
 
 #: A record by topic, partition and offset.
@@ -391,6 +397,9 @@ def from_found(found: groups_pb2.FindRecordResponse) -> FoundRecord:
             )
             for each in found.groups
         ),
+        tuple(map(from_record_in_route, found.routes)),
+        found.routed_by or None,
+        _from_place(found.routed_from),
     )
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
 from holdfast.errors import InvalidArgumentError
-from holdfast.headers import REDRIVE
+from holdfast.headers import REDRIVE, ROUTE
 from holdfast.records import Headers
 
 HeaderValue: TypeAlias = bytes | str
@@ -102,7 +102,8 @@ def to_headers(headers: HeadersInput, extra: Headers | None = None) -> Headers |
     """Headers as pairs; those of ``extra`` are added unless the caller gave the name.
 
     The marks of a redriven record are left out. They are about that record, and a handler that passes its
-    headers on makes another: marked, it would be passed over by all groups but the one of the redrive.
+    headers on makes another: marked, it would be passed over by all groups but the one of the redrive. The
+    header of a route is left out too, because the new record is no copy.
 
     Raises:
         InvalidArgumentError: not names and values.
@@ -118,7 +119,7 @@ def to_headers(headers: HeadersInput, extra: Headers | None = None) -> Headers |
             )
         name, value = pair
         _utf8(name, "headers")
-        if name.startswith(REDRIVE):
+        if name.startswith(REDRIVE) or name == ROUTE:
             continue
         found.append(
             (name, _utf8(value, "headers") if isinstance(value, str) else to_bytes(value, "headers"))

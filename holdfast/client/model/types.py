@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar, cast
 from holdfast.client.model import trace_headers as tracing
 from holdfast.client.model.times import from_us, moment
 from holdfast.errors import FailedPreconditionError
-from holdfast.headers import REDRIVE_COUNT
+from holdfast.headers import REDRIVE_COUNT, route_origin
 from holdfast.records import DecodedBatch, Headers
 
 if TYPE_CHECKING:
@@ -118,6 +118,12 @@ class Record(NamedTuple):
     def redriven(self) -> bool:
         """Tell whether this is a copy that a redrive published; the original may be in the topic too."""
         return self.header(REDRIVE_COUNT) is not None
+
+    @property
+    def routed_from(self) -> tuple[str, int, int] | None:
+        """Return the topic, partition and offset of the original if a route made this record, else None."""
+        found = route_origin(self.headers)
+        return None if found is None else found[1:]
 
     def header(self, name: str) -> bytes | None:
         """The first header of this name."""

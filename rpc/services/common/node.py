@@ -13,6 +13,7 @@ from holdfast.cluster.raft.changes import Change
 from holdfast.cluster.results import EngineStatus
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.errors import NoLeaderError
+from holdfast.records import BatchLimits
 from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
 from holdfast.rpc.access.policy import Policy
 from holdfast.rpc.access.refusals import Refusals
@@ -87,6 +88,12 @@ class Node:
         self.events = events
         self.logged_events = logged = logged_events or events
         self.limits = limits = settings.limits
+        #: The limits of the copies that routes make.
+        self.copy_limits = BatchLimits(
+            max_record_bytes=limits.max_record_bytes, max_key_bytes=limits.max_key_bytes
+        )
+        #: The reason for each route that waits. It is replaced as a whole, so any thread may read it.
+        self.waiting_routes: dict[str, str] = {}
         self.state_limits = StateLimits()
         self.delivery = bounds = delivery or _delivery_settings(settings)
         #: The seconds that a call may take when its caller sets no deadline.

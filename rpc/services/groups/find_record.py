@@ -11,8 +11,11 @@ from holdfast.cluster.delivery.dead_letters.whereabouts import (
     find,
     read_record,
 )
+from holdfast.cluster.routing.trail import RouteTrail
 from holdfast.cluster.state.names import check_name, is_hidden
+from holdfast.cluster.state.route_view import scan_routes
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError, UnavailableError
+from holdfast.headers import route_origin
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_topic
 from holdfast.rpc.node.status import invalid
@@ -76,6 +79,15 @@ class FindRecordService(Service):
             await asyncio.sleep(0)
         for dead_topic, those in maybe_dead.items():
             await trail.follow(dead_topic, those)
+        with self._store.read() as reader:
+            routes = [route for route in scan_routes(reader) if route.reads(place.topic.name)]
+        for route in routes:
+            with self._store.read() as reader:
+                of_route = RouteTrail(reader, route, place, record, self._node.copy_limits)
+            answer.routes.append(await trail.follow_route(of_route))
+        if record is not None and (origin := route_origin(record.record.headers)) is not None:
+            original = answer.routed_from
+            answer.routed_by, original.topic, original.partition, original.offset = origin
         return answer
 
     def _place(self, reader: Reader, request: groups_pb2.FindRecordRequest) -> Place:

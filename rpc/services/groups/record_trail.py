@@ -14,6 +14,7 @@ from holdfast.cluster.delivery.dead_letters.whereabouts import (
     letter_searches,
 )
 from holdfast.cluster.ports import Clock
+from holdfast.cluster.routing.trail import RouteTrail
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.storage.port import Store
 from holdfast.storage.topics import TopicRow
@@ -64,6 +65,20 @@ class RecordTrail:
                 await self._mark_dead(each, dead, latest[each.group])
             elif not is_whole:
                 each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
+
+    async def follow_route(self, route: RouteTrail) -> groups_pb2.RecordInRoute:
+        """Search for the copy or the dead letter that a route made of the record."""
+        await asyncio.sleep(0)
+        for topic, search in route.searches:
+            while not (search.done or search.hits) and await self._step(search):
+                pass
+            if search.hits:
+                route.found(topic, search.hits[0])
+                break
+            if not search.done:
+                route.answer.detail = "the search for its copy timed out"
+                break
+        return route.answer
 
     async def _mark_dead(self, each: groups_pb2.RecordInGroup, dead: TopicRow, found: Found) -> None:
         each.stage = groups_pb2.RECORD_STAGE_DEAD

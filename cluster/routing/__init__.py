@@ -1,0 +1,1 @@
+"""Plans the steps of routes, without I/O: see DESIGN.md."""

@@ -1,0 +1,221 @@
+"""Moves one route through its sources, in the order of the log."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Hashable, Iterable, Sequence
+from dataclasses import dataclass
+from heapq import heappop, heappush
+from itertools import compress
+
+from holdfast.cluster.commands import encode_op
+from holdfast.cluster.routing.draft import Draft
+from holdfast.cluster.routing.events import TracedCopy
+from holdfast.cluster.routing.rule import Rule
+from holdfast.cluster.routing.source import Key, SourceBatch, Sources
+from holdfast.cluster.state.backlog_limits import from_stored
+from holdfast.cluster.state.route_view import offsets_of
+from holdfast.conditions import EvaluationError
+from holdfast.storage.partitions import IndexRow
+from holdfast.storage.port import Reader
+from holdfast.storage.topics import TopicRow
+from holdfast.v1 import log_pb2
+
+#: Work is counted in records that are judged by a cached result. One turn takes a few milliseconds.
+TURN_WORK = 20_000
+#: The work of a record whose condition is evaluated, of one that is copied, of a batch, and of a KiB.
+_EVALUATED, _COPIED, _BATCH, _KIB = 40, 40, 100, 5
+_MAX_STEP_RECORDS = 8_192
+_MAX_CACHED_RESULTS = 1_024
+
+
+@dataclass(frozen=True, slots=True)
+class Binding:
+    """Holds a route's generation and its topics. A cursor is replaced when one of them changes."""
+
+    generation: int
+    sources: tuple[TopicRow, ...]
+    target: TopicRow
+    dead: TopicRow | None
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """Holds a step that is ready to be proposed.
+
+    Attributes:
+        parts: each topic that it appends to, with the bytes and the number of the records.
+    """
+
+    cursor: Cursor
+    op: log_pb2.RouteStepOp
+    framed: bytes
+    parts: Sequence[tuple[TopicRow, int, int]]
+    traced: tuple[TracedCopy, ...]
+
+
+class Cursor:
+    """Tracks where one route is, and what it has read since its last step.
+
+    Attributes:
+        waiting_reason: why the route's last step or read failed; empty: it runs.
+        not_before: the monotonic time before which the route reads nothing.
+        unstored_since: the monotonic time at which the draft got its first move; infinity: it has none.
+    """
+
+    def __init__(self, rule: Rule, binding: Binding, max_step_bytes: int) -> None:
+        self.rule = rule
+        self.binding = binding
+        self.waiting_reason = ""
+        self.not_before = -math.inf
+        self.unstored_since = math.inf
+        self._max_step_bytes = max_step_bytes
+        self._topics = {topic.id: topic for topic in binding.sources}
+        #: By the values of the headers that the condition names: whether the record needs a closer look.
+        self._results: dict[Hashable, bool] = {}
+        self.rewind()
+
+    def rewind(self) -> None:
+        """Drop everything that is not stored. The next turn begins at the stored positions."""
+        self._stored: dict[int, list[int]] = {}
+        #: The next batch of each partition that has one, by the index of the entry that appended it.
+        self._heads: list[tuple[int, Key]] = []
+        self._queued: set[Key] = set()
+        self._touched = {(topic.id, at) for topic in self.binding.sources for at in range(topic.partitions)}
+        self._new_draft()
+
+    def touch(self, key: Key) -> None:
+        """Note that a partition of a source may have new records."""
+        if key not in self._queued:
+            self._touched.add(key)
+
+    def has_work(self, horizon: int) -> bool:
+        """Tell whether the route may have unread records that were appended up to a log index."""
+        return bool(self._touched or (self._heads and self._heads[0][0] <= horizon))
+
+    def turn(self, reader: Reader, sources: Sources, horizon: int, now: float, now_us: int) -> int:
+        """Judge the oldest unread records up to a log index, and return the work that this took.
+
+        Raises:
+            DamagedRowError: the next batch is damaged. The draft is still valid.
+        """
+        work = _BATCH * len(self._touched)
+        try:
+            for key in sorted(self._touched):
+                self._enqueue(reader, sources, key)
+            while self._heads and self._heads[0][0] <= horizon and not self.draft.is_full:
+                appended_at, key = self._heads[0]
+                row = self._head(reader, sources, key)
+                # After retention the partition's next batch is a later one, which waits for its turn.
+                if row is not None and row.appended_at == appended_at:
+                    batch = sources.batch(reader, self._topics[key[0]].name, row)
+                    work += self._judge(batch, key, now_us)
+                heappop(self._heads)
+                self._queued.remove(key)
+                self._touched.add(key)
+                self._enqueue(reader, sources, key)
+                if work >= TURN_WORK:
+                    break
+        finally:
+            if self.draft.reached:
+                self.unstored_since = min(self.unstored_since, now)
+        if not (self._heads or self.draft.records):
+            self.waiting_reason = ""
+        return work
+
+    def step(self) -> Step:
+        """Turn the draft into a step. Call ``stored`` or ``rewind`` before the next turn."""
+        draft = self.draft
+        op = log_pb2.Op()
+        step = op.route_step
+        step.name, step.generation = self.rule.name, self.binding.generation
+        step.counts.CopyFrom(draft.counts)
+        for (topic_id, partition), offset in draft.reached.items():
+            begin = self._stored[topic_id][partition]
+            step.moves.add(topic_id=topic_id, partition=partition, from_offset=begin, to_offset=offset)
+        batches, parts = draft.fill(step)
+        return Step(self, step, encode_op(op, batches), parts, tuple(draft.traced))
+
+    def stored(self) -> None:
+        """Note that the draft's step is in the log."""
+        for (topic_id, partition), offset in self.draft.reached.items():
+            self._stored[topic_id][partition] = offset
+        if self.draft.records:
+            self.waiting_reason = ""
+        self._new_draft()
+
+    def _new_draft(self) -> None:
+        target = self.binding.target
+        # A step must not overshoot a small backlog limit by far. A waiting route probes with one record.
+        limits = [limit.max_records // 4 for limit in from_stored(target.backlog) if limit.max_records]
+        max_records = 1 if self.waiting_reason else min([_MAX_STEP_RECORDS, *limits])
+        self.draft = Draft(self.rule, target, self.binding.dead, max_records, self._max_step_bytes)
+        self.unstored_since = math.inf
+
+    def _enqueue(self, reader: Reader, sources: Sources, key: Key) -> None:
+        row = self._head(reader, sources, key)
+        self._touched.remove(key)
+        if row is not None:
+            heappush(self._heads, (row.appended_at, key))
+            self._queued.add(key)
+
+    def _head(self, reader: Reader, sources: Sources, key: Key) -> IndexRow | None:
+        """Return the partition's next batch, and count the records that retention has removed before it."""
+        if key[0] not in self._stored:
+            self._stored[key[0]] = offsets_of(reader, self.rule.name, self._topics[key[0]])
+        offset = self._offset(key)
+        found = sources.head(reader, key, offset)
+        if isinstance(found, int) and found > offset:
+            self.draft.counts.missed += found - offset
+            self.draft.move(key, found)
+            # The count must be stored although the target takes no copies.
+            self.draft.is_full |= bool(self.waiting_reason)
+            found = sources.head(reader, key, found)
+        return None if isinstance(found, int) else found
+
+    def _offset(self, key: Key) -> int:
+        return self.draft.reached.get(key, self._stored[key[0]][key[1]])
+
+    def _judge(self, batch: SourceBatch, key: Key, now_us: int) -> int:
+        """Judge records of a batch until the turn or the draft is full, and return the work."""
+        condition, draft, row = self.rule.condition, self.draft, batch.row
+        first = self._offset(key) - row.base_offset
+        end = min(row.count, first + TURN_WORK)
+        work = _BATCH + (end - first) * (1 + _KIB * row.length // row.count // 1024)
+        for index in self._candidates(batch, first, end):
+            if work >= 2 * TURN_WORK and index > first:
+                end = index
+                break
+            work += _EVALUATED
+            error = None
+            try:
+                if condition is not None and not condition.test(batch.subject(index)):
+                    continue
+            except EvaluationError as failure:
+                error = failure
+            if not draft.add(batch, index, error, now_us):
+                end = index
+                break
+            work += _COPIED
+        if end > first:
+            draft.move(key, row.base_offset + end)
+        return work
+
+    def _candidates(self, batch: SourceBatch, first: int, end: int) -> Iterable[int]:
+        """Return the indexes of the records that may match or fail; for header conditions from a cache."""
+        condition = self.rule.condition
+        if condition is None or condition.variables != {"headers"} or condition.header_names is None:
+            return range(first, end)
+        column, results = batch.header_values(condition.header_names)[first:end], self._results
+        if len(results) > _MAX_CACHED_RESULTS:
+            results.clear()
+        try:
+            return list(compress(range(first, end), map(results.__getitem__, column)))
+        except KeyError:
+            for index, values in enumerate(column, first):
+                if values not in results:
+                    try:
+                        results[values] = condition.test(batch.subject(index))
+                    except EvaluationError:
+                        results[values] = True
+            return compress(range(first, end), map(results.__getitem__, column))

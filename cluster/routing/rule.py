@@ -1,0 +1,89 @@
+"""Decides what one route does with one record. The router, `route explain` and `route test` share this."""
+
+from __future__ import annotations
+
+from holdfast import headers as names
+from holdfast.cluster.delivery.dead_letters.record_format import Plain
+from holdfast.conditions import Condition, EvaluationError, KeyExpression, Subject
+from holdfast.records import DEFAULT_LIMITS, BatchLimits
+from holdfast.storage.topics import TopicRow
+from holdfast.v1 import routes_pb2
+
+
+class Rule:
+    """Holds the compiled expressions of a route.
+
+    Args:
+        target: its limit of a record's size applies; None: only ``limits`` apply.
+        limits: the broker's limits of keys and records.
+
+    Attributes:
+        condition: None: every record matches.
+        group: stands for the route where dead letters and redriven records name a group.
+
+    Raises:
+        InvalidArgumentError: an expression is malformed.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        definition: routes_pb2.RouteDefinition,
+        target: TopicRow | None = None,
+        limits: BatchLimits = DEFAULT_LIMITS,
+    ) -> None:
+        self.name = name
+        self.group = f"_route/{name}"
+        self.condition = Condition(definition.where) if definition.where else None
+        self._new_key = KeyExpression(definition.new_key) if definition.new_key else None
+        self._max_key_bytes = limits.max_key_bytes
+        self._max_record_bytes = (target and target.max_record_bytes) or limits.max_record_bytes
+
+    def judge(self, topic: str, record: Plain) -> Plain | None:
+        """Return the copy of a single record without the route's header, or None if it is not copied.
+
+        Raises:
+            EvaluationError: an expression fails, or the copy is too large.
+        """
+        subject = Subject(topic, record.key, record.value, record.headers, record.timestamp_us)
+        if self.passes_over(record) or not (self.condition is None or self.condition.test(subject)):
+            return None
+        return self.copy(record, subject)
+
+    def passes_over(self, record: Plain) -> bool:
+        """Tell whether a record was redriven for a group or another route. This route has passed it."""
+        found = dict(record.headers)
+        # A dead letter keeps the headers of an earlier redrive, but it is a new record in its own topic.
+        if names.REDRIVE_GROUP not in found or names.DEAD_GROUP in found:
+            return False
+        return found[names.REDRIVE_GROUP] != self.group.encode()
+
+    def copy(self, record: Plain, subject: Subject) -> Plain:
+        """Return the copy of a matching record without the route's header.
+
+        That header counts toward no limit, so a target with the source's limits takes every record.
+
+        Raises:
+            EvaluationError: the expression for the key fails, or the copy is too large.
+        """
+        key = record.key if self._new_key is None else self._new_key.key(subject)
+        if len(key) > self._max_key_bytes:
+            raise EvaluationError(f"the key has {len(key)} bytes, and the limit is {self._max_key_bytes}")
+        # With the headers of a redrive, the target's handlers would skip the copy.
+        kept = [
+            pair
+            for pair in record.headers
+            if pair[0] != names.ROUTE and not pair[0].startswith(names.REDRIVE)
+        ]
+        copy = Plain(key, record.value, record.timestamp_us, tuple(kept))
+        # As for any publish, Holdfast's own headers do not count.
+        size = copy.size - sum([len(name) + len(value) for name, value in kept if name.startswith(names.OWN)])
+        if size > self._max_record_bytes:
+            raise EvaluationError(
+                f"the record has {size} bytes, and the target takes {self._max_record_bytes}"
+            )
+        return copy
+
+    def header(self, topic: str, partition: int, offset: int) -> tuple[str, bytes]:
+        """Return the header that names the original of a copy."""
+        return names.ROUTE, f"{self.name}/{topic}/{partition}/{offset}".encode()

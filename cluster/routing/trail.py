@@ -1,0 +1,107 @@
+"""Works out what a route did with one record. A route stores only its position, so this searches."""
+
+from __future__ import annotations
+
+from holdfast.cluster.delivery.dead_letters import record_format
+from holdfast.cluster.delivery.dead_letters.record_format import Plain
+from holdfast.cluster.delivery.dead_letters.search import Hit, Search
+from holdfast.cluster.delivery.dead_letters.whereabouts import Place, StoredRecord
+from holdfast.cluster.routing.rule import Rule
+from holdfast.cluster.state.route_view import StoredRoute, offsets_of
+from holdfast.conditions import EvaluationError
+from holdfast.records import BatchLimits
+from holdfast.storage import topics
+from holdfast.storage.port import Reader
+from holdfast.storage.retries import cut
+from holdfast.storage.topics import TopicRow
+from holdfast.v1 import groups_pb2
+
+
+class RouteTrail:
+    """Holds the answer for one route, and the searches that may improve it.
+
+    Args:
+        record: None: retention has removed it.
+
+    Attributes:
+        answer: what is known if no search finds anything.
+        searches: each with its topic. The caller runs them in order, and passes the first hit to ``found``.
+    """
+
+    def __init__(
+        self,
+        reader: Reader,
+        route: StoredRoute,
+        place: Place,
+        record: StoredRecord | None,
+        limits: BatchLimits,
+    ) -> None:
+        self.answer = groups_pb2.RecordInRoute(route=route.name, stage=groups_pb2.ROUTE_STAGE_PENDING)
+        self.searches: list[tuple[TopicRow, Search]] = []
+        if place.offset >= offsets_of(reader, route.name, place.topic)[place.partition]:
+            return
+        target, *dead = filter(None, (topics.find(reader, name) for name in route.outputs))
+        self._rule, self._place, self._record = (
+            Rule(route.name, route.definition, target, limits),
+            place,
+            record,
+        )
+        self._header = self._rule.header(place.topic.name, place.partition, place.offset)
+        self.answer.stage = groups_pb2.ROUTE_STAGE_NOT_FOUND
+        if record is None:
+            self.answer.detail = "retention has removed the record"
+            self._search(target, None)
+        elif record.append_time_us <= route.row.defined_at_us:
+            # An earlier version may have judged the record, or the route may have started behind it.
+            self._predict(record, target, dead)
+            if self.answer.stage == groups_pb2.ROUTE_STAGE_NOT_FOUND:
+                self.answer.detail = "the record may lie before the route's start or its last change"
+            else:
+                self.answer.detail += "; " * bool(self.answer.detail) + "by the route's present definition"
+            for topic in (target, *dead) if route.row.version > 1 else ():
+                self._search(topic, None)
+        else:
+            self._predict(record, target, dead)
+
+    def found(self, topic: TopicRow, hit: Hit) -> None:
+        """Put the copy or the dead letter that a search has found into the answer."""
+        answer = self.answer
+        answer.copy.topic, answer.copy.partition, answer.copy.offset = topic.name, hit.partition, hit.offset
+        if self._header in hit.record.headers:
+            answer.stage, answer.detail = groups_pb2.ROUTE_STAGE_COPIED, ""
+        else:
+            errors = record_format.read(hit.record).death.errors
+            answer.stage, answer.detail = groups_pb2.ROUTE_STAGE_FAILED, errors[-1][1] if errors else ""
+
+    def _predict(self, stored: StoredRecord, target: TopicRow, dead: list[TopicRow]) -> None:
+        try:
+            copy = self._rule.judge(self._place.topic.name, stored.record)
+        except EvaluationError as error:
+            self.answer.stage, self.answer.detail = groups_pb2.ROUTE_STAGE_FAILED, cut(str(error))
+            for topic in dead:
+                self._search(topic, stored.record)
+            return
+        if copy is None:
+            self.answer.stage = groups_pb2.ROUTE_STAGE_NO_MATCH
+        else:
+            self.answer.detail = f"it matches; retention of {target.name} may have removed the copy"
+            self._search(target, copy)
+
+    def _search(self, topic: TopicRow, expected: Plain | None) -> None:
+        """Add searches in the partition that an expected record goes to, or else in all partitions."""
+        place, record = self._place, self._record
+        numbers = range(topic.partitions)
+        if expected is not None:
+            numbers = numbers[record_format.partition_of(expected, place.partition, topic.partitions) :][:1]
+        since_us = place.topic.created_at_us if record is None else record.append_time_us
+        time_us = None if record is None else record.record.timestamp_us
+        for number in numbers:
+            search = Search(topic.id, number, self._is_ours, since_us=since_us, timestamp_us=time_us)
+            self.searches.append((topic, search))
+
+    def _is_ours(self, candidate: Plain) -> bool:
+        if self._header in candidate.headers:
+            return True
+        death, place = record_format.read(candidate).death, self._place
+        wanted = self._rule.group, place.topic.name, place.partition, place.offset
+        return (death.group, death.topic, death.partition, death.offset) == wanted

@@ -1,0 +1,245 @@
+"""Applies SetRouteOp, DeleteRouteOp and RouteStepOp.
+
+A step appends copies and moves the route behind their originals. It names the position that it began at, and
+is refused if the route is elsewhere. So each record is copied once, whichever leader proposes a step and
+however often. The state machine stores a route's expressions as text and never evaluates them.
+"""
+
+from __future__ import annotations
+
+from holdfast.cluster.group_definition import check_sources
+from holdfast.cluster.state.append import check_append, store_append
+from holdfast.cluster.state.catalog import check_partition, partition_state
+from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.names import AUDIT_TOPIC, check_name
+from holdfast.cluster.state.route_circles import check_route_closes_no_circle
+from holdfast.cluster.state.route_view import (
+    StoredRoute,
+    find_route,
+    offsets_of,
+    progress_of,
+    scan_routes,
+    unknown_route,
+)
+from holdfast.errors import (
+    FailedPreconditionError,
+    InvalidArgumentError,
+    LimitExceededError,
+    MalformedBatchError,
+    StaleGroupError,
+    UnavailableError,
+    UnknownTopicError,
+)
+from holdfast.storage import definitions, routes, topics
+from holdfast.storage.definitions import Kind
+from holdfast.storage.port import Reader, Writer
+from holdfast.storage.topics import TopicRow
+from holdfast.v1 import log_pb2, routes_pb2
+
+
+def set_route(context: EntryContext, op: log_pb2.SetRouteOp) -> log_pb2.OpResult:
+    """Create a route, or change it and keep its positions. The same definition again changes nothing.
+
+    Raises:
+        HoldfastError: refused, nothing was written.
+    """
+    w, name = context.w, check_name(op.name, what="route", field="name")
+    wanted, old = check_definition(op.definition), find_route(w, name)
+    if old is not None and old.definition == wanted:
+        return log_pb2.OpResult()
+    _check_replaced(old, op.checked_target)
+    row = log_pb2.RouteRow(
+        definition=wanted,
+        version=1 if old is None else old.row.version + 1,
+        defined_by=op.defined_by,
+        defined_at_us=context.time_us,
+    )
+    route = StoredRoute(name, row)
+    _check_topics_exist(w, route, old)
+    check_route_closes_no_circle(w, route)
+    sources = route.sources(topics.scan(w))
+    added = [topic for topic in sources if old is None or not old.reads(topic.name)]
+    _check_capacity(context, old is None, len(added))
+    # A change ignores the start, so the sources that it adds begin at their ends.
+    start = op if old is None else log_pb2.SetRouteOp()
+    chosen = {(each.topic_id, each.partition): each.offset for each in start.starts}
+    for topic in added:
+        routes.write_offsets(w, name, topic.id, _first_offsets(w, topic, chosen, earliest=start.earliest))
+    for topic_id in sorted(set(routes.topic_ids(w, name)) - {topic.id for topic in sources}):
+        routes.delete_offsets(w, name, topic_id)
+    progress = progress_of(w, name)
+    progress.generation = context.index
+    routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
+    definitions.write(w, Kind.ROUTE, name, row.SerializeToString(deterministic=True))
+    context.topics_changed = True  # The leader's router loads the routes again when topics change.
+    return log_pb2.OpResult()
+
+
+def delete_route(context: EntryContext, op: log_pb2.DeleteRouteOp) -> log_pb2.OpResult:
+    """Delete a route with its positions and counts.
+
+    Raises:
+        HoldfastError: refused, nothing was written.
+    """
+    w, name = context.w, check_name(op.name, what="route", field="name")
+    old = find_route(w, name)
+    if old is None:
+        raise unknown_route(name)
+    _check_replaced(old, op.checked_target)
+    definitions.delete(w, Kind.ROUTE, name)
+    routes.delete(w, name)
+    context.topics_changed = True
+    return log_pb2.OpResult()
+
+
+def route_step(
+    context: EntryContext, op: log_pb2.RouteStepOp, blob_start: int, blob_length: int
+) -> log_pb2.OpResult:
+    """Append a route's copies and dead letters, and move the route behind their originals.
+
+    Raises:
+        HoldfastError: refused, nothing was written.
+    """
+    w, name = context.w, check_name(op.name, what="route", field="name")
+    progress = progress_of(w, name)
+    check_generation(op, progress.generation)
+    moved: dict[int, list[int]] = {}
+    for move in op.moves:
+        topic = context.catalog.topic(w, move.topic_id)
+        check_partition(topic, move.partition)
+        if topic.id not in moved:
+            moved[topic.id] = offsets_of(w, name, topic)
+        check_position(move, moved[topic.id][move.partition])
+        if not move.from_offset < move.to_offset <= partition_state(w, topic, move.partition).next_offset:
+            raise _invalid("moves", "a step of a route must move forward, and not beyond the partition's end")
+        moved[topic.id][move.partition] = move.to_offset
+    checked, start = [], blob_start
+    for append in op.appends:
+        length = sum(batch.length for batch in append.batches)
+        checked.append(check_append(context, append, start, length))
+        start += length
+    if start != blob_start + blob_length:
+        raise MalformedBatchError(f"batches of {start - blob_start} bytes in a blob of {blob_length}")
+    acks = log_pb2.OpResult().append.acks
+    for append, allowed in zip(op.appends, checked, strict=True):
+        store_append(context, append, allowed, acks)
+    for topic_id, offsets in moved.items():
+        routes.write_offsets(w, name, topic_id, offsets)
+    if op.counts.ByteSize():
+        progress.counts.routed += op.counts.routed
+        progress.counts.errors += op.counts.errors
+        progress.counts.missed += op.counts.missed
+        progress.counts.last_error = op.counts.last_error or progress.counts.last_error
+        routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
+    return log_pb2.OpResult()
+
+
+def check_generation(op: log_pb2.RouteStepOp, generation: int) -> None:
+    """Check that a step was planned under the route's present definition.
+
+    Raises:
+        StaleGroupError: the route was changed or deleted since.
+    """
+    if not generation or op.generation != generation:
+        raise StaleGroupError(f"route {op.name!r} was changed or deleted after this step was planned")
+
+
+def check_position(move: log_pb2.RouteMove, offset: int) -> None:
+    """Check that a step begins where the route is.
+
+    Raises:
+        StaleGroupError: another step has passed these records.
+    """
+    if move.from_offset != offset:
+        raise StaleGroupError(f"a step begins at offset {move.from_offset}, and its route is at {offset}")
+
+
+def release_topic(w: Writer, topic: TopicRow) -> None:
+    """Delete the routes' positions in a topic that is about to be deleted.
+
+    Raises:
+        FailedPreconditionError: a route appends to the topic; nothing was written.
+    """
+    found = list(scan_routes(w))
+    for route in found:
+        if topic.name in route.outputs:
+            raise FailedPreconditionError(
+                f"route {route.name!r} appends to topic {topic.name!r}; change the route, or delete it: "
+                f"holdfast route delete {route.name}",
+                metadata={"topic": topic.name, "route": route.name},
+            )
+    for route in found:
+        routes.delete_offsets(w, route.name, topic.id)
+
+
+def check_definition(given: routes_pb2.RouteDefinition) -> routes_pb2.RouteDefinition:
+    """Return a definition as it is stored: with sorted sources, and without fields of later levels.
+
+    Raises:
+        InvalidArgumentError: ``metadata["field"]`` names the field at fault.
+    """
+    names, patterns = check_sources(given.topics, given.patterns)
+    if not names and not patterns:
+        raise _invalid("topics", "a route needs at least one topic or pattern to read")
+    check_name(given.target, what="topic", field="to")
+    if given.dead_letter_topic:
+        check_name(given.dead_letter_topic, what="topic", field="dead_letter")
+    for field, output in (("to", given.target), ("dead_letter", given.dead_letter_topic)):
+        if output == AUDIT_TOPIC:
+            raise _invalid(field, f"a route cannot append to {AUDIT_TOPIC}, which has only audit records")
+    if given.dead_letter_topic == given.target:
+        raise _invalid(
+            "dead_letter", "dead_letter is the route's target; failed records need their own topic"
+        )
+    return routes_pb2.RouteDefinition(
+        topics=names,
+        patterns=patterns,
+        target=given.target,
+        where=given.where,
+        new_key=given.new_key,
+        dead_letter_topic=given.dead_letter_topic,
+    )
+
+
+def _check_replaced(old: StoredRoute | None, checked_target: str) -> None:
+    if old is not None and old.definition.target != checked_target:
+        raise UnavailableError(f"another call has just changed route {old.name!r}; retry this call")
+
+
+def _check_topics_exist(r: Reader, route: StoredRoute, old: StoredRoute | None) -> None:
+    # A source that was deleted under the route must not block a change of its condition.
+    needed = [("topics", name) for name in route.definition.topics if old is None or not old.reads(name)]
+    for field, name in (*needed, *zip(("to", "dead_letter"), route.outputs, strict=False)):
+        if topics.find(r, name) is None:
+            raise UnknownTopicError(
+                f"no topic {name!r} for route {route.name!r}; create it first: holdfast topic create {name}",
+                metadata={"field": field, "topic": name},
+            )
+
+
+def _check_capacity(context: EntryContext, is_new: bool, added: int) -> None:
+    limits, present = context.limits, definitions.count(context.w, Kind.ROUTE)
+    for used, wanted, limit, what in (
+        (present, int(is_new), limits.max_routes, "routes"),
+        (routes.count(context.w) - present, added, limits.max_route_sources, "source topics of all routes"),
+    ):
+        if wanted and used + wanted > limit:
+            raise LimitExceededError(
+                f"{used + wanted} {what} would exist, and the limit is {limit}; delete a route",
+                metadata={"limit": str(limit)},
+            )
+
+
+def _first_offsets(
+    r: Reader, topic: TopicRow, chosen: dict[tuple[int, int], int], *, earliest: bool
+) -> list[int]:
+    offsets = []
+    for number in range(topic.partitions):
+        state = partition_state(r, topic, number)
+        offset = chosen.get((topic.id, number), state.start_offset if earliest else state.next_offset)
+        offsets.append(min(max(offset, 0), state.next_offset))
+    return offsets
+
+
+def _invalid(field: str, message: str) -> InvalidArgumentError:
+    return InvalidArgumentError(message, metadata={"field": field})

@@ -1,0 +1,283 @@
+"""Implements ``holdfast route``: the brokers copy the records that match a condition into another topic."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from holdfast.cli.arguments import ValuesCommand
+from holdfast.cli.commands.publish import parse_header
+from holdfast.cli.confirming import check_given, confirm
+from holdfast.cli.options import DEFAULT_ENDPOINTS, FLAG, Endpoints, Json, Timeout
+from holdfast.cli.output import note, print_json, print_table, readable, say, text_or_base64
+from holdfast.cli.times import parse_position
+
+if TYPE_CHECKING:
+    import holdfast
+
+app = typer.Typer(no_args_is_help=True, help="Copy the records that match a condition into another topic.")
+
+Name = Annotated[str, typer.Argument(metavar="ROUTE")]
+Topic = Annotated[str, typer.Argument(metavar="TOPIC")]
+Where = Annotated[
+    str | None, typer.Option("--where", metavar="EXPR", help="A condition, such as 'json.cents >= 10000'.")
+]
+NewKey = Annotated[
+    str | None, typer.Option("--new-key", metavar="EXPR", help="The key of the copy, such as json.customer.")
+]
+_TIMEOUT = 10.0
+
+
+@app.command("set")
+def set_route(
+    name: Name,
+    to: Annotated[str, typer.Option("--to", metavar="TOPIC", help="The target, which must exist.")],
+    topics: Annotated[
+        list[str] | None, typer.Option("--topic", "-t", metavar="TOPIC", help="A source; may be repeated.")
+    ] = None,
+    patterns: Annotated[
+        list[str] | None,
+        typer.Option("--pattern", metavar="PATTERN", help="Sources with * and ?, later topics included."),
+    ] = None,
+    where: Where = None,
+    new_key: NewKey = None,
+    start: Annotated[
+        str,
+        typer.Option(
+            "--start", metavar="POSITION", help="Of a new route: earliest, latest, a time or an offset."
+        ),
+    ] = "latest",
+    dead_letter: Annotated[
+        str | None,
+        typer.Option("--dead-letter", metavar="TOPIC", help="Takes the records that give an error."),
+    ] = None,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = _TIMEOUT,
+    as_json: Json = False,
+) -> None:
+    """Create a route, or replace its whole definition: holdfast route set big --topic orders --to big."""
+    from holdfast.cli.reading import to_place
+    from holdfast.cli.session import with_client
+
+    sources = [*(topics or ()), *(patterns or ())]
+    if not sources:
+        raise typer.BadParameter("name the sources with --topic or --pattern.")
+    _check_expressions(where, new_key)
+    begin = to_place(parse_position(start, "--start"))
+    route = with_client(
+        endpoints,
+        lambda bus: bus.set_route(
+            name,
+            sources,
+            to=to,
+            where=where,
+            new_key=new_key,
+            start=begin,
+            dead_letter=dead_letter,
+            timeout=timeout,
+        ),
+    )
+    _show(route, as_json)
+
+
+@app.command("describe")
+def describe(
+    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
+) -> None:
+    """Show a route's definition, whether it runs or waits, its lag and its counts."""
+    from holdfast.cli.session import with_client
+
+    _show(with_client(endpoints, lambda bus: bus.route(name, timeout=timeout)), as_json)
+
+
+@app.command("wait")
+def wait(
+    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 60.0, as_json: Json = False
+) -> None:
+    """Wait until a route has passed every record that is published by now."""
+    from holdfast.cli.session import with_client
+
+    route = with_client(endpoints, lambda bus: bus.wait_for_route(name, timeout=timeout))
+    if as_json:
+        print_json(_as_dict(route))
+    else:
+        say(f"route {name} has caught up: {_counts(route)}")
+
+
+@app.command("list")
+def list_routes(
+    endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
+) -> None:
+    """List the routes."""
+    from holdfast.cli.session import with_client
+
+    routes = with_client(endpoints, lambda bus: bus.routes(timeout=timeout))
+    if as_json:
+        print_json({"routes": list(map(_as_dict, routes))})
+    elif routes:
+        print_table(
+            ["ROUTE", "FROM", "TO", "STATE", "LAG", "ROUTED", "ERRORS", "MISSED", "SET BY", "WHERE"],
+            [
+                [
+                    *(each.name, _sources(each), each.to, each.state),
+                    *(each.lag, each.routed, each.errors, each.missed),
+                    *(each.defined_by, each.where or ""),
+                ]
+                for each in routes
+            ],
+        )
+    else:
+        note("no routes; set one: holdfast route set ROUTE --topic TOPIC --to TOPIC --where EXPR")
+
+
+@app.command("delete")
+def delete(
+    name: Name,
+    yes: Annotated[bool, typer.Option("--yes", "-y", metavar=FLAG, help="Do not ask.")] = False,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = _TIMEOUT,
+    as_json: Json = False,
+) -> None:
+    """Delete a route with its position. Its copies stay."""
+    from holdfast.cli.session import with_client
+
+    what = f"route {name} with its position"
+    confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted")
+    with_client(endpoints, lambda bus: bus.delete_route(name, timeout=timeout))
+    if as_json:
+        print_json({"deleted": name})
+    else:
+        say(f"deleted {name}")
+
+
+@app.command("explain", cls=ValuesCommand)
+def explain(
+    topic: Topic,
+    value: Annotated[str, typer.Argument(metavar="VALUE")],
+    key: Annotated[str | None, typer.Option("--key", "-k", metavar="KEY", help="Of the sample.")] = None,
+    headers: Annotated[
+        list[str] | None,
+        typer.Option("--header", "-H", metavar="NAME=VALUE", help="Of the sample; may be repeated."),
+    ] = None,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = _TIMEOUT,
+    as_json: Json = False,
+) -> None:
+    """Show where the routes would copy a sample record, and why. Nothing is published."""
+    from holdfast.cli.session import with_client
+
+    pairs = [parse_header(text) for text in headers or ()]
+    content, key_bytes = (text.encode("utf-8", "surrogateescape") for text in (value, key or ""))
+    verdicts = with_client(
+        endpoints, lambda bus: bus.explain_routes(topic, content, key_bytes, headers=pairs, timeout=timeout)
+    )
+    if as_json:
+        print_json({"routes": list(map(_verdict_dict, verdicts))})
+    elif verdicts:
+        print_table(
+            ["ROUTE", "FROM", "RESULT", "TO", "KEY", "WHY"],
+            [
+                [
+                    *(
+                        each.route,
+                        each.topic,
+                        "match" if each.matches else "error" if each.error else "no match",
+                    ),
+                    *(each.to or "", readable(each.key or b""), _why(each)),
+                ]
+                for each in verdicts
+            ],
+        )
+    else:
+        note(f"no route reads {topic}")
+
+
+@app.command("test")
+def try_route(
+    topic: Topic,
+    where: Where = None,
+    new_key: NewKey = None,
+    last: Annotated[
+        int,
+        typer.Option("--last", min=1, max=1_000_000, metavar="N", help="Try so many of the latest records."),
+    ] = 10_000,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = 60.0,
+    as_json: Json = False,
+) -> None:
+    """Try a condition on the latest records of a topic, before a route uses it. Nothing is published."""
+    from holdfast.cli.session import with_client
+
+    if where is None and new_key is None:
+        raise typer.BadParameter("nothing to try: give --where or --new-key.")
+    _check_expressions(where, new_key)
+    trial = with_client(
+        endpoints, lambda bus: bus.test_route(topic, where=where, new_key=new_key, last=last, timeout=timeout)
+    )
+    if as_json:
+        print_json(asdict(trial))
+        return
+    total = trial.matches + trial.others + trial.errors
+    say(
+        f"{total:,} records: {trial.matches:,} match, {trial.others:,} do not, {trial.errors:,} give an error"
+    )
+    for example in trial.examples:
+        say(f"  {example}")
+
+
+def _check_expressions(where: str | None, new_key: str | None) -> None:
+    check_given(where, "--where", "all records")
+    check_given(new_key, "--new-key", "the same key")
+
+
+def _show(route: holdfast.RouteInfo, as_json: bool) -> None:
+    if as_json:
+        print_json(_as_dict(route))
+        return
+    facts = {
+        "route": f"{route.name}, version {route.version}, set by {route.defined_by} at {_defined_at(route)}",
+        "from": _sources(route),
+        "to": route.to,
+        "where": route.where,
+        "new key": route.new_key,
+        "dead letter": route.dead_letter,
+        "state": f"{route.state}: {route.reason}" if route.reason else route.state,
+        "records": f"{_counts(route)}, lag {route.lag:,}",
+        "last error": route.last_error,
+    }
+    for label, text in facts.items():
+        if text:
+            say(f"{label:<13}{text}")
+
+
+def _counts(route: holdfast.RouteInfo) -> str:
+    return f"{route.routed:,} routed, {route.errors:,} errors, {route.missed:,} missed"
+
+
+def _why(verdict: holdfast.RouteVerdict) -> str:
+    if verdict.error or verdict.where is None:
+        return verdict.error or "the route has no condition"
+    return f"{verdict.where} is {'true' if verdict.matches else 'false'}"
+
+
+def _sources(route: holdfast.RouteInfo) -> str:
+    return ", ".join((*route.topics, *route.patterns))
+
+
+def _defined_at(route: holdfast.RouteInfo) -> str:
+    from holdfast.cli.times import format_time
+    from holdfast.client.model.times import to_us
+
+    return format_time(to_us(route.defined_at))
+
+
+def _as_dict(route: holdfast.RouteInfo) -> dict[str, Any]:
+    return asdict(route) | {"defined_at": _defined_at(route)}
+
+
+def _verdict_dict(verdict: holdfast.RouteVerdict) -> dict[str, Any]:
+    found = asdict(verdict)
+    key = found.pop("key")
+    return found | ({"key": None} if key is None else text_or_base64("key", key))

@@ -1,0 +1,225 @@
+"""Manages routes, which copy the records that match a condition into another topic."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from datetime import datetime
+
+from holdfast.client.calls.base import Calls
+from holdfast.client.model.encoding import Value, to_value
+from holdfast.client.model.inputs import HeadersInput, check_count, to_headers, to_key
+from holdfast.client.model.positions import Place, to_position
+from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict, from_route, from_verdict
+from holdfast.client.model.times import to_us
+from holdfast.client.transport.connection import Tries
+from holdfast.client.transport.endpoint import Method
+from holdfast.conditions import Condition, KeyExpression
+from holdfast.errors import DeadlineExceededError, InvalidArgumentError, UnknownRouteError
+from holdfast.v1 import routes_pb2 as pb
+
+_SET: Method[pb.SetRouteRequest, pb.SetRouteResponse] = Method("Routes", "SetRoute", pb.SetRouteResponse)
+_GET: Method[pb.GetRouteRequest, pb.GetRouteResponse] = Method("Routes", "GetRoute", pb.GetRouteResponse)
+_LIST: Method[pb.ListRoutesRequest, pb.ListRoutesResponse] = Method(
+    "Routes", "ListRoutes", pb.ListRoutesResponse
+)
+_DELETE: Method[pb.DeleteRouteRequest, pb.DeleteRouteResponse] = Method(
+    "Routes", "DeleteRoute", pb.DeleteRouteResponse
+)
+_EXPLAIN: Method[pb.ExplainRoutesRequest, pb.ExplainRoutesResponse] = Method(
+    "Routes", "ExplainRoutes", pb.ExplainRoutesResponse
+)
+_TEST: Method[pb.TestRouteRequest, pb.TestRouteResponse] = Method("Routes", "TestRoute", pb.TestRouteResponse)
+
+_MAX_TRIED = 1_000_000
+_FIRST_POLL_S, _LONGEST_POLL_S = 0.005, 0.25
+
+
+class RouteCalls(Calls):
+    """Adds the calls for routes to ``Client``."""
+
+    async def set_route(
+        self,
+        name: str,
+        topics: str | Sequence[str],
+        *,
+        to: str,
+        where: str | Condition | None = None,
+        new_key: str | None = None,
+        start: Place = "latest",
+        dead_letter: str | None = None,
+        timeout: float | None = None,
+    ) -> RouteInfo:
+        """Create or change a route: the brokers copy each matching record to a topic, exactly once.
+
+        The same definition again changes nothing. A change keeps the route's position and ignores ``start``.
+
+        Args:
+            topics: the sources, as names or as patterns with ``*`` and ``?``.
+            to: the target, which must exist.
+            where: a condition, such as ``"json.cents >= 10000"``; None: every record matches.
+            new_key: an expression for the key of the copy, such as ``"json.customer"``; None: the key stays.
+            start: "latest", "earliest", an event time, or offsets if there is a single source.
+            dead_letter: the topic for records that give an error; None: they are only counted.
+
+        Raises:
+            InvalidArgumentError: an expression is malformed, or records would go in a circle.
+            UnknownTopicError: a named source, the target or the dead-letter topic does not exist.
+            FailedPreconditionError: the cluster's feature level is below 4.
+        """
+        request = set_route_request(name, topics, to, where, new_key, start, dead_letter)
+        return from_route((await self._connected.call(_SET, request, timeout)).route)
+
+    async def route(self, name: str, *, timeout: float | None = None) -> RouteInfo:
+        """Return a route's definition, state, lag and counts.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+        """
+        request = pb.GetRouteRequest(name=_text(name, "name"))
+        return from_route((await self._connected.call(_GET, request, timeout)).route)
+
+    async def routes(self, *, timeout: float | None = None) -> list[RouteInfo]:
+        """List the routes by name: those for whose target or sources the caller has any grant."""
+        found: list[RouteInfo] = []
+        request = pb.ListRoutesRequest()
+        while True:
+            page = await self._connected.call(_LIST, request, timeout)
+            found += map(from_route, page.routes)
+            if not page.next:
+                return found
+            request.after = page.next
+
+    async def delete_route(self, name: str, *, timeout: float | None = None) -> None:
+        """Delete a route with its position. Its copies stay in the target.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+        """
+        tries = Tries()
+        try:
+            await self._connected.call(
+                _DELETE, pb.DeleteRouteRequest(name=_text(name, "name")), timeout, tries
+            )
+        except UnknownRouteError:
+            if not tries.uncertain:  # Otherwise an earlier attempt of this call has deleted it.
+                raise
+
+    async def wait_for_route(self, name: str, *, timeout: float | None = None) -> RouteInfo:
+        """Return when a route has passed every record that was acknowledged before this call.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+            DeadlineExceededError: the route is still behind after ``timeout`` seconds.
+        """
+        now = asyncio.get_running_loop().time
+        deadline = now() + (self.options.timeout if timeout is None else timeout)
+        request = pb.GetRouteRequest(name=_text(name, "name"))
+        route = (await self._connected.call(_GET, request, timeout)).route
+        ends = {(each.topic, each.partition): each.end_offset for each in route.positions}
+        pause = _FIRST_POLL_S
+        # The present end bounds the wait, because a source may have been deleted and created again.
+        while left := sum(
+            max(0, min(each.end_offset, ends.get((each.topic, each.partition), 0)) - each.offset)
+            for each in route.positions
+        ):
+            if now() + 2 * pause >= deadline:
+                why = f"it waits: {route.waiting_reason}" if route.waiting_reason else "give it more time"
+                raise DeadlineExceededError(
+                    f"route {name!r} has {left} earlier records left; {why}", metadata={"route": name}
+                )
+            await asyncio.sleep(pause)
+            pause = min(2 * pause, _LONGEST_POLL_S)
+            route = (await self._connected.call(_GET, request, max(deadline - now(), _LONGEST_POLL_S))).route
+        return from_route(route)
+
+    async def explain_routes(
+        self,
+        topic: str,
+        value: Value,
+        key: bytes | str | None = None,
+        *,
+        headers: HeadersInput = None,
+        timestamp: datetime | int | None = None,
+        timeout: float | None = None,
+    ) -> list[RouteVerdict]:
+        """Say what each route would do with a record, and with its copies. Nothing is published.
+
+        The arguments are those of ``publish``.
+
+        Raises:
+            UnknownTopicError: there is no such topic.
+        """
+        request = pb.ExplainRoutesRequest(topic=_text(topic, "topic"))
+        request.record.value = to_value(value)
+        request.record.key = b"" if key is None else to_key(key)
+        request.record.timestamp_us = 0 if timestamp is None else to_us(timestamp)
+        for header, content in to_headers(headers) or ():
+            request.record.headers.add(name=header, value=content)
+        return list(map(from_verdict, (await self._connected.call(_EXPLAIN, request, timeout)).verdicts))
+
+    async def test_route(
+        self,
+        topic: str,
+        *,
+        where: str | Condition | None = None,
+        new_key: str | None = None,
+        last: int = 10_000,
+        timeout: float | None = None,
+    ) -> RouteTrial:
+        """Try a condition and a new key on the ``last`` records of a topic. Nothing is published.
+
+        Raises:
+            InvalidArgumentError: an expression is malformed.
+            UnknownTopicError: there is no such topic.
+        """
+        check_count(last, "last", _MAX_TRIED)
+        request = pb.TestRouteRequest(
+            topic=_text(topic, "topic"), where=_condition(where), new_key=_key_expression(new_key), last=last
+        )
+        seconds = self.options.timeout if timeout is None else timeout
+        answer = await self._connected.call(_TEST, request, seconds, try_seconds=seconds)
+        return RouteTrial(answer.matches, answer.others, answer.errors, tuple(answer.examples))
+
+
+def set_route_request(
+    name: str,
+    topics: str | Sequence[str],
+    to: str,
+    where: str | Condition | None,
+    new_key: str | None,
+    start: Place,
+    dead_letter: str | None,
+) -> pb.SetRouteRequest:
+    """Check the arguments of ``set_route``, and build its request."""
+    sources = [topics] if isinstance(topics, str) or not isinstance(topics, Sequence) else topics
+    definition = pb.RouteDefinition(
+        target=_text(to, "to"),
+        where=_condition(where),
+        new_key=_key_expression(new_key),
+        dead_letter_topic="" if dead_letter is None else _text(dead_letter, "dead_letter"),
+    )
+    for source in sources:
+        is_pattern = not {"*", "?"}.isdisjoint(_text(source, "topics"))
+        (definition.patterns if is_pattern else definition.topics).append(source)
+    return pb.SetRouteRequest(
+        name=_text(name, "name"), definition=definition, start=to_position(start, "start")
+    )
+
+
+def _condition(where: str | Condition | None) -> str:
+    if isinstance(where, Condition):
+        return where.text
+    return "" if where is None or where == "" else Condition(where).text
+
+
+def _key_expression(new_key: str | None) -> str:
+    return "" if new_key is None or new_key == "" else KeyExpression(new_key).text
+
+
+def _text(value: object, field: str) -> str:
+    if not isinstance(value, str):
+        raise InvalidArgumentError(
+            f"{field} must be text, not {type(value).__name__}", metadata={"field": field}
+        )
+    return to_key(value, field).decode()

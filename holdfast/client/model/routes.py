@@ -1,0 +1,139 @@
+"""Describes routes as callers see them, and builds these descriptions from messages."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Literal, TypeAlias
+
+from holdfast.client.model.times import moment
+from holdfast.v1 import groups_pb2, routes_pb2
+
+RouteStage: TypeAlias = Literal["pending", "copied", "no match", "failed", "not found"]
+
+_STAGES: dict[int, RouteStage] = {
+    groups_pb2.ROUTE_STAGE_PENDING: "pending",
+    groups_pb2.ROUTE_STAGE_COPIED: "copied",
+    groups_pb2.ROUTE_STAGE_NO_MATCH: "no match",
+    groups_pb2.ROUTE_STAGE_FAILED: "failed",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class RouteInfo:
+    """Holds a route's definition, and how far the route has come.
+
+    Attributes:
+        version: 1 for a new route, and one more with each change.
+        defined_by: the identity that set this version.
+        reason: why the route waits; empty while it runs.
+        lag: records of the sources that the route has not passed yet.
+        routed: copies that the route has appended.
+        errors: records that gave an error or were too large for the target.
+        missed: records that retention removed before the route read them.
+        last_error: the latest error, with the place of its record.
+    """
+
+    name: str
+    topics: tuple[str, ...]
+    patterns: tuple[str, ...]
+    to: str
+    where: str | None
+    new_key: str | None
+    dead_letter: str | None
+    version: int
+    defined_by: str
+    defined_at: datetime
+    state: Literal["running", "waiting"]
+    reason: str
+    lag: int
+    routed: int
+    errors: int
+    missed: int
+    last_error: str
+
+
+@dataclass(frozen=True, slots=True)
+class RouteVerdict:
+    """Says what one route would do with a sample record.
+
+    Attributes:
+        topic: where the route reads the record: the sample's topic, or the target of another route.
+        error: why the record cannot be copied; empty: there is none.
+        to: the topic of the copy or, with an error, of the dead letter; None: nothing is appended.
+        key: the key of the copy.
+    """
+
+    route: str
+    topic: str
+    where: str | None
+    matches: bool
+    error: str
+    to: str | None
+    key: bytes | None
+
+
+@dataclass(frozen=True, slots=True)
+class RouteTrial:
+    """Counts what a route would do with the latest records of a topic.
+
+    Attributes:
+        others: records for which the condition is false.
+        examples: up to five different errors, each with the place of a record that gave it.
+    """
+
+    matches: int
+    others: int
+    errors: int
+    examples: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class RecordInRoute:
+    """Says what one route did with a record.
+
+    Attributes:
+        copy: topic, partition and offset of the copy or, if the record failed, of its dead letter.
+        detail: the error, or why no copy was found.
+    """
+
+    route: str
+    stage: RouteStage
+    copy: tuple[str, int, int] | None = None
+    detail: str = ""
+
+
+def from_route(message: routes_pb2.Route) -> RouteInfo:
+    """Build the description of a route from its message."""
+    definition, counts = message.definition, message.counts
+    return RouteInfo(
+        name=message.name,
+        topics=tuple(definition.topics),
+        patterns=tuple(definition.patterns),
+        to=definition.target,
+        where=definition.where or None,
+        new_key=definition.new_key or None,
+        dead_letter=definition.dead_letter_topic or None,
+        version=message.version,
+        defined_by=message.defined_by,
+        defined_at=moment(message.defined_at_us),
+        state="waiting" if message.waiting_reason else "running",
+        reason=message.waiting_reason,
+        lag=message.lag,
+        routed=counts.routed,
+        errors=counts.errors,
+        missed=counts.missed,
+        last_error=counts.last_error,
+    )
+
+
+def from_verdict(each: routes_pb2.RouteVerdict) -> RouteVerdict:
+    """Build a verdict from its message."""
+    where, to, key = each.where or None, each.target or None, each.key or None
+    return RouteVerdict(each.route, each.topic, where, each.matches, each.error, to, key)
+
+
+def from_record_in_route(each: groups_pb2.RecordInRoute) -> RecordInRoute:
+    """Build what a route did with a record from its message."""
+    copy = (each.copy.topic, each.copy.partition, each.copy.offset) if each.copy.topic else None
+    return RecordInRoute(each.route, _STAGES.get(each.stage, "not found"), copy, each.detail)

@@ -1,0 +1,33 @@
+"""Says which permissions it takes to define a route or to see one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from holdfast.cluster.state.route_view import StoredRoute
+from holdfast.rpc.access.policy import Need, Policy
+from holdfast.v1 import routes_pb2
+
+
+def to_define(definition: routes_pb2.RouteDefinition) -> Iterator[Need]:
+    """Yield what setting a route takes. The route then reads and writes without any check of its own."""
+    yield from _to_read(definition)
+    for name in filter(None, (definition.target, definition.dead_letter_topic)):
+        yield Need("manage", "topic", name)
+
+
+def may_see(policy: Policy, route: StoredRoute) -> bool:
+    """Tell whether the caller has any grant for a route's target or for one of its sources."""
+    definition = route.definition
+    names = (definition.target, *definition.topics, *definition.patterns)
+    return any(policy.may(Need(None, "topic", name)) for name in names)
+
+
+def may_read_sources(policy: Policy, definition: routes_pb2.RouteDefinition) -> bool:
+    """Tell whether the caller may read all the records that a route reads."""
+    return all(map(policy.may, _to_read(definition)))
+
+
+def _to_read(definition: routes_pb2.RouteDefinition) -> list[Need]:
+    # A grant that fits a pattern as if it were a name fits all names that the pattern fits.
+    return [Need("consume", "topic", name) for name in (*definition.topics, *definition.patterns)]

@@ -1,0 +1,135 @@
+"""Runs the routes on the leader: hands the router what has changed, and proposes its steps."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections import defaultdict
+
+from holdfast.cluster.routing.cursor import Step
+from holdfast.cluster.routing.events import RouteStepped
+from holdfast.cluster.routing.router import MAX_STEP_BYTES, Router
+from holdfast.errors import HoldfastError
+from holdfast.pace import Pace
+from holdfast.rpc.jobs.leader_jobs import Job
+from holdfast.rpc.node.bridge import unwrap
+from holdfast.rpc.node.watches import Watch
+from holdfast.rpc.services.common.node import Node
+
+logger = logging.getLogger(__name__)
+
+_TIMEOUT_S = 5.0
+
+
+class Routing(Job):
+    """Runs one round of the router each time a source has new records or a step is due."""
+
+    name = "routing"
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._router = self._new_router()
+        self._watch: Watch | None = None
+        #: The term and the last change of topics or routes that the router knows.
+        self._loaded: tuple[int, int] | None = None
+        #: Limits the log to one line a minute for each route and kind of trouble.
+        self._lines: dict[tuple[str, str], Pace] = defaultdict(lambda: Pace(1))
+
+    def follow(self) -> None:
+        """Free the router's memory on a broker that no longer leads."""
+        if self._loaded is not None:
+            self._reset()
+
+    async def run_once(self) -> float:
+        """Run one round, and return the seconds until the next one is due."""
+        try:
+            await self._refresh()
+            await self._round()
+        except BaseException:
+            self._reset()  # The router may hold half a round. The stored positions are always right.
+            raise
+        return max(0.0, self._router.due() - self.node.clock.monotonic())
+
+    async def _refresh(self) -> None:
+        bridge = self.node.bridge
+        progress = bridge.progress
+        if self._watch is not None and self._loaded == (progress.term, progress.topics_index):
+            self._router.touch(self._watch.take(), bridge.reported_index)
+            return
+        await bridge.wait_applied(progress.topics_index, _TIMEOUT_S)
+        with self.node.store.read() as reader:
+            keys = self._router.load(reader)
+        if self._watch is not None:
+            self._watch.close()
+        self._watch = bridge.watch(keys)
+        self._watch.on_touch = self.wake
+        # The watch reports every append behind the index that is visible now.
+        self._router.touch(keys, bridge.progress.visible_index)
+        self._loaded = progress.term, progress.topics_index
+        self._lines.clear()
+
+    async def _round(self) -> None:
+        node, router = self.node, self._router
+        while True:
+            with node.store.read() as reader:
+                if not router.scan(reader, node.clock.monotonic(), node.clock.wall_us()):
+                    break
+            await asyncio.sleep(0)
+        steps = router.steps(node.clock.monotonic())
+        # The engine merges the steps of a round into one log entry.
+        await asyncio.gather(*map(self._commit, steps))
+        while router.damage:
+            await node.bridge.repair(router.damage.pop(), _TIMEOUT_S, needed=True)
+        node.waiting_routes = router.waiting()
+        for name, reason in node.waiting_routes.items():
+            self._warn(name, "waits", reason)
+
+    async def _commit(self, step: Step) -> None:
+        node = self.node
+        try:
+            not_before = await self._propose(step)
+        except HoldfastError as error:
+            self._router.refused(step, error, node.clock.monotonic())
+            return
+        self._router.stored(step, not_before)
+        name, counts, binding = step.op.name, step.op.counts, step.cursor.binding
+        if counts.missed:
+            self._warn(
+                name, "missed records", f"retention removed {counts.missed} before the route read them"
+            )
+        if counts.errors:
+            kept = "are not copied" if binding.dead is None else f"go to {binding.dead.name}"
+            self._warn(name, f"has errors, whose records {kept}", counts.last_error)
+        if node.events is not None:
+            node.events(RouteStepped(name, binding.target.name, step.traced))
+
+    async def _propose(self, step: Step) -> float:
+        """Store a step, and return the time until which its target asks the route to pause."""
+        node = self.node
+        if not step.parts:
+            unwrap(await node.bridge.propose(step.framed, _TIMEOUT_S))
+            return -math.inf
+        sizes = [(topic.name, size) for topic, size, _ in step.parts]
+        ticket = await node.intake.admit(sizes, _TIMEOUT_S, by_job=True)
+        try:
+            unwrap(await ticket.propose(step.framed, [count for _, _, count in step.parts], _TIMEOUT_S))
+        finally:
+            ticket.release()
+        return node.clock.monotonic() + ticket.pause_ms / 1_000 if ticket.pause_ms else -math.inf
+
+    def _warn(self, route: str, what: str, why: str) -> None:
+        if self._lines[route, what].allows(self.node.clock.monotonic()):
+            logger.warning("route %s %s: %s", route, what, why, extra={"route": route})
+
+    def _reset(self) -> None:
+        if self._watch is not None:
+            self._watch.close()
+        self._router, self._watch, self._loaded = self._new_router(), None, None
+        self.node.waiting_routes = {}
+
+    def _new_router(self) -> Router:
+        node = self.node
+        step_bytes = min(MAX_STEP_BYTES, node.limits.max_request_bytes)
+        # Where acknowledgements do not gather, as in a TestBus, neither do steps.
+        return Router(node.copy_limits, step_bytes, gathers=node.delivery.commit_delay > 0)
