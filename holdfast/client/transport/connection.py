@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -200,6 +201,8 @@ class Connection:
             ) from None
         if self._options.discover and self.effects.look_seconds:
             self._following.append(self.loop.create_task(self._follow_members()))
+        elif not self.history.id and self.effects.look_seconds:
+            self._following.append(self.loop.create_task(self._await_history()))
         if self._credentials.follows_files:
             self._following.append(self.loop.create_task(self._follow_files()))
 
@@ -568,6 +571,13 @@ class Connection:
         if not self.belongs(endpoint, status) or not endpoint.verified or changes != self.history.changes:
             raise endpoint.foreign()
         return max(deadline - _loop_time(), 0.001)
+
+    async def _await_history(self) -> None:
+        """Ask for the history's id until there is one: a cluster that is being founded names none yet."""
+        while not self.history.id:
+            await asyncio.sleep(self.effects.look_seconds)
+            with suppress(grpc.aio.AioRpcError, UnavailableError):
+                await self.verify(self.any())
 
     def check_history(self, method: Method[_Request, _Response], changes: int) -> None:
         """Check that a call may be retried, which was begun when ``history.changes`` had this value.

@@ -1,10 +1,14 @@
 """Addresses that lead to another cluster. The fake brokers check no history, like those of release 0.3."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
 import holdfast
+from holdfast.client.model.options import ClientOptions
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.effects import REAL
 from holdfast.errors import HistoryChangedError, UnavailableError
 
 from ..fake_bus import FakeCluster
@@ -67,3 +71,16 @@ async def test_a_client_follows_its_given_address_to_a_lower_term_and_ends_its_r
         assert own.values("t") == [[b"new-0", b"new-1"]]
         with pytest.raises(HistoryChangedError):
             await anext(record async for record in replay if isinstance(record, holdfast.Record))
+
+
+async def test_a_client_without_discovery_learns_an_id_that_comes_after_it_has_connected(clusters):
+    own, _ = clusters
+    own.history = b""
+    connection = Connection(own.endpoints, ClientOptions(discover=False), replace(REAL, look_seconds=0.02))
+    await connection.start()
+    try:
+        own.history = b"a" * 16
+        await asyncio.wait_for(asyncio.gather(*connection._following), 10)
+        assert connection.history.id == own.history
+    finally:
+        await connection.close()
