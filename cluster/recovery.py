@@ -80,17 +80,20 @@ def recover(w: Writer, own: Member, history: bytes) -> None:
     _begin(w, own, alone.level)
 
 
-def begin_history(w: Writer, own: Member, history: bytes, index: int) -> None:
+def begin_history(w: Writer, own: Member, history: bytes, index: int, *, min_term: int = 0) -> None:
     """Make restored data, which covers the log up to ``index``, that of a cluster of one.
 
     Data of the first feature level goes on at the second, the first one that can name a history.
+
+    Args:
+        min_term: the history begins at this term or at a higher one.
     """
     applied = configuration.read_applied(w)
     alone = _alone(own, Configuration.decode(applied.content).level if applied else FIRST, history)
     stored = StoredConfiguration(index, alone.encode())
     configuration.write_applied(w, stored)
     configuration.write_notes(w, [stored])
-    _begin(w, own, alone.level)
+    _begin(w, own, alone.level, min_term)
 
 
 def _alone(own: Member, level_before: int, history: bytes) -> Configuration:
@@ -98,12 +101,12 @@ def _alone(own: Member, level_before: int, history: bytes) -> Configuration:
     return Configuration((own,), number, level(number).release, history)
 
 
-def _begin(w: Writer, own: Member, number: int) -> None:
+def _begin(w: Writer, own: Member, number: int, min_term: int = 0) -> None:
     membership.write(w, Membership.JOINED)
     configuration.write_founders(w, [own.node_id])
     # No older release has run on this directory under its new name.
     incarnation.write(w, Incarnation(own.directory, 0, LATEST))
     mark_store(w, number)
-    term = journal.read_meta(w).term + _SKIPPED_TERMS
+    term = max(journal.read_meta(w).term + _SKIPPED_TERMS, min_term)
     journal.set_term_and_vote(w, term, None)
     incarnation.write_first_term(w, term + 1)

@@ -128,7 +128,9 @@ def restore(
         )
         identity.write_identity(w, cluster, node_id)
         own = Member(node_id, directory=secrets.token_bytes(16))
-        begin_history(w, own, secrets.token_bytes(16), index)
+        # Released clients ignore lower terms than they have seen, also those of an earlier restore, of which
+        # the backup knows nothing. The time in seconds grows faster than terms do.
+        begin_history(w, own, secrets.token_bytes(16), index, min_term=time_ns() // 1_000_000_000)
         store.commit()
     finally:
         store.close()

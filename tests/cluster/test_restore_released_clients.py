@@ -47,7 +47,12 @@ def test_released_readers_end_with_an_error_and_publishers_go_on(tmp_path):
             bus.create_topic("t")
             bus.backup(tmp_path / "backup")
         broker.kill()
-        cluster.start()  # The readers see a higher term than the backup has.
+        # The readers see an earlier restore of the same backup, and a higher term than it began with.
+        broker.env["HOLDFAST_DATA_DIR"] = str(tmp_path / "first")
+        backup.restore(tmp_path / "backup", tmp_path / "first")
+        cluster.start()
+        broker.kill()
+        cluster.start()
         with holdfast.connect_sync(broker.endpoint) as bus:
             bus.publish_many("t", [b"old-0", b"old-1", b"old-2"])
         command = [sys.executable, "-c", PROGRAM, broker.endpoint]
