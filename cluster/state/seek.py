@@ -17,7 +17,7 @@ from holdfast.storage.groups import CommittedOffset
 from holdfast.storage.port import Writer
 from holdfast.v1 import groups_pb2, log_pb2
 
-_RESTARTS_SINCE_LEVEL = 4
+RESTARTS_SINCE_LEVEL = 4
 
 
 class _Goal(NamedTuple):
@@ -93,7 +93,7 @@ def _fence(w: Writer, group: str, goal: _Goal, generation: int, **changes: int) 
 
 def note_restart(context: EntryContext, group: str, start: CommittedOffset) -> None:
     """Store that a group reads a partition from an offset on, so that it can skip redriven copies."""
-    if context.level >= _RESTARTS_SINCE_LEVEL:
+    if context.level >= RESTARTS_SINCE_LEVEL:
         flow = flows.read(context.w, group, start.topic_id, start.partition)
         flow = replace(flow, restart_index=context.index, restart_offset=start.offset)
         flows.write(context.w, group, start.topic_id, start.partition, flow)

@@ -7,21 +7,32 @@ superseded: an operator who redrives later wants that record to be delivered.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from holdfast.cluster.delivery.dead_letters.record_format import failed_place
+from holdfast.cluster.delivery.log.group_rows import Restart
+from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.headers import REDRIVE_GROUP
 from holdfast.records import Headers
-from holdfast.storage import flows, topics
+from holdfast.storage import topics
 from holdfast.storage.port import Reader
 
 #: A batch that does not contain these bytes holds no copy; a redrive does not compress its batches.
 COPY_MARK = REDRIVE_GROUP.encode()
 
 
-def is_superseded(reader: Reader, group: str, headers: Headers, appended_at: int) -> bool:
+def is_superseded(
+    reader: Reader,
+    group: str,
+    headers: Headers,
+    appended_at: int,
+    restart_of: Callable[[PartitionKey], Restart],
+) -> bool:
     """Tell whether a record is a copy for this group, and the group reads the record that failed again.
 
     Args:
         appended_at: the log index of the entry that appended the record.
+        restart_of: gives the group's last restart in a partition.
 
     Raises:
         DamagedRowError: a row is damaged on this node.
@@ -31,5 +42,5 @@ def is_superseded(reader: Reader, group: str, headers: Headers, appended_at: int
     # An imported copy may name a topic that was deleted since, and whose name another one has now.
     if place is None or topic is None or place.append_time_us < topic.created_at_us:
         return False
-    flow = flows.read(reader, group, topic.id, place.partition)
-    return appended_at < flow.restart_index and flow.restart_offset <= place.offset
+    restart = restart_of((topic.id, place.partition))
+    return appended_at < restart.at and restart.offset <= place.offset

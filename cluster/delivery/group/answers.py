@@ -16,9 +16,11 @@ from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.proposing import Proposing
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
+from holdfast.cluster.delivery.log.group_rows import Restart
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.results import Completed
+from holdfast.cluster.state.seek import RESTARTS_SINCE_LEVEL
 from holdfast.errors import HoldfastError, NoLeaderError, OverloadedError, StorageFullError, from_reason
 from holdfast.v1 import errors_pb2, log_pb2
 
@@ -232,6 +234,9 @@ class Answers:
             partition = None if key in state.partitions.by_key else state.add(key)
             if partition is not None:
                 partition.flow.load(start.offset, (), ())
+                if state.definition.dead_letter_topic and state.context.level() >= RESTARTS_SINCE_LEVEL:
+                    # The row says the same, but records may be sent before readers see it.
+                    partition.flow.restart = Restart(generation, start.offset)
         moved = timed_out = 0
         for change in op.owners:
             partition = state.partitions.get((change.topic_id, change.partition))

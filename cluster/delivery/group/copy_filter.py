@@ -10,13 +10,14 @@ from holdfast.cluster.delivery.events import CopiesSkipped
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Pick, Picked, cut
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.log.group_rows import Restart
+from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.offset_ranges import ranges_from
 from holdfast.cluster.delivery.log.reading import Slice
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.records import decode_batch
-from holdfast.storage import flows
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
@@ -48,24 +49,29 @@ class CopyFilter:
 
     def _find(self, reader: Reader, fetched: Fetched) -> Iterator[tuple[Flow, int]]:
         """Yield the superseded copies. Only batches from before the partition's last restart are searched."""
-        group = self._state.name
+        group, restart_of = self._state.name, self._restart_of
         for flow, slices in fetched.whole:
-            restart_index = flows.read(reader, group, *flow.key).restart_index
+            restart_index = flow.restart.at
             for it in slices:
                 if it.row.appended_at < restart_index and COPY_MARK in it.data:
                     batch = decode_batch(it.data)
                     for offset in range(it.first, it.last + 1) if batch.has_headers else ():
                         headers = batch.headers[offset - it.row.base_offset]
-                        if is_superseded(reader, group, headers, it.row.appended_at):
+                        if is_superseded(reader, group, headers, it.row.appended_at, restart_of):
                             yield flow, offset
         for picked in fetched.sparse:
-            restart_index = flows.read(reader, group, *picked.flow.key).restart_index
+            restart_index = picked.flow.restart.at
             if restart_index and COPY_MARK in picked.batch:
                 for offset, columns in self._picks(reader, picked):
                     headers = () if columns.headers is None else columns.headers[offset - columns.base]
-                    appended_at = columns.row.appended_at
-                    if appended_at < restart_index and is_superseded(reader, group, headers, appended_at):
+                    at = columns.row.appended_at
+                    if at < restart_index and is_superseded(reader, group, headers, at, restart_of):
                         yield picked.flow, offset
+
+    def _restart_of(self, key: PartitionKey) -> Restart:
+        """Return the last restart in a partition; none if the group does not read that partition now."""
+        partition = self._state.partitions.get(key)
+        return Restart() if partition is None else partition.flow.restart
 
     def _picks(self, reader: Reader, picked: Picked) -> list[Pick]:
         cache = self._state.context.cache

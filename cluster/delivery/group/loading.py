@@ -256,6 +256,7 @@ class Loading:
                 if moved:
                     # The answer that would have reported this floor is lost or late.
                     self._notifications.tell_committed(partition)
+            partition.flow.restart = row.restart
             self._progress.end_exhausted(partition, now)
         if opened:
             with state.context.read() as reader:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import msgspec
 
 from holdfast.cluster import group_definition
@@ -22,12 +24,20 @@ MAX_TOPICS = 1_024
 MAX_PARTITIONS = 16_384
 
 
+class Restart(NamedTuple):
+    """Says that the log entry ``at`` made a group read a partition from ``offset`` on; 0: none did."""
+
+    at: int = 0
+    offset: int = 0
+
+
 class FlowRows(msgspec.Struct):
     """Holds a group's stored state in one partition."""
 
     floor: int
     fence: int = 0
     owner: str = ""
+    restart: Restart = Restart()
     chunks: list[tuple[int, int]] = msgspec.field(default_factory=list)
     retries: list[tuple[int, RetryRow]] = msgspec.field(default_factory=list)
 
@@ -68,6 +78,7 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
         if place is not None:
             # A member that has left owns nothing, whatever the row still says.
             place.fence, place.owner = flow.fence, flow.owner if flow.owner in living else ""
+            place.restart = Restart(flow.restart_index, flow.restart_offset)
     for topic_id, partition, chunk, value in acks.scan_group(reader, name):
         place = places.get((topic_id, partition))
         if place is not None:

@@ -17,6 +17,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Sequence
 
+from holdfast.cluster.delivery.log.group_rows import Restart
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
@@ -44,6 +45,8 @@ class FlowRows(ABC):
         self.topic = topic
         #: The generation in which the current owner got the partition; 0: this ordering has no owners.
         self.fence = 0
+        #: The last seek, by which redriven copies are skipped.
+        self.restart = Restart()
         #: The floor the log holds, which lags behind ``window.floor``; the group sets it from results.
         self.durable = 0
         self.window = Settled()

@@ -9,6 +9,7 @@ from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.events import CopiesSkipped
 from holdfast.headers import REDRIVE_GROUP
+from holdfast.storage import flows
 from holdfast.v1 import bus_pb2, log_pb2
 
 from .live_kit import GROUP, Client, World, definition
@@ -121,7 +122,14 @@ def test_of_several_copies_of_one_record_only_the_first_in_reach_is_delivered():
     assert group.seek(4) == [4]
 
 
-def test_a_group_that_is_deleted_and_created_again_skips_the_copies(group):
+@pytest.mark.parametrize("readers_lag", [False, True])
+def test_a_group_that_is_deleted_and_created_again_skips_the_copies(group, readers_lag, monkeypatch):
+    if readers_lag:
+        # The leader may get the answer that opens a partition before its readers see the new row.
+        read = flows.read
+        monkeypatch.setattr(
+            flows, "read", lambda r, *key: read(r, *key) if hasattr(r, "put") else flows.EMPTY
+        )
     group.member.disconnect(orderly=True)
     group.world.settle_down()
     group.world.do(encode_op(log_pb2.Op(delete_group={"group": GROUP})))
