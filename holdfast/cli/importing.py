@@ -30,10 +30,10 @@ def placed_events(
         wanted: None: by key if the export says that its topic had another number of partitions.
 
     Raises:
-        FailedPreconditionError: an exported partition is to be kept, and the topic lacks it. A file is
-            checked before the first record is yielded; a pipe cannot be read twice.
+        FailedPreconditionError: an exported partition is to be kept, and the topic lacks it. This comes
+            before the first record, unless a pipe does not say how many partitions its topic had.
     """
-    placement = _Placement(topic, partitions, wanted)
+    placement = _Placement(topic, partitions, wanted, checked=source.total is not None)
     if wanted is not PartitionBy.KEY and source.total is not None:
         start = stream.tell()
         placement.check(from_export(stream, source.name))
@@ -42,13 +42,18 @@ def placed_events(
 
 
 class _Placement:
-    """Gives exported records their partitions, and says once on standard error what is unusual."""
+    """Gives exported records their partitions, and says once on standard error what is unusual.
 
-    def __init__(self, topic: str, partitions: int, wanted: PartitionBy | None) -> None:
+    Args:
+        checked: ``check`` reads the export first, which a pipe does not allow.
+    """
+
+    def __init__(self, topic: str, partitions: int, wanted: PartitionBy | None, *, checked: bool) -> None:
+        self._checked = checked
         self._topic = topic
         self._partitions = partitions
         self._wanted = wanted
-        self._noted = False
+        self._noted: set[str] = set()
 
     def check(self, events: Iterable[Event]) -> None:
         """Read ahead through an export that may name a partition that the topic lacks."""
@@ -63,18 +68,30 @@ class _Placement:
         """Return the record with the partition that it is published to."""
         if self._by_key(event):
             self._note(
+                "count",
                 f"the export has {event.exported_partitions} partitions and {self._topic} has "
                 f"{self._partitions}, so records are placed by their keys; --partition-by export keeps "
-                "their partitions"
+                "their partitions",
             )
-            return replace(event, partition=None if event.key else (event.partition or 0) % self._partitions)
+            return self._placed_by_key(event)
+        if not self._checked and event.exported_partitions > self._partitions:
+            raise self._refusal(event, f"the export has {event.exported_partitions} partitions")
+        if not self._checked and self._wanted is None and (event.partition or 0) >= self._partitions:
+            # Earlier records are published by now. A key stays together, as it has one partition.
+            self._note(
+                "missing",
+                f"line {event.line} is of partition {event.partition}, which {self._topic} lacks, so the "
+                "records of such partitions are placed by their keys; --partition-by key places all so",
+            )
+            return self._placed_by_key(event)
         self._check_exists(event)
         unknown = not event.exported_partitions
         if unknown and event.key and event.partition != partition_for(event.key, self._partitions):
             self._note(
+                "key",
                 f"line {event.line} keeps partition {event.partition}, but later records of its key go to "
                 f"another partition of {self._topic}. If the exported topic had another number of "
-                "partitions, import into an empty topic with --partition-by key"
+                "partitions, import into an empty topic with --partition-by key",
             )
         return event
 
@@ -85,14 +102,19 @@ class _Placement:
 
     def _check_exists(self, event: Event) -> None:
         if (event.partition or 0) >= self._partitions:
-            raise FailedPreconditionError(
-                f"line {event.line} is of partition {event.partition}, but topic {self._topic!r} has "
-                f"partitions 0 to {self._partitions - 1}; import into a topic with as many partitions as "
-                "the exported one, or add --partition-by key",
-                metadata={"line": str(event.line), "partitions": str(self._partitions)},
-            )
+            raise self._refusal(event, f"line {event.line} is of partition {event.partition}")
 
-    def _note(self, text: str) -> None:
-        if self._wanted is None and not self._noted:
-            self._noted = True
+    def _placed_by_key(self, event: Event) -> Event:
+        return replace(event, partition=None if event.key else (event.partition or 0) % self._partitions)
+
+    def _refusal(self, event: Event, cause: str) -> FailedPreconditionError:
+        return FailedPreconditionError(
+            f"{cause}, but topic {self._topic!r} has partitions 0 to {self._partitions - 1}; import into a "
+            "topic with as many partitions as the exported one, or add --partition-by key",
+            metadata={"line": str(event.line), "partitions": str(self._partitions)},
+        )
+
+    def _note(self, subject: str, text: str) -> None:
+        if self._wanted is None and subject not in self._noted:
+            self._noted.add(subject)
             note(f"holdfast: {text}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import os
 from collections import defaultdict
 from contextlib import aclosing
 
@@ -183,3 +184,23 @@ async def test_a_rebuild_and_a_replay_count_a_redriven_record_once(endpoint):
             assert [(await anext(records)).offset for _ in range(2)] == [0, 2]
         assert [record.redriven async for record in client.replay("orders")] == [False, True, False]
         assert [record.offset async for record in client.replay("orders", skip_redriven=True)] == [0, 2]
+
+
+def test_an_import_from_a_pipe_publishes_everything_or_nothing(bus, command, export, tmp_path, monkeypatch):
+    def through_pipe(name, line, status=0):
+        reading, writing = os.pipe()
+        with open(writing, "wb") as stream:
+            stream.write((tmp_path / name).read_bytes())
+        with open(reading, "rb") as stream:
+            monkeypatch.setattr("holdfast.cli.sources.standard_input", lambda: stream)
+            return command(line, status)
+
+    bus.create_topic("piped", partitions=2)
+    assert "the export has 3 partitions" in through_pipe("new", "import piped --partition-by export", 1)
+    assert list(bus.replay("piped", linearizable=True)) == []
+    assert through_pipe("old", "import piped").count("which piped lacks") == 1
+    values = defaultdict(list)
+    for record in bus.replay("piped", linearizable=True):
+        values[record.key, record.partition].append(record.value)
+    assert values.pop((None, 0)) == [b"keyless"]
+    assert list(values.values()) == [[b"1", b"2"]] * len(KEYS)
