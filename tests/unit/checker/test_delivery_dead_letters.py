@@ -46,7 +46,23 @@ def died(*letters: str | Event) -> list[Event]:
     return [*rest(values, topic="dead"), *(event for event in letters if not isinstance(event, str))]
 
 
+#: Offset 0 died, and its copy at offset 2 was handled.
+REDRIVEN = [
+    *(G, *log("ab")[:2], *rest("aba"), A, *FAILED, *died("a", letter(0, 0, 1)), redriven(0, 2)),
+    *(handed(1, 4), told(1, 5), handed(2, 6, value="a"), told(2, 7)),
+]
+
 BROKEN: dict[str, Broken] = {
+    "a copy is skipped after a seek to behind its original": (
+        "handed-lost",
+        "offset 2 is settled, and nobody was ever handed it",
+        [*REDRIVEN, sought(8, 1), handed(1, 10), told(1, 11), *at_rest(3)],
+    ),
+    "a seek to before a copy's original skips another record": (
+        "handed-lost",
+        "offset 1 is settled, and nobody was ever handed it",
+        [*REDRIVEN, sought(8, 0), handed(0, 10), told(0, 11), *at_rest(3)],
+    ),
     "in both": (
         "dead-and-alive",
         "offset 0 is the dead letter at dead/0 offset 0, and on n1 it is still to be handled",
@@ -232,6 +248,9 @@ BROKEN: dict[str, Broken] = {
 }
 
 ALLOWED: dict[str, list[Event]] = {
+    "a copy is skipped after a seek to its original": [
+        *(*REDRIVEN, sought(8, 0), handed(0, 10), told(0, 11), handed(1, 10), told(1, 11), *at_rest(3)),
+    ],
     "dead, and gone from the group": [
         *(G, *log("ab"), A, *FAILED),
         *(handed(1, 4), told(1, 5), *died("a", letter(0, 0, 1)), *at_rest(2), calm()),

@@ -9,9 +9,12 @@ import pytest
 
 from holdfast.chaos.checker.delivery_events import LagRead
 from holdfast.chaos.sim.plan import Plan, make_plan
+from holdfast.chaos.sim.planting import replaced
 from holdfast.chaos.sim.run import Run, run
-from holdfast.chaos.sim.sabotage import NONE
+from holdfast.chaos.sim.sabotage import NONE, Sabotage
+from holdfast.cluster.delivery.group import copy_filter
 from holdfast.cluster.delivery.log.lag import LagReader
+from holdfast.headers import REDRIVE_GROUP
 
 SEEDS = (1, 2, 3, 4, 5, 7, 8, 11)
 
@@ -64,3 +67,22 @@ def test_a_node_that_counts_otherwise_is_found(monkeypatch: pytest.MonkeyPatch) 
 
     monkeypatch.setattr(LagReader, "_flow", flow)
     assert "lag-wrong" in {violation.promise for violation in run(_plan(3)).violations}
+
+
+@pytest.mark.slow
+def test_a_copy_that_is_skipped_without_its_original_is_found():
+    """The bug is planted here, because no drawn seed has an operator who seeks."""
+
+    def any_copy(_reader, group, headers, *_):
+        return (REDRIVE_GROUP, group.encode()) in headers
+
+    bug = Sabotage("any_copy_skipped", "", planted=lambda: replaced(copy_filter, "is_superseded", any_copy))
+    # With these seeds the operator redrives, and then seeks to between an original and its copy.
+    plans = [
+        Plan(seed, 1, settings, 8.0, (), guests=("operator",), level=4)
+        for seed, settings in ((64, 8), (104, 8), (158, 6))
+    ]
+    lost = (plan for plan in plans if "handed-lost" in {it.promise for it in run(plan, bug).violations})
+    plan = next(lost, None)
+    assert plan is not None
+    assert run(plan).violations == ()
