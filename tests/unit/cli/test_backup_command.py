@@ -1,12 +1,17 @@
-"""``holdfast backup`` and ``restore``: what they refuse before they need a broker."""
+"""``holdfast backup`` and ``restore``: what they refuse before they need a broker, and ``--every``."""
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
+from holdfast.backup.object_store import StoreUnavailableError
 from holdfast.cli.run import run
+from holdfast.errors import NoLeaderError, StorageError
 
 
 @pytest.mark.parametrize(
@@ -37,3 +42,23 @@ def test_refusals(
     printed = capsys.readouterr()
     assert said in printed.err + printed.out
     assert list(tmp_path.iterdir()) == []
+
+
+def test_every_continues_through_an_outage_and_ends_at_a_refusal(monkeypatch, capsys):
+    point = SimpleNamespace(index=7, time_us=0)
+    outcomes = [
+        StoreUnavailableError("store down"),
+        NoLeaderError("no leader"),
+        point,
+        StorageError("denied"),
+    ]
+    bus = SimpleNamespace(backup=AsyncMock(side_effect=outcomes))
+    monkeypatch.setattr("holdfast.cli.session.with_client", lambda _, work: asyncio.run(work(bus)))
+    monkeypatch.setattr(asyncio, "sleep", AsyncMock())
+    assert run(["backup", "s3://bucket/bus", "--every", "1h"]) == 1
+    printed = capsys.readouterr()
+    assert printed.out.startswith("log index 7,")
+    first, second, last = printed.err.splitlines()
+    assert first.startswith("this backup failed, and the next one goes on from there: store down")
+    assert "goes on from there: no leader" in second
+    assert last.startswith("holdfast: denied")

@@ -140,6 +140,29 @@ def test_restored_data_of_the_first_level_has_an_id():
     assert cluster.start("n1").engine.status().history == b"h" * 16
 
 
+@pytest.mark.parametrize("old_level", [FIRST + 1, LATEST])
+def test_old_brokers_and_a_restored_one_refuse_each_other(old_level):
+    """The restored broker has the name and address of an old one, so the others keep calling it."""
+    cluster = TwoHistories(3, settings=replace(TODAY, max_level=old_level))
+    cluster.elect()
+    index = cluster.publish(b"backed up").done.index
+    cluster.run_for(0.5)
+    cluster.nodes["n1"].engine.core.commit_store()
+    cluster.crash("n1")
+    store = cluster.nodes["n1"].store
+    store.power = "on"
+    begin_history(store.writer(), Member("n1", directory=b"d" * 16), b"h" * 16, index)
+    store.commit()
+    cluster.start("n1")
+    cluster.run_for(3.0)
+    assert cluster.publish(b"old", "n2").ok
+    assert cluster.publish(b"restored", "n1").ok
+    cluster.run_for(3.0)
+    assert cluster.nodes["n1"].values() == [b"backed up", b"restored"]
+    assert cluster.nodes["n2"].values() == cluster.nodes["n3"].values() == [b"backed up", b"old"]
+    assert status(cluster, "n2").other_histories == status(cluster, "n3").other_histories == {"n1"}
+
+
 @pytest.mark.parametrize("leader_changes", [0, 3])
 @pytest.mark.parametrize("old_level", [FIRST, LATEST])
 def test_a_survivor_stays_apart_from_the_cluster_that_two_empty_brokers_found(old_level, leader_changes):
