@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import suppress
 from pathlib import Path
 
 import grpc
@@ -40,6 +41,14 @@ async def fill(client: Client) -> str:
             return error_of(error)[1]
 
 
+async def publish_small(client: Client) -> None:
+    """Publish a small record. After a refusal a leader refuses all until it has measured its space again."""
+    async with asyncio.timeout(10):
+        while b"small" not in client.acked:
+            with suppress(grpc.aio.AioRpcError):
+                await client.publish(b"small")
+
+
 async def test_every_broker_names_the_leader_and_its_links(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -62,7 +71,7 @@ async def test_a_full_quota_is_said_once_and_so_is_its_end(
         line = await said(caplog, "publishes are refused for want of room")
         assert vars(line)["quota"] == 64 << 20
         # Small ones still fit, which is no news.
-        await client.publish(b"small")
+        await publish_small(client)
         assert await fill(client) == "STORAGE_FULL"
         await client.topics.DeleteTopic(topics_pb2.DeleteTopicRequest(name="t"), timeout=10)
         await said(caplog, "there is room again: publishes are taken")
