@@ -11,7 +11,7 @@ from holdfast.cluster.routing.cursor import Step
 from holdfast.cluster.routing.events import RouteStepped
 from holdfast.cluster.routing.router import MAX_STEP_BYTES, Router
 from holdfast.errors import HoldfastError
-from holdfast.pace import Pace
+from holdfast.log_limit import LogLimit
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.node.bridge import unwrap
 from holdfast.rpc.node.watches import Watch
@@ -34,7 +34,7 @@ class Routing(Job):
         #: The term and the last change of topics or routes that the router knows.
         self._loaded: tuple[int, int] | None = None
         #: Limits the log to one line a minute for each route and kind of trouble.
-        self._lines: dict[tuple[str, str], Pace] = defaultdict(lambda: Pace(1))
+        self._lines: dict[tuple[str, str], LogLimit] = defaultdict(lambda: LogLimit(1))
 
     def follow(self) -> None:
         """Free the router's memory on a broker that no longer leads."""

@@ -10,7 +10,7 @@ from holdfast.cluster.timers.events import DelayedDropped, TicksSkipped
 from holdfast.cluster.timers.planner import Step, TimerPlanner
 from holdfast.cluster.timers.timetable import SECOND_US
 from holdfast.errors import FencedError, HoldfastError, OverloadedError, StorageFullError
-from holdfast.pace import Pace
+from holdfast.log_limit import LogLimit
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.jobs.retention_clock import SteadyClock
 from holdfast.rpc.node.bridge import unwrap
@@ -44,7 +44,7 @@ class Timers(Job):
         self._watch = node.bridge.watch()
         self._planning_s = 0.0
         self._behind = False
-        self._paces = {kind: Pace(6) for kind in ("late", "skipped", "dropped")}
+        self._log_limits = {kind: LogLimit(6) for kind in ("late", "skipped", "dropped")}
 
     def follow(self) -> None:
         self._now_us()  # A follower reads the clock too, so that it knows of a jump when it leads.
@@ -131,5 +131,5 @@ class Timers(Job):
                 self._emit(event)
 
     def _warn(self, kind: str, text: str, *arguments: object) -> None:
-        if self._paces[kind].allows(self._clock.monotonic()):
+        if self._log_limits[kind].allows(self._clock.monotonic()):
             logger.warning(text, *arguments)

@@ -6,7 +6,7 @@ import random
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from holdfast.pace import Pace
+from holdfast.log_limit import LogLimit
 from holdfast.rpc.peer.links import Link
 from holdfast.rpc.peer.resolver import Address
 from holdfast.rpc.peer.sockets import split
@@ -39,7 +39,7 @@ class Peer:
     #: Where the settings have it, when that is elsewhere.
     elsewhere: tuple[str, int] | None = None
     #: Of lines about its links.
-    pace: Pace = field(default_factory=Pace)
+    log_limit: LogLimit = field(default_factory=LogLimit)
 
     def turn(self) -> None:
         """Look at the other place next: it was not found where it was looked for."""

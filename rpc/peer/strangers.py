@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
-from holdfast.pace import Pace
+from holdfast.log_limit import LogLimit
 
 _MAX_HOSTS = 64
 
@@ -17,7 +17,7 @@ class Strangers:
 
     def __init__(self) -> None:
         self._faults: OrderedDict[str, str] = OrderedDict()
-        self._pace = Pace()
+        self._log_limit = LogLimit()
 
     def is_news(self, host: str, fault: str, now: float) -> bool:
         """Whether to write about a fault of somebody at this address; it then counts as said.
@@ -25,7 +25,7 @@ class Strangers:
         Args:
             now: in seconds of a clock that never goes back.
         """
-        if self._faults.get(host) == fault or not self._pace.allows(now):
+        if self._faults.get(host) == fault or not self._log_limit.allows(now):
             return False
         self._faults[host] = fault
         self._faults.move_to_end(host)

@@ -553,8 +553,10 @@ class TcpTransport:
     def _say(self, peer: Peer, node_id: str, what: str) -> None:
         """Log that a link has come or gone; of one that does so all the time, not always."""
         now = self._clock.monotonic()
-        if peer.pace.allows(now):
-            more = "; it comes and goes, and is not spoken of for a minute" if peer.pace.spent(now) else ""
+        if peer.log_limit.allows(now):
+            more = (
+                "; it comes and goes, and is not spoken of for a minute" if peer.log_limit.spent(now) else ""
+            )
             logger.info("%s%s", plain(what), more, extra={"peer": node_id})
 
     def _drop(self, link: Link, *, gone: bool, why: str) -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from holdfast.cluster.delivery.events import CopiesSkipped, OffsetsTrimmed, RecordsLost
 from holdfast.cluster.state.names import HIDDEN_PREFIX
-from holdfast.pace import Pace
+from holdfast.log_limit import LogLimit
 
 logger = logging.getLogger(__name__)
 
@@ -23,7 +23,7 @@ class LossLog:
     def __init__(self) -> None:
         #: For each group and topic with a recent warning: its time, and the losses since.
         self._recent: dict[tuple[str, str], tuple[float, RecordsLost | None]] = {}
-        self._details = Pace(_DETAILS_PER_MINUTE)
+        self._details = LogLimit(_DETAILS_PER_MINUTE)
 
     def hear(self, event: RecordsLost | OffsetsTrimmed | CopiesSkipped, now: float) -> None:
         """Log an event, or keep it for the next summary."""

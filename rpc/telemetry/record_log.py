@@ -9,7 +9,7 @@ import logging
 from collections.abc import Sequence
 
 from holdfast.cluster.delivery.events import DeadRecord, RecordsDied
-from holdfast.pace import Pace
+from holdfast.log_limit import LogLimit
 from holdfast.rpc.node.events import DeadLettersTaken
 
 logger = logging.getLogger("holdfast.rpc.record_log")
@@ -20,8 +20,8 @@ class RecordLog:
 
     def __init__(self, per_minute: int) -> None:
         self._per_minute = per_minute
-        self._lines = Pace(per_minute)
-        self._summaries = Pace(1)
+        self._lines = LogLimit(per_minute)
+        self._summaries = LogLimit(1)
         self._left_out = 0
 
     def hear(self, event: RecordsDied | DeadLettersTaken, now: float) -> None:

@@ -15,7 +15,7 @@ from holdfast.cluster.configuration import short_id
 from holdfast.cluster.delivery.events import CopiesSkipped, OffsetsTrimmed, RecordsDied, RecordsLost
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.results import EngineStatus, Progress, Role
-from holdfast.pace import Pace
+from holdfast.log_limit import LogLimit
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.events import DeadLettersTaken, PublishShed
 from holdfast.rpc.settings import MIB, Log
@@ -127,7 +127,7 @@ class LeaderLog:
 
     def __init__(self, patience: float) -> None:
         self._patience = patience
-        self._pace = Pace()
+        self._log_limit = LogLimit()
         #: The leader and the term that were said last.
         self._said: tuple[str, int] | None = None
         #: Since when no leader has been known, in seconds of the clock.
@@ -141,11 +141,11 @@ class LeaderLog:
         if leader is None:
             if self._since is None:
                 self._since = now
-            elif not self._missed and now - self._since >= self._patience and self._pace.allows(now):
+            elif not self._missed and now - self._since >= self._patience and self._log_limit.allows(now):
                 self._missed = True
                 _say_leaderless(status, now - self._since)
             return
-        if self._missed or (self._said != (leader, term) and self._pace.allows(now)):
+        if self._missed or (self._said != (leader, term) and self._log_limit.allows(now)):
             self._said = leader, term
             fields: dict[str, object] = {"leader": leader, "term": term}
             after = ""
@@ -210,7 +210,7 @@ class RoomLog:
     def __init__(self, reserve: int, largest: int) -> None:
         self._reserve = reserve
         self._largest = largest
-        self._pace = Pace()
+        self._log_limit = LogLimit()
         #: What was said last; None: nothing is wrong.
         self._said: Role | None = None
 
@@ -225,7 +225,7 @@ class RoomLog:
         else:
             has_room = status.usage is None or usage.has_room(self._reserve)
         state = None if has_room else role
-        if state is self._said or not self._pace.allows(now):
+        if state is self._said or not self._log_limit.allows(now):
             return
         self._said = state
         fields = {"used": usage.used, "quota": usage.quota, "disk_free": usage.disk_free}

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable
 
 from holdfast.client.model.events import Assigned, Disconnected, Paused, SubscriptionEvent, Welcomed
-from holdfast.pace import Pace
+from holdfast.log_limit import LogLimit
 from holdfast.plain_text import plain
 
 logger = logging.getLogger(__name__)
@@ -50,7 +50,7 @@ class EventLog:
         self._noted = ""
         #: It was said that the connection is lost.
         self._cut_off = False
-        self._outages = Pace()
+        self._outages = LogLimit()
         self._stopped: dict[tuple[str, int], float] = {}
 
     def hear(self, event: SubscriptionEvent) -> None:

@@ -9,7 +9,7 @@ import sys
 import pytest
 from grpc._cython import cygrpc
 
-from holdfast.pace import Pace
+from holdfast.log_limit import LogLimit
 from holdfast.rpc.process.logs import JsonFormatter, TextFormatter, quiet_grpc
 
 
@@ -57,7 +57,7 @@ def test_text_of_others_cannot_write_lines_of_its_own() -> None:
 
 
 def test_a_pace_lets_a_few_lines_a_minute_pass() -> None:
-    pace = Pace(3)
-    assert [now for now in range(130) if pace.allows(now)] == [0, 1, 2, 60, 61, 62, 120, 121, 122]
-    assert pace.spent(130)
-    assert not pace.spent(180)
+    limit = LogLimit(3)
+    assert [now for now in range(130) if limit.allows(now)] == [0, 1, 2, 60, 61, 62, 120, 121, 122]
+    assert limit.spent(130)
+    assert not limit.spent(180)

@@ -1,4 +1,4 @@
-"""How often the log speaks of something that comes and goes."""
+"""Limits how often a recurring condition is logged."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections import deque
 _MINUTE_S = 60.0
 
 
-class Pace:
+class LogLimit:
     """Lets so many lines of a kind pass in a minute."""
 
     def __init__(self, lines: int = 10) -> None:
