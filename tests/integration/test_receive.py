@@ -146,11 +146,24 @@ async def test_calls_that_make_no_sense_say_so(tmp_path: Path) -> None:
         await Worker(client.channel).receive(wait_ms=0)
         assert "GROUP_CONFLICT" not in await receive(definition=KEYED)
         assert "ordering" in await receive(definition=KEYED)
-        for token in ("", "x", "é", "A" * 5_000):
-            settle = bus_pb2.SettleRequest(acks=[token])
-            assert "no token" in await refused(bus.Settle(settle, timeout=20))
         many = bus_pb2.SettleRequest(acks=["x"] * (MAX_TOKENS + 1))
         assert "up to 10000" in await refused(bus.Settle(many, timeout=20))
+
+
+async def test_a_malformed_token_is_refused_alone(tmp_path: Path) -> None:
+    async with single(tmp_path) as (_, client):
+        await client.publish(b"a")
+        worker = Worker(client.channel)
+        (token,) = (await worker.receive()).values()
+        malformed = ["", "x", "é", "A" * 5_000]
+        refused = await worker.settle(
+            *malformed[:2], token, nacks=[{"token": malformed[2]}], extensions=[{"token": malformed[3]}]
+        )
+        assert refused == [(text, "INVALID_ARGUMENT") for text in malformed]
+        lag = await groups_pb2_grpc.GroupsStub(client.channel).GetLag(
+            groups_pb2.GetLagRequest(group="g", linearizable=True), timeout=20
+        )
+        assert sum(each.records for each in lag.lags) == 0
 
 
 def of_another_leader(token: str) -> str:

@@ -10,7 +10,7 @@ from functools import partial
 
 from holdfast.cluster.delivery.group.settle_handler import MAX_EXTENSION_MS
 from holdfast.cluster.state.names import check_name
-from holdfast.errors import DeadlineExceededError, HoldfastError, OverloadedError
+from holdfast.errors import DeadlineExceededError, HoldfastError, InvalidArgumentError, OverloadedError
 from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free
@@ -18,7 +18,7 @@ from holdfast.rpc.node.status import invalid, to_wire
 from holdfast.rpc.services.common.group_host import GroupHost
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
-from holdfast.rpc.services.consume.receive_tokens import decode
+from holdfast.rpc.services.consume.receive_tokens import Token, decode
 from holdfast.rpc.services.consume.receiver import Item
 from holdfast.rpc.services.consume.receivers import Receivers
 from holdfast.v1 import bus_pb2
@@ -77,10 +77,12 @@ class ReceiveService(Service):
         until = loop.time() + max(0.0, min(request.wait_ms / 1000, timeout - _WAY_BACK_S))
         if request.HasField("definition"):
             await self._node.level.require(request.definition)
-        receivers = await self._receivers(request.group)
+        await self._catch_up(request.group)
         wanted = request.definition if request.HasField("definition") else None
         access = MemberAccess(self._policy, self._store, request.group, (), wanted)
         await access.demand()
+        # Nothing may be awaited between these lines, because any other call drops receivers that are unused.
+        receivers = await self._receivers(request.group)
         return await receivers.receive(request, until, access)
 
     @call("EventBus/Settle", Free.SERVICE, leader=True)
@@ -88,14 +90,13 @@ class ReceiveService(Service):
         """Apply a caller's acks, nacks and lease extensions, and return the refused tokens.
 
         Raises:
-            InvalidArgumentError: a token is malformed, or a limit is exceeded; nothing was done.
+            InvalidArgumentError: a limit is exceeded; nothing was done.
             DeadlineExceededError: the outcome was not known in time; repeat the call.
         """
-        items = _items(request)
-        by_group: dict[str, list[Item]] = {}
-        for item in items:
-            by_group.setdefault(item.token.group, []).append(item)
         response = bus_pb2.SettleResponse()
+        by_group: dict[str, list[Item]] = {}
+        for item in _items(request, response):
+            by_group.setdefault(item.token.group, []).append(item)
         try:
             with self._counted("Settle"):
                 await self._policy.demand([Need("consume", "group", group) for group in by_group])
@@ -117,11 +118,14 @@ class ReceiveService(Service):
                 item.text: error for item in items
             }  # the group is gone, say: others are settled all the same
 
-    async def _receivers(self, group: str) -> Receivers:
+    async def _catch_up(self, group: str) -> None:
+        """Check the name of a group, and wait until all that earlier leaders committed is visible."""
         check_name(group, what="group", field="group")
-        # Everything the leaders before this one committed must be visible.
         if self._host is None or self._host.term != self._bridge.progress.term:
             await self._bridge.barrier(self._settings.call_timeout)
+
+    async def _receivers(self, group: str) -> Receivers:
+        await self._catch_up(group)
         host = self._node.groups.host()
         if host is not self._host:
             self._host = host
@@ -135,18 +139,27 @@ class ReceiveService(Service):
         return found
 
 
-def _items(request: bus_pb2.SettleRequest) -> list[Item]:
-    """Decode the acks, nacks and lease extensions of a request.
+def _items(request: bus_pb2.SettleRequest, response: bus_pb2.SettleResponse) -> list[Item]:
+    """Decode the acks, nacks and lease extensions of a request, and refuse malformed tokens in the response.
 
     Raises:
-        InvalidArgumentError: a token is malformed, there are too many, or a duration is too long.
+        InvalidArgumentError: there are too many tokens, or a duration is too long.
     """
     count = len(request.acks) + len(request.nacks) + len(request.extensions)
     if count > MAX_TOKENS:
         raise invalid("acks", f"{count} tokens in one call; up to {MAX_TOKENS} are allowed")
-    items = [Item(text, decode(text)) for text in request.acks]
+
+    def read(text: str) -> Token | None:
+        try:
+            return decode(text)
+        except InvalidArgumentError as error:
+            response.refused.add(token=text, error=to_wire(error))
+            return None
+
+    items = [Item(text, token) for text in request.acks if (token := read(text)) is not None]
     for failed in request.nacks:
-        token = decode(failed.token)
+        if (token := read(failed.token)) is None:
+            continue
         nack = bus_pb2.Nack(
             slot=token.slot, lease=token.lease, offset=token.offset, kind=failed.kind, error=failed.error
         )
@@ -164,6 +177,7 @@ def _items(request: bus_pb2.SettleRequest) -> list[Item]:
                 "extensions.by_ms",
                 f"extensions.by_ms is {extended.by_ms}; up to {MAX_EXTENSION_MS} is allowed",
             )
-        item = Item(extended.token, decode(extended.token))
-        items.append(item._replace(said=bus_pb2.Extension(of=item.offsets, by_ms=extended.by_ms)))
+        if (token := read(extended.token)) is not None:
+            item = Item(extended.token, token)
+            items.append(item._replace(said=bus_pb2.Extension(of=item.offsets, by_ms=extended.by_ms)))
     return items
