@@ -164,6 +164,8 @@ class TransactService(Service):
                     response = await self._propose(transaction, ticket, claims, deadline)
             outcome = None
             if response.repeated_call:
+                if ticket is not None:
+                    ticket.refund()
                 # An earlier call has settled them. Could they be claimed all the same, they are open again:
                 # somebody has set the group's position since.
                 outcome = AlreadySettledError("an earlier call of this transaction has settled them")

@@ -437,3 +437,16 @@ async def test_all_waits_of_a_publish_together_are_bounded() -> None:
         assert answer.results[0].response.acks
         assert 0 < shedder.left < served.limits.default_deadline_ms / 1000 - 0.04
         assert shedder.calls == 0
+
+
+async def test_the_quota_of_streams_holds_on_a_broker_that_nobody_has_published_to() -> None:
+    engine = make_engine()
+    quota = quotas_pb2.Quota(identity="*", streams=1)
+    quota_rows.write(engine.store.writer(), quota.identity, quota.topic, quota.SerializeToString())
+    engine.store.commit()
+    async with Served(engine) as served:
+        streams = [served.bus.PublishStream(timeout=10) for _ in range(2)]
+        reads = [asyncio.ensure_future(stream.read()) for stream in streams]
+        (refused,), (other,) = await asyncio.wait(reads, timeout=5, return_when=asyncio.FIRST_COMPLETED)
+        assert error_of(refused.exception())[1] == "QUOTA_EXCEEDED"
+        other.cancel()

@@ -24,8 +24,9 @@ from holdfast.records import decode_batch, encode_batch, partition_for
 from holdfast.rpc.node.events import TransactHandled
 from holdfast.rpc.services.publish.transact import TransactService
 from holdfast.storage import flows, groups, partitions, topics
+from holdfast.storage import quotas as quota_rows
 from holdfast.storage.flows import FlowRow
-from holdfast.v1 import bus_pb2, log_pb2, records_pb2, topics_pb2
+from holdfast.v1 import bus_pb2, log_pb2, quotas_pb2, records_pb2, topics_pb2
 
 GROUP = "g"
 
@@ -496,3 +497,17 @@ async def test_by_session_only_the_leader_answers(node: Node) -> None:
     node.engine.bridge.report((), replace(progress, role=Role.FOLLOWER, leader_id=None))
     assert (await node.refused(consume=[session(0, slot=0)]))[0] == "NO_LEADER"
     await node.transact(consume=[places(0, partition=node.partition)])
+
+
+async def test_a_repeated_transaction_is_charged_to_the_quota_once() -> None:
+    engine = make_engine()
+    quota = quotas_pb2.Quota(identity="*", topic="keyed", requests_per_second=1)
+    quota_rows.write(engine.store.writer(), quota.identity, quota.topic, quota.SerializeToString())
+    engine.store.commit()
+    node = await Node(engine).start()
+    request = {"transaction_id": b"1" * 16, "appends": [plain("keyed", record(b"once"))]}
+    await node.transact(**request)
+    (bucket,) = node.shared.intake.quotas._buckets.values()
+    paid_until = bucket.free_at
+    assert (await node.transact(**request)).repeated_call
+    assert bucket.free_at == pytest.approx(paid_until, abs=0.01, rel=0)
