@@ -10,6 +10,7 @@ from collections.abc import Collection, Sequence
 from typing import Protocol
 
 from holdfast.cluster.results import Completed
+from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.errors import DuplicateKeysError, OverloadedError
 from holdfast.priorities import Priority, priority_of
 from holdfast.rpc.access.policy import Need, Policy
@@ -96,7 +97,8 @@ class Intake:
         """
         topics, size, priority = [], 0, None
         for name, part_size in parts:
-            if not by_job and not self._policy.may_publish(name):
+            # A job writes what a client has arranged, so the audit topic is closed to jobs too.
+            if name == AUDIT_TOPIC or not (by_job or self._policy.may_publish(name)):
                 await self._policy.demand((Need("publish", "topic", name),))
             topic = self._topics.cached(name) or await self._topics.find(name, timeout)
             own = priority_of(topic.priority, asked)

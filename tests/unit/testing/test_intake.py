@@ -1,0 +1,118 @@
+"""The guards that all records pass, as a client of a TestBus meets them."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+import holdfast
+from holdfast import BacklogLimit, GroupDefinition
+from holdfast.errors import PermissionDeniedError
+from holdfast.rpc.overload import backlog
+from holdfast.testing import TestBus
+
+AUDIT = "holdfast.audit"
+
+
+@pytest.fixture
+async def test():
+    async with TestBus(holdfast.connect("broker.invalid:7450")) as test:
+        yield test
+
+
+@pytest.fixture
+def bus(test):
+    return test._stand_in.client
+
+
+def join(bus, group, topic):
+    return bus.join(group, GroupDefinition(topics=[topic], start="earliest", semantics="exactly_once"))
+
+
+async def take(member, count):
+    records = aiter(member)
+    return [await anext(records) for _ in range(count)]
+
+
+async def pass_on(bus, records, topic):
+    async with bus.transaction() as transaction:
+        for record in records:
+            transaction.consume(record)
+        transaction.publish(topic, b"passed on")
+
+
+async def fill(bus, topic, group):
+    """Give a topic a backlog that is twice the limit of a group."""
+    await bus.create_topic(topic, partitions=1)
+    await bus.publish_many(topic, [b"old"] * 4)
+    await bus.change_topic(topic, backlog=[BacklogLimit(group, max_records=2)])
+
+
+@pytest.mark.slow
+async def test_a_backlog_limit_holds_publishes_until_the_group_has_caught_up(test, bus):
+    await fill(bus, "out", "drain")
+    async with join(bus, "drain", "out") as drain:
+        records = await take(drain, 4)
+        held = asyncio.ensure_future(bus.publish("out", b"new"))
+        assert not (await asyncio.wait([held], timeout=0.1))[0]
+        assert len(test.records("out")) == 4
+        await bus.create_topic("done")
+        await pass_on(bus, records, "done")
+        assert (await held).offset == 4
+
+
+async def test_a_transaction_that_consumes_waits_for_the_group_that_is_behind(test, bus):
+    await fill(bus, "out", "drain")
+    await bus.create_topic("in", partitions=1)
+    await bus.publish("in", b"1")
+    async with join(bus, "drain", "out") as drain, join(bus, "pipe", "in") as pipe:
+        behind = await take(drain, 4)
+        held = asyncio.create_task(pass_on(bus, await take(pipe, 1), "out"))
+        assert not (await asyncio.wait([held], timeout=0.1))[0]
+        # The group that is behind publishes to the full topic itself, and is not held.
+        await pass_on(bus, behind, "out")
+        assert not held.done()
+        async with asyncio.timeout(backlog.LONGEST_HOLD_S / 2):
+            await held
+        assert len(test.records("out")) == 6
+
+
+async def test_a_transaction_that_consumes_is_never_refused(test, bus, monkeypatch):
+    monkeypatch.setattr(backlog, "LONGEST_HOLD_S", 0.05)
+    await fill(bus, "out", "drain")
+    await bus.create_topic("in", partitions=1)
+    await bus.publish("in", b"1")
+    async with join(bus, "drain", "out") as drain, join(bus, "pipe", "in") as pipe:
+        await take(drain, 4)
+        await pass_on(bus, await take(pipe, 1), "out")
+        assert len(test.records("out")) == 5
+
+
+async def test_two_groups_that_feed_each_other_do_not_wait_for_each_other(test, bus):
+    await fill(bus, "a", "reads-a")
+    await fill(bus, "b", "reads-b")
+    async with join(bus, "reads-a", "a") as first, join(bus, "reads-b", "b") as second:
+        of_a, of_b = await take(first, 4), await take(second, 4)
+        async with asyncio.timeout(backlog.LONGEST_HOLD_S / 2):
+            await asyncio.gather(pass_on(bus, of_a, "b"), pass_on(bus, of_b, "a"))
+
+
+async def test_no_client_writes_to_the_audit_topic_of_a_broker_without_security(test, bus):
+    test.create_topic(AUDIT, 1, idempotency_ttl_ms=60_000)
+    await bus.create_topic("in", partitions=1)
+    await bus.publish("in", b"1")
+    async with join(bus, "pipe", "in") as pipe:
+        records = await take(pipe, 1)
+        for write in (
+            lambda: bus.publish(AUDIT, b"x"),
+            lambda: bus.publish(AUDIT, b"x", idempotency_key="k"),
+            lambda: bus.publish_later(AUDIT, b"x", delay=0),
+            lambda: bus.set_schedule("s", AUDIT, b"x", every=1),
+            lambda: pass_on(bus, [], AUDIT),
+            lambda: pass_on(bus, records, AUDIT),
+            lambda: test._node.services.node.intake.admit([(AUDIT, 1)], 1, by_job=True),
+        ):
+            with pytest.raises(PermissionDeniedError, match="only the brokers write"):
+                await write()
+    assert test.records(AUDIT) == []
