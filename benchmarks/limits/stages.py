@@ -10,11 +10,8 @@ from collections.abc import Iterable, Mapping, Sequence
 #: file's path, functions or nothing for all, stage.
 _FRAMES: tuple[tuple[str, tuple[str, ...], str], ...] = (
     ("selectors.py", (), "wait for work"),
-    (
-        "holdfast/storage/lmdb_store.py",
-        ("LmdbStore.commit", "WriteSide.commit", "LmdbStore._reserve_ahead"),
-        "commit",
-    ),
+    ("holdfast/storage/lmdb_store.py", ("LmdbStore.commit", "LmdbStore._reserve_ahead"), "commit"),
+    ("holdfast/storage/lmdb_write.py", ("WriteSide.commit",), "commit"),
     ("holdfast/storage/lmdb_store.py", ("LmdbStore.usage", "LmdbStore._disk_free"), "room on disk"),
     ("holdfast/storage/journal.py", ("append",), "log: append"),
     ("holdfast/storage/", (), "store: other reads and writes"),
@@ -46,6 +43,7 @@ _FRAMES: tuple[tuple[str, tuple[str, ...], str], ...] = (
     ("holdfast/rpc/node/bridge.py", (), "hand-over between engine and loop"),
     ("holdfast/rpc/services/publish/publish_request.py", (), "publish: parse, check, frame"),
     ("holdfast/rpc/services/publish/bus_publish.py", (), "publish: handler"),
+    ("holdfast/rpc/services/common/intake.py", (), "publish: handler"),
     ("holdfast/rpc/services/consume/replay.py", (), "replay: handler"),
     ("holdfast/rpc/services/consume/delivery_wire.py", (), "replay: handler"),
     ("holdfast/rpc/", (), "broker: other"),

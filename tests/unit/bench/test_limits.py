@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
+import sys
 from collections.abc import Sequence
+from pathlib import Path
 
 import pytest
 
@@ -361,3 +364,23 @@ def test_a_takeover_has_a_line_for_each_step() -> None:
     assert lines[2].split()[:3] == ["2.0", "1.0", "3.0"]
     assert lines[-1].split()[:3] == ["50.0", "40.0", "60.0"]
     assert lines[3].split()[0] == "-"
+
+
+def test_the_stages_name_files_and_functions_that_exist() -> None:
+    root = Path(stages.__file__).parents[2]
+    for path, functions, _ in stages._FRAMES:
+        if path.startswith("holdfast/"):
+            assert (root / path).exists()
+            for function in functions:
+                assert f"def {function.rpartition('.')[2]}(" in (root / path).read_text(), function
+                assert (
+                    "." not in function or f"class {function.partition('.')[0]}" in (root / path).read_text()
+                )
+
+
+@pytest.mark.slow
+def test_the_marks_name_functions_that_exist() -> None:
+    # Another process runs this, because marks cannot be removed.
+    program = "from benchmarks.limits import marks; print(marks.install())"
+    root = Path(marks.__file__).parents[2]
+    assert subprocess.check_output([sys.executable, "-c", program], cwd=root, text=True) == "[]\n"
