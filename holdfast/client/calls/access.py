@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import TypeVar
 
 from holdfast import tokens
@@ -16,7 +16,7 @@ from holdfast.client.model.access import (
     to_grant,
     to_token_info,
 )
-from holdfast.client.model.times import to_us
+from holdfast.client.model.times import from_us, to_us
 from holdfast.client.transport.endpoint import Method
 from holdfast.errors import InvalidArgumentError
 from holdfast.identities import ANONYMOUS, check_identity
@@ -149,7 +149,7 @@ class AccessCalls(Calls):
             id=found.id,
             secret_hash=found.secret_hash,
             identity=identity,
-            expires_at_us=_to_end(expires),
+            expires_at_us=_to_end(expires, from_us(self._effects.wall_us())),
             note=note,
         )
         await self._connected.call(_ADD_TOKEN, request, timeout)
@@ -182,10 +182,9 @@ def _make_grant(identity: str, action: str, pattern: str) -> access_pb2.Grant:
     return access_pb2.Grant(identity=identity, action=to_action(action), pattern=pattern)
 
 
-def _to_end(expires: datetime | timedelta | None) -> int:
+def _to_end(expires: datetime | timedelta | None, now: datetime) -> int:
     if expires is None:
         return 0
-    now = datetime.now(UTC)
     if isinstance(expires, timedelta):
         expires = now + expires
     end = to_us(expires, "expires")

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from contextlib import aclosing
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 from holdfast.client.calls.groups import GroupCalls
 from holdfast.client.calls.reading import ReadingCalls
 from holdfast.client.model.groups import FoundRecord
 from holdfast.client.model.inputs import to_key, to_whole
 from holdfast.client.model.positions import Place
+from holdfast.client.model.times import from_us
 from holdfast.errors import InvalidArgumentError
 from holdfast.trace_context import trace_id_of
 
@@ -49,7 +50,7 @@ class FindCalls(ReadingCalls, GroupCalls):
         wanted = None if key is None else to_key(key)
         trace = None if trace_id is None else _to_trace_id(trace_id)
         if start is None:
-            start = datetime.now(UTC) - timedelta(hours=1)
+            start = from_us(self._effects.wall_us()) - timedelta(hours=1)
         places = []
         # By append time: a redriven copy keeps the time of its record, however old that is.
         records = self.replay(topic, start=start, time_basis="append", linearizable=True, timeout=timeout)

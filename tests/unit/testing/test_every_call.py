@@ -1,0 +1,164 @@
+"""Every public call of the client works in a TestBus, or says why it cannot."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from datetime import timedelta
+
+import pytest
+
+import holdfast
+from holdfast import Client, GroupDefinition, Retry
+from holdfast.errors import FailedPreconditionError, UnknownBrokerError
+from holdfast.testing import TestBus
+
+PUBLIC = {name for name in dir(Client) if not name.startswith("_") and callable(getattr(Client, name))}
+
+
+class Recording:
+    """Passes calls on to a client, and notes their names."""
+
+    def __init__(self, client):
+        self.client, self.called = client, set()
+
+    def __getattr__(self, name):
+        self.called.add(name)
+        return getattr(self.client, name)
+
+
+async def topics_and_records(test, bus):
+    await bus.create_topic("t", partitions=1, idempotency_ttl_ms=60_000)
+    await bus.update_topic("t", idempotency_ttl_ms=60_000, retention_ms=10**9)
+    await bus.change_topic("t", retention_bytes=10**9)
+    assert (await bus.topic("t")).retention_ms == 10**9
+    await bus.publish("t", b"0", "key", idempotency_key="once")
+    await bus.publish_many("t", [b"1"])
+    await call(bus.send("t", b"2"))
+    await bus.drain()
+    await bus.flush()
+    async with bus.transaction() as transaction:
+        transaction.publish("t", b"3")
+    assert [record.value async for record in bus.replay("t")] == [b"0", b"1", b"2", b"3"]
+    assert sum([len(batch) async for batch in bus.replay_batches("t")]) == 4
+    assert await bus.find_record("t", idempotency_key="once") is not None
+    assert await bus.find_records("t", key="key")
+    await bus.create_topic("gone")
+    await bus.delete_topic("gone")
+    assert "gone" not in [topic.name for topic in await bus.topics()]
+
+
+async def groups(test, bus):
+    definition = GroupDefinition(topics=["t"], start="earliest")
+    await bus.create_group("g", definition)
+    await bus.put_group("g", definition)
+    assert (await bus.group("g")).name in [group.name for group in await bus.groups()]
+    await bus.seek_group("g", "t", "earliest")
+    assert await bus.lag("g")
+    async with bus.join("g") as member:
+        assert (await anext(aiter(member))).value == b"0"
+    async with bus.subscribe("t", "plain", initial="earliest") as subscription:
+        assert (await anext(aiter(subscription))).value == b"0"
+    assert await bus.diagnose_group("g") is not None
+    assert not await bus.retries("g")
+    await bus.restore("g")
+    await bus.delete_group("g")
+
+
+async def handlers_and_dead_letters(test, bus):
+    @bus.subscriber("jobs", group="fails", retry=Retry(attempts=1), dead_letter="dead")
+    async def fail(value: bytes) -> None:
+        raise ValueError("it fails")
+
+    @holdfast.subscriber("jobs", group="works")
+    async def work(value: bytes) -> None:
+        pass
+
+    bus.include(work)
+    running = asyncio.create_task(bus.run())
+    await bus.publish("jobs", b"1")
+    await test.settle()
+    assert len([letter async for letter in bus.dead_letters("dead")]) == 1
+    assert (await bus.redrive_dead_letters("dead", force=True)).redriven == 1
+    await test.settle()
+    assert (await bus.discard_dead_letters("dead")).discarded == 1
+    assert bus.health() is not None
+    bus.stop()
+    await running
+
+
+async def timers(test, bus):
+    await bus.publish_later("t", b"later", delay=60, name="one")
+    assert len(await bus.delayed("t")) == 1
+    assert await bus.cancel_delayed("t", "one")
+    await bus.set_schedule("s", "t", b"tick", every=60)
+    assert [await bus.schedule("s")] == list(await bus.schedules())
+    await bus.delete_schedule("s")
+
+
+async def routes(test, bus):
+    await bus.create_topic("copies")
+    await bus.set_route("r", "t", to="copies", start="earliest")
+    await bus.wait_for_route("r", timeout=5)
+    assert len(test.records("copies")) == 4
+    assert [(await bus.route("r")).name] == [route.name for route in await bus.routes()]
+    assert [verdict.matches for verdict in await bus.explain_routes("t", b"x")] == [True]
+    assert (await bus.test_route("t")).matches == 4
+    await bus.delete_route("r")
+
+
+async def access_and_quotas(test, bus):
+    await bus.allow("ada", "publish", "t")
+    assert len(await bus.grants("ada")) == 1
+    assert (await bus.check_access("ada", "publish", "t")).allowed
+    await bus.disallow("ada", "publish", "t")
+    await bus.create_token("ada", expires=timedelta(days=1))
+    (token,) = await bus.tokens("ada")
+    assert token.expires_at == test.clock.now() + timedelta(days=1)
+    await bus.revoke_token(token.id)
+    await bus.set_quota("ada", requests_per_second=5)
+    assert len(await bus.quotas()) == 1
+    await bus.remove_quota("ada")
+
+
+async def cluster(test, bus):
+    assert (await bus.status()).role == "leader"
+    assert {each.node_id for each in (await bus.statuses()).values()} == {"test"}
+    assert await bus.digest("t")
+    await bus.upgrade_cluster()
+    await bus.transfer_leadership()
+    await bus.rewind_clock()
+    other = {"client": "127.0.0.1:17450", "peer": "127.0.0.1:17451"}
+    for change in (
+        lambda: bus.add_broker("n2", **other),
+        lambda: bus.add_brokers({"n2": tuple(other.values())}),
+        lambda: bus.replace_broker("test", "n2", **other),
+    ):
+        with pytest.raises(FailedPreconditionError, match="a TestBus is one broker"):
+            await change()
+    with pytest.raises(UnknownBrokerError):
+        await bus.remove_broker("n2")
+
+
+async def call(result):
+    return await result if inspect.isawaitable(result) else result
+
+
+async def test_every_public_call_of_the_client_works(tmp_path):
+    client = holdfast.connect("broker.invalid:7450")
+    bus = Recording(client)
+    async with TestBus(client) as test:
+        await bus.start()
+        for calls in (
+            topics_and_records,
+            groups,
+            handlers_and_dead_letters,
+            timers,
+            routes,
+            access_and_quotas,
+            cluster,
+        ):
+            await calls(test, bus)
+        await bus.backup(tmp_path / "backup")
+        await bus.close()
+    assert PUBLIC - bus.called == set(), "add these calls to this test"
