@@ -51,13 +51,18 @@ class LocalChannel:
     Args:
         handlers: those that a broker registers at its server.
         on_call: told of the path of each call before it begins.
+        before_get: awaited before each call whose name begins with Get, because clients poll with these.
     """
 
     def __init__(
-        self, handlers: Sequence[grpc.GenericRpcHandler[Any, Any]], on_call: Callable[[str], object]
+        self,
+        handlers: Sequence[grpc.GenericRpcHandler[Any, Any]],
+        on_call: Callable[[str], object],
+        before_get: Callable[[], Awaitable[object]],
     ) -> None:
         self._handlers = handlers
         self._on_call = on_call
+        self._before_get = before_get
         self._streams: set[LocalStream] = set()
         self._closed = False
 
@@ -68,6 +73,8 @@ class LocalChannel:
 
         async def call(request: Any, *, timeout: float | None = None, metadata: object = ()) -> Any:
             behaviour = self._method(path).unary_unary
+            if "/Get" in path:
+                await self._before_get()
             context = _Context(timeout)
             try:
                 answer = await behaviour(request_serializer(request), context)

@@ -173,6 +173,7 @@ class LocalNode:
         self._cleaned_at = clock.time()
         #: The log index at each job's last run, and the timer of its next run.
         self._runs: dict[Job, tuple[int, VirtualTimer]] = {}
+        self._running_jobs = asyncio.Lock()
         self._turns: asyncio.Task[None] | None = None
         self._heartbeat: VirtualTimer | None = None
 
@@ -184,7 +185,7 @@ class LocalNode:
                 self._turns = asyncio.get_running_loop().create_task(self._serve_streams())
             on_call(path)
 
-        return LocalChannel(self.services.handlers, called)
+        return LocalChannel(self.services.handlers, called, self.run_jobs)
 
     async def run_jobs(self, *, periodic: bool = False) -> bool:
         """Run the leader's jobs that are due in virtual time, and tell whether they have changed the log.
@@ -197,12 +198,13 @@ class LocalNode:
         cleans = periodic and now - self._cleaned_at >= self._interval_s
         if cleans:
             self._cleaned_at = now
-        for job in self.services.leader_jobs.jobs:
-            index, timer = self._runs.get(job, (None, None))
-            if cleans or (not job.periodic and (job.woken.is_set() or index != self._broker.index)):
-                if timer is not None:
-                    timer.cancel()
-                self._runs[job] = self._broker.index, self._clock.call_later(await job.run(), job.wake)
+        async with self._running_jobs:
+            for job in self.services.leader_jobs.jobs:
+                index, timer = self._runs.get(job, (None, None))
+                if cleans or (not job.periodic and (job.woken.is_set() or index != self._broker.index)):
+                    if timer is not None:
+                        timer.cancel()
+                    self._runs[job] = self._broker.index, self._clock.call_later(await job.run(), job.wake)
         return self._broker.index != before
 
     async def close(self) -> None:
@@ -214,10 +216,11 @@ class LocalNode:
         self.engine.close()
 
     async def _serve_streams(self) -> None:
-        """Give the groups their turns, because a member that is no handler does not wait for ``settle``."""
+        """Give groups and jobs their turns, because a member on a stream never calls ``settle``."""
         self._keep_alive()
         await asyncio.sleep(_TURN_S)
         while self.services[SubscribeService].sessions:
+            await self.run_jobs()
             self._broker.turn()
             if (due := self._broker.due()) <= self._clock.time() + MOMENT:
                 self._clock.move(due)
