@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import msgspec
 
-from holdfast.chaos.checker import access, delivery, groups, keyed, reads, records, replicas
+from holdfast.chaos.checker import access, delivery, groups, keyed, reads, records, replicas, routes
 from holdfast.chaos.checker.consensus import Consensus
 from holdfast.chaos.checker.history import History, HistoryError, Outcome, Violation
 from holdfast.chaos.checker.promises import PROMISES, Findings
@@ -24,8 +24,8 @@ class Tally(msgspec.Struct, frozen=True):
 
     Attributes:
         acked, unknown, failed: publishes by outcome.
-        lost: acknowledged, and not in the log (nor trimmed).
-        duplicated: further copies of records of idempotent producers.
+        lost: acknowledged, and not in the log (nor trimmed); also matches that a route has not copied.
+        duplicated: further copies of records of idempotent producers, and of routes.
     """
 
     acked: int
@@ -84,11 +84,12 @@ def judge(history: History) -> tuple[list[Violation], Tally]:
     groups.check(view, findings)
     delivery.check(view, findings)
     access.check(view, findings)
+    routes.check(view, findings)
     outcomes = [publish.outcome for publish in view.publishes]
     counted = Tally(
         acked=outcomes.count(Outcome.OK),
-        lost=findings.counts["lost-record"],
-        duplicated=findings.counts["duplicate-record"],
+        lost=findings.counts["lost-record"] + findings.counts["route-lost"],
+        duplicated=findings.counts["duplicate-record"] + findings.counts["route-duplicate"],
         unknown=outcomes.count(Outcome.UNKNOWN),
         failed=outcomes.count(Outcome.FAIL),
     )

@@ -17,6 +17,7 @@ from holdfast.chaos.checker.access_events import AccessEvent
 from holdfast.chaos.checker.delivery_events import DeliveryEvent
 from holdfast.chaos.checker.handler_events import HandlerEvent
 from holdfast.chaos.checker.outcome import HistoryError, Outcome
+from holdfast.chaos.checker.route_events import RouteAtRest
 
 __all__ = [
     "Acked",
@@ -263,6 +264,7 @@ Event = (
     | DeliveryEvent
     | HandlerEvent
     | AccessEvent
+    | RouteAtRest
 )
 
 _encoder = msgspec.json.Encoder()

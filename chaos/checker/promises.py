@@ -82,6 +82,12 @@ PROMISES: dict[str, str] = {
     "access-lost": "A grant or a token that was confirmed is there until it is taken away.",
     "access-returned": "A grant or a token that was taken away, or never given, is on no node.",
     "trail-gap": "The audit topic has one record for each change of grants and tokens, in their order.",
+    # Routes.
+    "route-lost": "A route copies every match, and makes a dead letter of every record that fails.",
+    "route-duplicate": "A route makes one copy or one dead letter of a record, and no second one.",
+    "route-foreign": "A route copies only matches, unchanged but for the key that it computes.",
+    "route-order": "Copies of one key are in the order in which their originals were appended.",
+    "route-counts": "A route's counts are those of its copies and its errors.",
     # Groups with a definition: what `delivery` judges.
     **DELIVERY,
 }

@@ -29,6 +29,8 @@ TOPIC = "departures"
 PARTITIONS = 12
 #: Departures published and not yet acknowledged, at most.
 WINDOW = 20_000
+#: A route copies the departures from this airport into a topic of its own.
+ORIGIN, ROUTED = "JFK", "departures.jfk"
 #: The day replayed as a bounded window.
 DAY = datetime(2013, 7, 4, tzinfo=UTC)
 
@@ -50,6 +52,8 @@ class Demo:
     async def run(self) -> Verdict:
         async with holdfast.connect(self.cluster.endpoints) as bus:
             await bus.create_topic(TOPIC, partitions=PARTITIONS)
+            await bus.create_topic(ROUTED, partitions=3)
+            await bus.set_route("jfk", TOPIC, to=ROUTED, where=f"json.origin == '{ORIGIN}'")
             watcher = asyncio.create_task(self._watch())
             try:
                 await self._publish(bus)
@@ -65,6 +69,7 @@ class Demo:
         async with holdfast.connect([self.cluster.brokers[other].endpoint]) as bus:
             verdict = await self._replay_all(bus, other)
             await self._replay_day(bus, verdict)
+            await self._check_copies(bus, verdict)
         await asyncio.to_thread(self._compare_digests, verdict)
         verdict.duplicated += self.acked_twice
         return verdict
@@ -155,6 +160,22 @@ class Demo:
         self.display.say(f"demo: window of {DAY:%Y-%m-%d}: {len(got)} records, {len(expected)} in the table")
         if sorted(got) != sorted(expected):
             verdict.problems.append("the one-day window differs from the table")
+
+    async def _check_copies(self, bus: holdfast.Client, verdict: Verdict) -> None:
+        self.display.step(f"checking the copies of the departures from {ORIGIN}")
+        await bus.wait_for_route("jfk", timeout=120.0)
+        mark = f'"origin":"{ORIGIN}"'.encode()
+        wanted = {place: index for place, index in self.acked.items() if mark in self.departures[index].value}
+        replayed = Replayed(self.departures, wanted)
+        async for record in bus.replay(ROUTED, linearizable=True):
+            _, partition, offset = record.routed_from or ("", -1, -1)
+            replayed.add_copy((partition, offset), record.key or b"", record.value, record.timestamp_us)
+        copies = replayed.finish()
+        self.display.say(f"demo: route of {ORIGIN}: {copies.replayed} copies, {len(wanted)} in the table")
+        verdict.lost += copies.lost
+        verdict.duplicated += copies.duplicated
+        verdict.out_of_order += copies.out_of_order
+        verdict.problems += copies.problems
 
     def _compare_digests(self, verdict: Verdict) -> None:
         self.display.step("comparing replica digests")

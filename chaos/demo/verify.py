@@ -45,12 +45,17 @@ class Replayed:
 
     def add(self, partition: int, offset: int, key: bytes, value: bytes, timestamp_us: int) -> None:
         verdict = self.verdict
-        verdict.replayed += 1
         expected = self._next_offset[partition]
         if offset != expected:
             verdict.problems.append(f"partition {partition}: offset {offset} where {expected} was due")
         self._next_offset[partition] = offset + 1
-        index = self._acked.get((partition, offset))
+        self.add_copy((partition, offset), key, value, timestamp_us)
+
+    def add_copy(self, place: Place, key: bytes, value: bytes, timestamp_us: int) -> None:
+        """Compare a record, or a route's copy of it, with the departure that was acknowledged at a place."""
+        verdict = self.verdict
+        verdict.replayed += 1
+        index = self._acked.get(place)
         if index is None:
             # Never acknowledged at this place: a second copy, or a stranger.
             verdict.duplicated += 1

@@ -39,6 +39,8 @@ ORDER = (
     "delivery",
     "exactly-once",
     "exactly-once-postgres",
+    "routing",
+    "repartition",
     "delays",
     "power-loss-one",
     "power-loss-all",

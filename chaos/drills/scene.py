@@ -145,6 +145,9 @@ class Drill:
         """
         raise NotImplementedError
 
+    async def conclude(self, scene: Scene) -> None:
+        """Add the drill's own evidence to the history, when the cluster is healthy and the load has ended."""
+
     async def heal(self, scene: Scene) -> None:
         """Undo what ``run`` may have left, also after it failed: remove partitions, delays, limits."""
 

@@ -155,6 +155,7 @@ async def _play(drill: Drill, scene: Scene) -> None:
     scene.say("all healthy; waiting for what is under way")
     await scene.load.stop_publishing()
     await _drained(scene)
+    await drill.conclude(scene)
     await audit(scene)
     await read_replicas(scene.target, scene.load.plan.topic, scene.history)
     scene.say("every replica has been read")

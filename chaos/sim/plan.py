@@ -15,6 +15,7 @@ from holdfast.chaos.sim.fault import Fault
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.state.later_fields import FILTERS, TENANTS
+from holdfast.cluster.state.operations import ROUTES
 
 #: Kinds of faults, and how often each is drawn.
 KINDS: dict[str, float] = {
@@ -109,6 +110,7 @@ _LATER: dict[str, float] = {
     "tenants": 0.12,  # members of a group whose keys are tenants with limits
     "floods": 0.04,  # publishers that send more than brokers may hold, and a consumer that is too slow
     "filtered": 0.15,  # members of a group with a filter
+    "routes": 0.25,  # routes that copy the main topic, and a program that changes them
 }
 GUESTS |= _LATER
 
@@ -295,6 +297,8 @@ def make_plan(
     plan = with_changes(plan) if changes and not kinds and not nodes else plan
     if plan.level < FILTERS.level:
         plan = replace(plan, guests=tuple(name for name in plan.guests if name != "filtered"))
+    if plan.level < ROUTES.level:
+        plan = replace(plan, guests=tuple(name for name in plan.guests if name != "routes"))
     if plan.level < TENANTS.level:
         return replace(plan, guests=tuple(name for name in plan.guests if name != "tenants"))
     return plan

@@ -30,6 +30,7 @@ from holdfast.chaos.sim.promises import violation
 from holdfast.chaos.sim.replicas import differing_rows, read_replicas
 from holdfast.chaos.sim.reshaping import Rebalance
 from holdfast.chaos.sim.restores import Restores
+from holdfast.chaos.sim.routing import read_routes, routes_have_caught_up
 from holdfast.chaos.sim.sabotage import NONE, Sabotage
 from holdfast.chaos.sim.scenario import Scenario
 from holdfast.chaos.sim.services import Front
@@ -239,6 +240,8 @@ class Run:
         self.history.events.extend(read_replicas(cluster))
         if "gatekeepers" in self.plan.guests:
             self.history.events.extend(read_access(cluster))
+        if "routes" in self.plan.guests:
+            self.history.events.extend(read_routes(cluster))
         for difference in differing_rows(cluster):
             self._violate("state-rows", difference)
         works = self.workloads.works
@@ -276,6 +279,9 @@ class Run:
             )
             return
         self._scrub()
+        if "routes" in self.plan.guests:
+            # The checker reports what a route that stays behind has not copied.
+            cluster.run_until(lambda: routes_have_caught_up(cluster), _PROGRESS_S)
         if not cluster.run_until(self._same, _SETTLE_S):
             status = {n.node_id: n.engine.status() if n.engine else "down" for n in cluster.nodes.values()}
             self._violate("no-recovery", f"replicas do not come together: {status}")

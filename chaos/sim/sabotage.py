@@ -30,6 +30,7 @@ from holdfast.chaos.sim import (
     member_bugs,
     receive_bugs,
     restore_bugs,
+    route_bugs,
 )
 from holdfast.chaos.sim.disk import SimStore
 from holdfast.chaos.sim.planting import replaced, together
@@ -317,6 +318,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *receive_bugs.PLANTED,
                 *filters.PLANTED,
                 *access_bugs.PLANTED,
+                *route_bugs.PLANTED,
                 *load_bugs.PLANTED,
                 *restore_bugs.PLANTED,
             )

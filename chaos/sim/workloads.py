@@ -19,6 +19,7 @@ from holdfast.chaos.sim.operators import Clerk, Desk, Operator
 from holdfast.chaos.sim.poisoned import Poisoned, Risky
 from holdfast.chaos.sim.publishers import Publisher, Straggler
 from holdfast.chaos.sim.readers import Admin, Replayer
+from holdfast.chaos.sim.routing import RouteKeeper
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.tenants import Shared
 from holdfast.chaos.sim.transactors import Booking, Transactor
@@ -86,6 +87,8 @@ class Workloads:
             self.actors.append(Plodder(front, history, "x3", "g9", ["main"]))
         if "gatekeepers" in guests:
             self.actors += [Gatekeeper(front, history, name) for name in ("a1", "a2")]
+        if "routes" in guests:
+            self.actors.append(RouteKeeper(front, history, "router"))
         self._front = front
         self._history = history
 

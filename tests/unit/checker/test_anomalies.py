@@ -12,6 +12,7 @@ from holdfast.chaos.checker.access_events import AccessAtRest, AccessChange
 from holdfast.chaos.checker.consensus import Consensus
 from holdfast.chaos.checker.history import Event, History, Leader, Outcome, Read
 from holdfast.chaos.checker.promises import DELIVERY
+from holdfast.chaos.checker.route_events import Copy, Original, RouteAtRest
 
 from .checker_kit import (
     FAIL,
@@ -48,9 +49,20 @@ def held(node: str, *what: str, trail: list[tuple[str, bool]] | None = None) -> 
     return AccessAtRest(node, list(what), [(each, True) for each in what] if trail is None else trail)
 
 
+def routed(*partitions: int, counts: tuple[int, int] | None = None) -> list[Event]:
+    """Return a route that has copied these partitions' records. Those of 0 and 1 match, and 0 came first."""
+    originals = [Original(("t", at, 0), at, "v", "k", "copy" if at < 2 else "skip") for at in range(3)]
+    return [RouteAtRest("r", originals, [Copy(("t", at, 0), "v", "k") for at in partitions], counts=counts)]
+
+
 # name -> (the promise that breaks, the history)
 HISTORIES: dict[str, tuple[str, list[Event]]] = {
     "a grant is gone": ("access-lost", [given("g"), held("n1", "g"), held("n2")]),
+    "a match without a copy": ("route-lost", routed(0)),
+    "a match with two copies": ("route-duplicate", routed(0, 1, 1)),
+    "a copy of a record that does not match": ("route-foreign", routed(0, 1, 2)),
+    "a copy passes an earlier one of its key": ("route-order", routed(1, 0)),
+    "a route counts a copy too many": ("route-counts", routed(0, 1, counts=(3, 0))),
     "a token that nobody gave": ("access-returned", [held("n1", "t")]),
     "a revoked token is back": ("access-returned", [given("t"), taken("t"), held("n1", "t")]),
     "a late try brings it back": (

@@ -71,6 +71,13 @@ WANTED: dict[str, set[str]] = {
     "a record is used up twice": {"settle_twice", "transaction_forgets"},
     "clients of a restored cluster": {"client_ignores_history", "old_acks_count"},
     "grants and tokens": {"snapshot_without_access"},
+    "routes": {
+        "route_ignores_position",
+        "route_skips_when_full",
+        "route_by_partition",
+        "route_copies_errors",
+        "route_counts_retries",
+    },
     "a broker has too much to do": {"unbounded_queue", "heartbeat_behind_entries"},
     "calls of programs without a stream": {"other_records", "late_ack_unstored"},
 }

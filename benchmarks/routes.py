@@ -1,0 +1,97 @@
+"""``python -m benchmarks.routes``: what routes cost publishers, and how soon a copy follows its original.
+
+Three local brokers. Records of 1 KiB go in turn to a topic without routes and to one with ten routes on a
+header, which together match 10 % of them. The time with routes includes the wait for the last copy.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import statistics
+import tempfile
+from contextlib import aclosing
+from pathlib import Path
+
+import uvloop
+
+import holdfast
+from benchmarks.harness import Row, Stopwatch, calibration, report
+from holdfast.chaos.processes import LocalCluster
+
+ROUTES, KINDS, WINDOW = 10, 100, 5_000
+VALUE = b"x" * 1024
+
+
+async def publish(bus: holdfast.Client, topic: str, count: int) -> None:
+    """Publish records one by one, with a window of them in flight."""
+    headers = [{"kind": str(kind)} for kind in range(KINDS)]
+    before: list[asyncio.Future[holdfast.Ack]] = []
+    for first in range(0, count, WINDOW):
+        numbers = range(first, min(count, first + WINDOW))
+        window = [bus.publish(topic, VALUE, headers=headers[number % KINDS]) for number in numbers]
+        await asyncio.gather(*before)
+        before = window
+    await asyncio.gather(*before)
+
+
+async def throughput(bus: holdfast.Client, count: int, rounds: int) -> Row:
+    """Compare the speed of publishing with routes and without."""
+    for topic in ("plain", "routed", *(f"kind{kind}" for kind in range(ROUTES))):
+        await bus.create_topic(topic, partitions=3)
+    for kind in range(ROUTES):
+        await bus.set_route(f"kind{kind}", "routed", to=f"kind{kind}", where=f"headers.kind == '{kind}'")
+    ratios = []
+    for _ in range(rounds + 1):
+        watch = Stopwatch()
+        await publish(bus, "plain", count)
+        plain, watch = watch.seconds, Stopwatch()
+        await publish(bus, "routed", count)
+        routes = await asyncio.gather(*(bus.wait_for_route(f"kind{kind}") for kind in range(ROUTES)))
+        ratios.append(plain / watch.seconds)
+    wanted = (rounds + 1) * sum(number % KINDS < ROUTES for number in range(count))
+    assert sum(route.routed for route in routes) == wanted
+    del ratios[0]  # The first round warms up.
+    name = "publishing with ten routes, as a share of without"
+    return Row(name, statistics.median(ratios), "ratio", 0.8, True, (min(ratios), max(ratios)))
+
+
+async def latency(bus: holdfast.Client, count: int) -> Row:
+    """Compare the time until a reader has the copy with that of a single publish."""
+    for topic in ("single", "copies"):
+        await bus.create_topic(topic)
+    await bus.set_route("calm", "single", to="copies")
+    singles, copies = [], []
+    async with aclosing(bus.replay("copies", follow=True)) as records:
+        for _ in range(count):
+            watch = Stopwatch()
+            await bus.publish("plain", VALUE)
+            singles.append(watch.seconds)
+            watch = Stopwatch()
+            await asyncio.gather(bus.publish("single", VALUE), anext(records))
+            copies.append(watch.seconds)
+    single = statistics.median(singles)
+    low, middle, high = (each / single for each in statistics.quantiles(copies, n=4))
+    return Row("publish to the routed copy, in single publishes", middle, "ratio", 3.0, False, (low, high))
+
+
+async def measure(cluster: LocalCluster, records: int, rounds: int) -> list[Row]:
+    """Take both figures."""
+    async with holdfast.connect(cluster.endpoints) as bus:
+        return [await throughput(bus, records, rounds), await latency(bus, 100 * rounds)]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--records", type=int, default=100_000, help="of each round and topic")
+    parser.add_argument("--rounds", type=int, default=5)
+    arguments = parser.parse_args()
+    with tempfile.TemporaryDirectory() as directory, LocalCluster(Path(directory)) as cluster:
+        cluster.wait_leader()
+        print(calibration(Path(directory)))
+        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+            report(runner.run(measure(cluster, arguments.records, arguments.rounds)), as_json=False)
+
+
+if __name__ == "__main__":
+    main()
