@@ -8,7 +8,7 @@ import pytest
 
 import holdfast
 from holdfast import BacklogLimit, GroupDefinition
-from holdfast.errors import PermissionDeniedError
+from holdfast.errors import HoldfastError, PermissionDeniedError
 from holdfast.rpc.overload import backlog
 from holdfast.testing import TestBus
 
@@ -116,3 +116,14 @@ async def test_no_client_writes_to_the_audit_topic_of_a_broker_without_security(
             with pytest.raises(PermissionDeniedError, match="only the brokers write"):
                 await write()
     assert test.records(AUDIT) == []
+
+
+async def test_a_quota_holds_publishes(test, bus):
+    await bus.create_topic("t")
+    await bus.set_quota("*", bytes_per_second=1_000)
+    async with bus.transaction() as transaction:
+        transaction.publish("t", bytes(10_000))
+    with pytest.raises(HoldfastError, match="used up its quota"):
+        async with bus.transaction(timeout=0.2) as transaction:
+            transaction.publish("t", b"refused")
+    assert len(test.records("t")) == 1

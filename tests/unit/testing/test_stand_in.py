@@ -176,3 +176,14 @@ async def test_an_open_client_is_left_alone() -> None:
 async def test_a_wrong_client() -> None:
     with pytest.raises(InvalidArgumentError, match="str"):
         TestBus("broker.invalid:7450")  # type: ignore[arg-type]
+
+
+async def test_retention_goes_by_virtual_time() -> None:
+    bus = holdfast.connect("broker.invalid:7450")
+    async with TestBus(bus) as test:
+        await bus.create_topic("brief", retention_ms=3_600_000)
+        await bus.publish("brief", b"1")
+        await test.advance(3_000)
+        assert values(test, "brief") == [b"1"]
+        await test.advance(3_000)
+        assert values(test, "brief") == []
