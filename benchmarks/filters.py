@@ -2,7 +2,8 @@
 
 Three local brokers, one topic of three partitions with JSON records of 1 KiB. One member of each group
 acknowledges all that it is sent. Each speed counts all records of the topic, and is compared with that of a
-group without a filter in the same run.
+group without a filter in the same run. With ``--nats``, three NATS servers then get the same records, with
+the region in the subject, and a consumer filters by subject.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import asyncio
 import json
 import tempfile
 import time
+from contextlib import AsyncExitStack
 from pathlib import Path
 from statistics import median
 
@@ -27,17 +29,34 @@ EVERY = 100
 ROUNDS = 3
 FILTERS = {"no filter": None, "header": "headers.region == 'eu'", "JSON field": "json.region == 'eu'"}
 ORDERINGS: tuple[Ordering, ...] = ("partition", "key")
+VALUES = {region: json.dumps({"region": region, "note": "x" * 990}).encode() for region in ("eu", "us")}
+
+
+def region_of(number: int) -> str:
+    """Return the region of a record, so that every hundredth record matches."""
+    return "us" if number % EVERY else "eu"
+
+
+def matches(records: int) -> int:
+    """Return how many of the first records match."""
+    return -(-records // EVERY)
+
+
+def report(title: str, seconds: dict[str, list[float]], records: int) -> None:
+    """Print the speed with each filter, and its ratio to the speed without a filter."""
+    for name, times in seconds.items():
+        ratio = median(seconds["no filter"]) / median(times)
+        print(f"{title:<13} {name:<11} {records / median(times):11,.0f} records/s  {ratio:6.2f}")
 
 
 async def publish(bus: holdfast.Client, records: int) -> None:
     """Publish records of which every hundredth matches."""
-    values = {region: json.dumps({"region": region, "note": "x" * 990}).encode() for region in ("eu", "us")}
     for first in range(0, records, 5_000):
         numbers = range(first, min(first + 5_000, records))
-        regions = ["us" if number % EVERY else "eu" for number in numbers]
+        regions = map(region_of, numbers)
         await asyncio.gather(
             *(
-                bus.publish(TOPIC, values[region], key=str(number), headers={"region": region})
+                bus.publish(TOPIC, VALUES[region], key=str(number), headers={"region": region})
                 for number, region in zip(numbers, regions, strict=True)
             )
         )
@@ -66,12 +85,34 @@ async def measure(cluster: LocalCluster, records: int) -> None:
             for turn in range(ROUNDS):
                 for number, (name, where) in enumerate(FILTERS.items()):
                     definition = GroupDefinition(topics=[TOPIC], ordering=ordering, where=where)
-                    wanted = records if where is None else -(-records // EVERY)
+                    wanted = records if where is None else matches(records)
                     group = f"{ordering}-{turn}-{number}"
                     seconds[name].append(await consume(bus, group, definition, wanted))
-            for name, times in seconds.items():
-                ratio = median(seconds["no filter"]) / median(times)
-                print(f"by {ordering:<10} {name:<11} {records / median(times):9,.0f} records/s  {ratio:5.2f}")
+            report(f"by {ordering}", seconds, records)
+
+
+async def measure_nats(directory: Path, records: int) -> None:
+    """Print a line for a NATS consumer of all subjects, and one for a consumer of the matching subject."""
+    # Only this comparison needs NATS's clients.
+    from benchmarks.peers.nats import FsyncCluster  # noqa: PLC0415
+    from benchmarks.peers.nats_subjects import SubjectClient  # noqa: PLC0415
+
+    if missing := FsyncCluster.missing():
+        raise SystemExit(f"--nats needs {missing}")
+    cluster = FsyncCluster(directory)
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(cluster.stop)
+        await cluster.start()
+        client = SubjectClient(cluster.addresses())
+        stack.push_async_callback(client.close)
+        await client.connect()
+        await client.create(TOPIC)
+        await client.publish_regions(TOPIC, map(region_of, range(records)), VALUES)
+        seconds: dict[str, list[float]] = {"no filter": [], "subject": []}
+        for turn in range(ROUNDS):
+            seconds["no filter"].append(await client.time_consumer(TOPIC, f"all-{turn}", "*", records))
+            seconds["subject"].append(await client.time_consumer(TOPIC, f"eu-{turn}", "eu", matches(records)))
+        report("NATS", seconds, records)
 
 
 def main() -> None:
@@ -79,11 +120,18 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--records", type=int, default=300_000, help="records in the topic")
+    parser.add_argument("--nats", action="store_true", help="also measure a subject filter of NATS JetStream")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory, LocalCluster(Path(directory)) as cluster:
         cluster.wait_leader()
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             runner.run(measure(cluster, arguments.records))
+    if arguments.nats:
+        with (
+            tempfile.TemporaryDirectory() as directory,
+            asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
+        ):
+            runner.run(measure_nats(Path(directory), arguments.records))
 
 
 if __name__ == "__main__":

@@ -23,7 +23,7 @@ _FETCH = 5_000
 _PATIENCE_SECONDS = 30
 _EXPIRES_SECONDS = 1
 #: Unacknowledged messages the server lets a durable consumer hold: it never has to wait for one.
-_MAX_ACK_PENDING = 100_000
+MAX_ACK_PENDING = 100_000
 
 
 def stream_name(topic: str) -> str:
@@ -110,17 +110,9 @@ class Client(system.Client):
         acknowledged and with it those before. The very last acknowledgement is confirmed by the server."""
         consumer = await self._consumer(
             topic,
-            PullConsumerConfig(
-                durable_name=group, ack_policy=AckPolicy.ALL, max_ack_pending=_MAX_ACK_PENDING
-            ),
+            PullConsumerConfig(durable_name=group, ack_policy=AckPolicy.ALL, max_ack_pending=MAX_ACK_PENDING),
         )
-        consumed = 0
-        while consumed < count:
-            taken = await _fetch(consumer, count - consumed, _EXPIRES_SECONDS)
-            consumed += len(taken)
-            if taken:
-                await taken[-1].ack(double=consumed >= count)
-        return consumed
+        return await consume_from(consumer, count)
 
     async def deliveries(self, topic: str) -> AsyncIterator[Sequence[bytes]]:
         connection = await self._leader(topic)
@@ -196,6 +188,17 @@ class Client(system.Client):
             self._jetstreams[connection] = connection.jetstream()
             self._connections[first] = connection
         return self._connections[first]
+
+
+async def consume_from(consumer: PullConsumer, count: int) -> int:
+    """Receive and acknowledge ``count`` messages, and return how many arrived."""
+    consumed = 0
+    while consumed < count:
+        taken = await _fetch(consumer, count - consumed, _EXPIRES_SECONDS)
+        consumed += len(taken)
+        if taken:
+            await taken[-1].ack(double=consumed >= count)
+    return consumed
 
 
 async def _fetch(consumer: PullConsumer, wanted: int, seconds: float) -> Sequence[JetStreamMessage]:
