@@ -156,6 +156,23 @@ def keeping_filter(message: bus_pb2.GroupDefinition, has: Definition | None) -> 
     return kept
 
 
+def without_filter_default(
+    message: bus_pb2.GroupDefinition, has: Definition | None
+) -> bus_pb2.GroupDefinition:
+    """Return a definition that removes the group's filter without the ``max_unacked`` of that filter.
+
+    A caller who reads a definition and changes only ``where`` sends the filter's default back, and that
+    default is too large for a group without a filter.
+    """
+    removes = has is not None and has.where and message.HasField("where") and not message.where
+    if not removes or message.fair_by or message.max_unacked != MAX_UNACKED_FAR:
+        return message
+    changed = bus_pb2.GroupDefinition()
+    changed.CopyFrom(message)
+    changed.ClearField("max_unacked")
+    return changed
+
+
 def to_message(definition: Definition) -> bus_pb2.GroupDefinition:
     """The definition with every field set: what is stored, and what members are told."""
     message = bus_pb2.GroupDefinition(
@@ -230,9 +247,11 @@ def conflict_of(field: str, wanted: Definition, has: Definition) -> GroupConflic
     cure = "ask for what it has, redefine it (put_group, holdfast group update), or use another group"
     if field in _FIXED:
         cure = "that is fixed for its life: ask for what it has, use another group, or delete it first"
-    show: Callable[[str], str] = repr if field == "where" else str
+    difference = f"{field} {group_has}, not {asked}"
+    if field == "where":
+        difference = f"{_filter_shown(has)}, but the caller asks for {_filter_shown(wanted)}"
     return GroupConflictError(
-        f"the group has {field} {show(group_has)}, not {show(asked)}; {cure}",
+        f"the group has {difference}; {cure}",
         metadata={"field": field, "group_has": group_has, "asked": asked},
     )
 
@@ -443,6 +462,10 @@ def _is_set(message: bus_pb2.GroupDefinition, field: str) -> bool:
     if last in ("topics", "patterns", "semantics", "ordering"):
         return bool(getattr(holder, last))
     return bool(holder.HasField(last))
+
+
+def _filter_shown(definition: Definition) -> str:
+    return f"the filter {definition.where!r}" if definition.where else "no filter"
 
 
 def _shown(definition: Definition, field: str) -> str:

@@ -57,7 +57,7 @@ def list_row(group: GroupInfo) -> list[object]:
         return [group.name, "not defined", "", "", "", ""]
     return [
         group.name,
-        _reads(definition),
+        _reads(definition) + (" (filtered)" if definition.where else ""),
         _semantics(definition),
         definition.ordering,
         definition.retry.attempts or "no end",
@@ -146,7 +146,8 @@ def _summary(group: GroupInfo) -> str:
     if definition is None:
         return "not defined; it holds the positions of subscriptions"
     parts = [
-        f"reads {_reads(definition)}" + (f" where {plain(definition.where)}" if definition.where else ""),
+        f"reads {_reads(definition)}"
+        + (f" where {plain(str(definition.where))}" if definition.where else ""),
         f"{_semantics(definition)}, ordering {definition.ordering}",
     ]
     if definition.semantics == "at_most_once":

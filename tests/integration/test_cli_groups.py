@@ -69,6 +69,15 @@ def test_a_group_from_birth_to_death(alone: Holdfast) -> None:
 
 
 @pytest.mark.slow
+def test_a_filter_is_listed_and_removed(alone: Holdfast) -> None:
+    alone("topic", "create", "shop")
+    alone("group", "create", "ada", "-t", "shop", "--where", "key == 'ada'")
+    assert "shop (filtered)" in alone("group", "list").stdout
+    definition = _json(alone, "update", "ada", "--where", "None")["definition"]
+    assert (definition["where"], definition["max_unacked"]) == (None, 50_000)
+
+
+@pytest.mark.slow
 def test_what_people_see(alone: Holdfast) -> None:
     alone("topic", "create", "shop")
     alone("topic", "create", "shop.dead")

@@ -379,7 +379,7 @@ def _fields(
         if not where.strip():
             # An unset variable of the shell must not remove a filter.
             raise typer.BadParameter("is empty; to have no filter, give 'none'.", param_hint="--where")
-        found["where"] = "" if where == "none" else where
+        found["where"] = "" if where.strip().lower() == "none" else where
     return found
 
 

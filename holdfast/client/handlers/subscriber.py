@@ -21,6 +21,7 @@ from holdfast.client.model.payloads import Decoder, decoder_for, guarded
 from holdfast.client.model.positions import to_position
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.tenants import TenantRate, add_tenants
+from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
 
@@ -126,7 +127,7 @@ class Options:
     fair_by: str | None = None
     tenant_rate: TenantRate | None = None
     tenant_concurrency: int | None = None
-    where: str | None = None
+    where: str | Condition | None = None
 
     def __post_init__(self) -> None:
         _require(bool(self.topics) and all(_is_name(t) for t in self.topics), "topics", "must name topics")
@@ -367,7 +368,7 @@ def subscriber(
     fair_by: str | None = None,
     tenant_rate: TenantRate | None = None,
     tenant_concurrency: int | None = None,
-    where: str | None = None,
+    where: str | Condition | None = None,
     on_made: Callable[[Handler[Any, Any]], None] | None = None,
 ) -> Subscribe:
     """Return a decorator that makes a function a handler of a group. Arguments are those of ``Options``.

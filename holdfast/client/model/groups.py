@@ -96,7 +96,7 @@ class GroupDefinition:
     fair_by: str | None = None
     tenant_rate: TenantRate | None = None
     tenant_concurrency: int | None = None
-    where: str | None = None
+    where: str | Condition | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,14 +266,18 @@ def to_definition(definition: GroupDefinition) -> bus_pb2.GroupDefinition:
     return found
 
 
-def add_filter(message: bus_pb2.GroupDefinition, where: str | None) -> None:
+def add_filter(message: bus_pb2.GroupDefinition, where: str | Condition | None) -> None:
     """Put a filter into a definition, unless it is None.
 
     Raises:
         InvalidArgumentError: it is no condition; ``metadata["column"]`` says where the mistake is.
     """
-    if where is not None:
-        message.where = where if where == "" else Condition(where).text
+    if where == "":
+        message.where = ""
+    elif where is not None:
+        condition = where if isinstance(where, Condition) else Condition(where)
+        # Brokers compare filters as text, and a line break at the end must not make a conflict.
+        message.where = condition.text.strip()
 
 
 def from_definition(message: bus_pb2.GroupDefinition) -> GroupDefinition:

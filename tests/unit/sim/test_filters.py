@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import grpc
 import pytest
 
-from holdfast import GroupDefinition
+from holdfast import Condition, GroupDefinition
 from holdfast.cluster.levels import LATEST
-from holdfast.errors import FailedPreconditionError
+from holdfast.errors import FailedPreconditionError, GroupConflictError
 from holdfast.v1 import bus_pb2, groups_pb2
 
 from .test_services import OPTIONS, Stage
@@ -60,6 +61,27 @@ def test_receive_gets_matches_and_an_update_of_a_released_client_keeps_the_filte
         with pytest.raises(grpc.aio.AioRpcError, match="column 5"):
             await put(call, where="key = 'a'")
         assert (await bus.put_group("g", GroupDefinition(topics="t", where=""))).definition.where is None
+
+    play(LATEST, story)
+
+
+def test_a_definition_that_was_read_can_be_put_back_without_its_filter():
+    async def story(bus, _):
+        read = (await bus.create_group("g", GroupDefinition(topics="t", where=EU))).definition
+        changed = (await bus.put_group("g", replace(read, where=""))).definition
+        assert changed == replace(read, where=None, max_unacked=50_000)
+        with pytest.raises(GroupConflictError, match="has no filter, but the caller asks for the filter"):
+            await bus.create_group("g", read)
+
+    play(LATEST, story)
+
+
+def test_a_condition_and_its_text_with_line_breaks_around_it_are_the_same_filter():
+    async def story(bus, _):
+        for where in (Condition(EU), f"\n    {EU}\n"):
+            assert (
+                await bus.create_group("g", GroupDefinition(topics="t", where=where))
+            ).definition.where == EU
 
     play(LATEST, story)
 
