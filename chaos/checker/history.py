@@ -18,6 +18,7 @@ from holdfast.chaos.checker.delivery_events import DeliveryEvent
 from holdfast.chaos.checker.handler_events import HandlerEvent
 from holdfast.chaos.checker.outcome import HistoryError, Outcome
 from holdfast.chaos.checker.route_events import RouteAtRest
+from holdfast.chaos.checker.timer_events import TimerEvent
 
 __all__ = [
     "Acked",
@@ -265,6 +266,7 @@ Event = (
     | HandlerEvent
     | AccessEvent
     | RouteAtRest
+    | TimerEvent
 )
 
 _encoder = msgspec.json.Encoder()

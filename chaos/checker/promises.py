@@ -88,6 +88,13 @@ PROMISES: dict[str, str] = {
     "route-foreign": "A route copies only matches, unchanged but for the key that it computes.",
     "route-order": "Copies of one key are in the order in which their originals were appended.",
     "route-counts": "A route's counts are those of its copies and its errors.",
+    # Delayed records and schedules.
+    "timer-early": "No delayed record and no tick is appended before it is due.",
+    "timer-twice": "A delayed record is appended at most once.",
+    "timer-lost": "A confirmed delayed record is appended or waits, unless it was cancelled or replaced.",
+    "cancel-ignored": "A delayed record whose cancellation has succeeded is never appended.",
+    "tick-twice": "A tick of a schedule fires at most once.",
+    "tick-lost": "A schedule that makes up for all missed ticks leaves none out.",
     # Groups with a definition: what `delivery` judges.
     **DELIVERY,
 }

@@ -15,7 +15,7 @@ from holdfast.chaos.sim.fault import Fault
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.state.later_fields import FILTERS, TENANTS
-from holdfast.cluster.state.operations import ROUTES
+from holdfast.cluster.state.operations import DELAYS, ROUTES
 
 #: Kinds of faults, and how often each is drawn.
 KINDS: dict[str, float] = {
@@ -111,6 +111,7 @@ _LATER: dict[str, float] = {
     "floods": 0.04,  # publishers that send more than brokers may hold, and a consumer that is too slow
     "filtered": 0.15,  # members of a group with a filter
     "routes": 0.25,  # routes that copy the main topic, and a program that changes them
+    "timers": 0.25,  # programs that delay and cancel records, and set schedules
 }
 GUESTS |= _LATER
 
@@ -299,6 +300,8 @@ def make_plan(
         plan = replace(plan, guests=tuple(name for name in plan.guests if name != "filtered"))
     if plan.level < ROUTES.level:
         plan = replace(plan, guests=tuple(name for name in plan.guests if name != "routes"))
+    if plan.level < DELAYS.level:
+        plan = replace(plan, guests=tuple(name for name in plan.guests if name != "timers"))
     if plan.level < TENANTS.level:
         return replace(plan, guests=tuple(name for name in plan.guests if name != "tenants"))
     return plan

@@ -30,6 +30,7 @@ PROMISES: dict[str, str] = {
     "clients-hang": "Every call of a client ends.",
     "group-stuck": "A group with a living member comes to the end of what it reads.",
     "worker-stuck": "A defined group with a willing member settles all there is but what is parked for good.",
+    "timer-stuck": "Delayed records and ticks that are due are appended.",
     "not-repaired": "Damaged rows are mended, or the disk is asked to be replaced.",
     # Around a restore.
     "restore-skips-records": "Groups get every record of a restored cluster, and running replays fail.",

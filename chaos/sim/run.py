@@ -35,6 +35,7 @@ from holdfast.chaos.sim.sabotage import NONE, Sabotage
 from holdfast.chaos.sim.scenario import Scenario
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.timeline import Timeline
+from holdfast.chaos.sim.timers import caught_up, read_timers
 from holdfast.chaos.sim.work_progress import WorkProgress
 from holdfast.chaos.sim.workloads import Workloads
 from holdfast.chaos.sim.world import BEGIN
@@ -242,6 +243,8 @@ class Run:
             self.history.events.extend(read_access(cluster))
         if "routes" in self.plan.guests:
             self.history.events.extend(read_routes(cluster))
+        if "timers" in self.plan.guests:
+            self.history.add(read_timers(cluster, self._skew_s))
         for difference in differing_rows(cluster):
             self._violate("state-rows", difference)
         works = self.workloads.works
@@ -282,6 +285,7 @@ class Run:
         if "routes" in self.plan.guests:
             # The checker reports what a route that stays behind has not copied.
             cluster.run_until(lambda: routes_have_caught_up(cluster), _PROGRESS_S)
+        self._await_timers()
         if not cluster.run_until(self._same, _SETTLE_S):
             status = {n.node_id: n.engine.status() if n.engine else "down" for n in cluster.nodes.values()}
             self._violate("no-recovery", f"replicas do not come together: {status}")
@@ -315,6 +319,13 @@ class Run:
             if not self._arrive(progress):
                 return
 
+    def _await_timers(self) -> None:
+        """Wait until all delayed records and due ticks are appended, if the clocks of the brokers allow."""
+        if "timers" not in self.plan.guests or self._clocks_jumped:
+            return
+        if not self.cluster.run_until(lambda: caught_up(self.cluster), _PROGRESS_S):
+            self._violate("timer-stuck", f"timers are overdue {_PROGRESS_S:.0f} s after the last call")
+
     def _arrive(self, progress: Progress) -> bool:
         """Every group comes to the end of what it reads."""
         if self.cluster.run_until(progress.complete, _PROGRESS_S):
@@ -339,14 +350,19 @@ class Run:
         """What waits may then be due whenever it likes."""
         return any(fault.kind == "clock_jump" for fault in self.plan.faults)
 
-    def _conditions(self, groups: list[str]) -> Conditions:
+    @property
+    def _skew_s(self) -> float | None:
+        """Return how wrong a broker's clock may be; None: a clock has jumped."""
         drifted = sum(fault.span for fault in self.plan.faults if fault.kind == "drift")
+        # Drift is a tenth at most; a turn may take a moment.
+        return None if self._clocks_jumped else 0.2 * drifted + 0.05
+
+    def _conditions(self, groups: list[str]) -> Conditions:
         return Conditions(
             ended=self.cluster.world.now,
             calm_from=self._calm_from,
             served=[] if self._clocks_jumped else [group for group in groups if group not in self._unserved],
-            # Drift is a tenth at most; a turn may take a moment.
-            skew_s=1e6 if self._clocks_jumped else 0.2 * drifted + 0.05,
+            skew_s=self._skew_s or 1e6,
             late_s=0.01,
         )
 

@@ -31,6 +31,7 @@ from holdfast.chaos.sim import (
     receive_bugs,
     restore_bugs,
     route_bugs,
+    timer_bugs,
 )
 from holdfast.chaos.sim.disk import SimStore
 from holdfast.chaos.sim.planting import replaced, together
@@ -317,6 +318,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *member_bugs.PLANTED,
                 *receive_bugs.PLANTED,
                 *filters.PLANTED,
+                *timer_bugs.PLANTED,
                 *access_bugs.PLANTED,
                 *route_bugs.PLANTED,
                 *load_bugs.PLANTED,

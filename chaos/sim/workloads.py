@@ -22,6 +22,7 @@ from holdfast.chaos.sim.readers import Admin, Replayer
 from holdfast.chaos.sim.routing import RouteKeeper
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.tenants import Shared
+from holdfast.chaos.sim.timers import Delayer
 from holdfast.chaos.sim.transactors import Booking, Transactor
 from holdfast.chaos.sim.workers import Fleeting, Work, Worker
 
@@ -89,6 +90,8 @@ class Workloads:
             self.actors += [Gatekeeper(front, history, name) for name in ("a1", "a2")]
         if "routes" in guests:
             self.actors.append(RouteKeeper(front, history, "router"))
+        if "timers" in guests:
+            self.actors += [Delayer(front, history, name) for name in ("l1", "l2")]
         self._front = front
         self._history = history
 

@@ -13,6 +13,8 @@ TICKS = 1024
 
 #: What the clock shows as a simulation begins, seconds.
 BEGIN = 1000.0
+#: What a correct wall clock shows at time 0, in microseconds since the Unix epoch.
+EPOCH_US = 1_700_000_000_000_000
 
 #: Something scheduled: when, its number, what to do (None: not any more), and its lane (see ``World.at``).
 Entry = list[Any]
@@ -100,7 +102,7 @@ class NodeClock:
         return self._base + (self._world.now + self.lag - self._from) * self._rate
 
     def wall_us(self) -> int:
-        return 1_700_000_000_000_000 + int(self.monotonic() * 1_000_000) + self.wall_skew_us
+        return EPOCH_US + int(self.monotonic() * 1_000_000) + self.wall_skew_us
 
     def world_time(self, monotonic: float) -> float:
         """When this clock shows ``monotonic``, in the world's time."""

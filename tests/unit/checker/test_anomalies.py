@@ -13,6 +13,7 @@ from holdfast.chaos.checker.consensus import Consensus
 from holdfast.chaos.checker.history import Event, History, Leader, Outcome, Read
 from holdfast.chaos.checker.promises import DELIVERY
 from holdfast.chaos.checker.route_events import Copy, Original, RouteAtRest
+from holdfast.chaos.checker.timer_events import DelayCancelled, DelaySet, Fired, ScheduleSet, TimersAtRest
 
 from .checker_kit import (
     FAIL,
@@ -37,6 +38,13 @@ from .checker_kit import (
 Told = Callable[[Consensus], None]
 
 
+DELAYED = DelaySet("n", "v", 10, Outcome.OK)
+
+
+def fired(*times: tuple[int, int]) -> TimersAtRest:
+    return TimersAtRest([Fired("v", *each) for each in times], [], {"v": 30}, 0)
+
+
 def given(what: str, outcome: Outcome = Outcome.OK) -> AccessChange:
     return AccessChange("a", what, True, 1.0, 2.0, outcome)
 
@@ -57,6 +65,13 @@ def routed(*partitions: int, counts: tuple[int, int] | None = None) -> list[Even
 
 # name -> (the promise that breaks, the history)
 HISTORIES: dict[str, tuple[str, list[Event]]] = {
+    "a timer fires before its due time": ("timer-early", [fired((10, 9))]),
+    "a due time lies within the delay": ("timer-early", [DELAYED, fired((9, 9))]),
+    "a delayed record comes twice": ("timer-twice", [DELAYED, fired((10, 10), (11, 11))]),
+    "neither cancelled nor delivered": ("timer-lost", [DELAYED, DelayCancelled("n", False), fired()]),
+    "cancelled and delivered": ("cancel-ignored", [DELAYED, DelayCancelled("n", True), fired((10, 10))]),
+    "a tick fires twice": ("tick-twice", [fired((10, 10), (10, 11))]),
+    "a tick is left out": ("tick-lost", [ScheduleSet("v", 10, 10), fired((20, 20))]),
     "a grant is gone": ("access-lost", [given("g"), held("n1", "g"), held("n2")]),
     "a match without a copy": ("route-lost", routed(0)),
     "a match with two copies": ("route-duplicate", routed(0, 1, 1)),

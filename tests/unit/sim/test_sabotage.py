@@ -59,6 +59,7 @@ WANTED: dict[str, set[str]] = {
         "behind_a_silence",
     },
     "filters": {"first_unjudged", "whole_batch_skipped", "skips_in_memory"},
+    "timers": {"fires_ahead", "delivery_apart", "tick_apart", "fires_unchecked", "newest_tick_only"},
     "a tenant has more than its limit": {"limit_by_worker"},
     "a record is with two members": {"hold_ignored", "pulse_lost"},
     "partitions move without need": {"members_forgotten", "rebalance_from_scratch", "expiry_expels"},
