@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -24,9 +23,12 @@ from itertools import count
 from types import TracebackType
 from typing import Any, ClassVar, cast
 
+import grpc
+
 from holdfast.client.calls import dead_letter_requests as dead_letters
 from holdfast.client.calls.dead_letter_requests import DeadLetter
 from holdfast.client.calls.routes import set_route_request
+from holdfast.client.calls.timers import TimerCalls
 from holdfast.client.client import Client
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.host import failure_of, pass_on, settling
@@ -37,12 +39,13 @@ from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.inputs import HeadersInput
 from holdfast.client.model.parameters import method_like_function
 from holdfast.client.model.positions import Place
-from holdfast.client.model.timers import Delayed
 from holdfast.client.model.types import Ack, Batch, Record
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.endpoint import Method
+from holdfast.client.transport.failures import from_rpc
 from holdfast.errors import ClosedError, HoldfastError, InternalError, InvalidArgumentError
 from holdfast.records import decode_batch
 from holdfast.rpc.services.admin.routes import RouteService
@@ -53,7 +56,7 @@ from holdfast.testing.clock import EPOCH, VirtualClock
 from holdfast.testing.member import LocalMember, LocalRunner
 from holdfast.testing.services import MOMENT, LocalNode
 from holdfast.testing.stand_in import StandIn
-from holdfast.v1 import bus_pb2
+from holdfast.v1 import bus_pb2, timers_pb2
 
 logger = logging.getLogger(__name__)
 
@@ -66,6 +69,8 @@ _REST = 0.0005
 _STEPS = 100_000
 #: Time does not stand still, in seconds.
 _LEAST = 1e-6
+#: The timeout of calls that name none.
+_TIMEOUT_S = 30.0
 #: As brokers are asked for it by ``HandlerHost``.
 _DEAD_LETTER_ROOM = 16 << 10
 
@@ -80,7 +85,7 @@ class _Running:
     task: asyncio.Task[BaseException | None]
 
 
-class TestBus:
+class TestBus(TimerCalls):
     """Runs handlers against the rules of brokers, without a broker: no server, no sockets, no disk.
 
     ::
@@ -275,7 +280,7 @@ class TestBus:
         def heard(event: SubscriptionEvent) -> None:
             pass_on(event, runner)
 
-        member = LocalMember(self._broker, self.clock, hello, max_in_flight=options.capacity, on_event=heard)
+        member = LocalMember(self._broker, hello, max_in_flight=options.capacity, on_event=heard)
         runner = LocalRunner(
             handler,
             member,
@@ -350,27 +355,9 @@ class TestBus:
             )
         return transaction.result.acks[0]
 
-    async def publish_later(
-        self,
-        topic: str,
-        value: Value,
-        key: bytes | str | None = None,
-        *,
-        delay: float | timedelta | None = None,
-        at: datetime | None = None,
-        name: str | None = None,
-        headers: HeadersInput = None,
-    ) -> Delayed:
-        """Delay a record in virtual time, as ``Client.publish_later`` does."""
-        async with self.transaction() as transaction:
-            transaction.publish_later(topic, value, key, delay=delay, at=at, name=name, headers=headers)
-        return transaction.result.delayed[0]
-
-    async def cancel_delayed(self, topic: str, name: str) -> bool:
-        """Cancel a delayed record, as ``Client.cancel_delayed`` does."""
-        async with self.transaction() as transaction:
-            transaction.cancel_delayed(topic, name)
-        return transaction.result.cancelled[0]
+    @property
+    def _connected(self) -> Connection:
+        return self._connection if self._stand_in is None else self._stand_in.client._connected
 
     async def set_route(
         self,
@@ -395,7 +382,7 @@ class TestBus:
         if self._stand_in is not None:
             return self._stand_in.client.transaction(timeout=timeout)
         number = next(self._numbers).to_bytes(16, "big")
-        seconds = 30.0 if timeout is None else timeout
+        seconds = _TIMEOUT_S if timeout is None else timeout
         return Transaction(
             self._connection, number, TransactionSpans(enabled=True), self.clock.wall_us, seconds
         )
@@ -412,7 +399,7 @@ class TestBus:
         """
         await self._until(0.0)
 
-    async def advance(self, seconds: float) -> None:
+    async def advance(self, seconds: float | timedelta) -> None:
         """Let so much virtual time pass: retries come due, leases end, breakers half-open, calls time out.
 
         What happens meanwhile happens at its time.
@@ -421,6 +408,8 @@ class TestBus:
             InvalidArgumentError: time does not go back.
             HoldfastError: as ``settle``.
         """
+        if isinstance(seconds, timedelta):
+            seconds = seconds.total_seconds()
         if not seconds >= 0:
             raise InvalidArgumentError("seconds must not be negative", metadata={"field": "seconds"})
         await self._until(seconds)
@@ -432,20 +421,16 @@ class TestBus:
         clock = self.clock
         end = clock.time() + seconds
         soon = end + MOMENT
-        busy, steps, since = True, 0, clock.time()
+        steps, since = 0, clock.time()
         while True:
-            if busy and await self._quiet():
+            if await self._quiet():
                 soon = max(soon, clock.time() + MOMENT)
-            beat = min([running.member.due() for running in self._living()], default=math.inf)
+            for running in self._living():
+                running.member.stay_alive(soon)
             at = min(self._broker.due(), clock.due())
-            # A member that only says that it lives changes nothing.
-            busy = at <= beat
-            at = min(at, beat)
             if at > soon:
                 break
             clock.move(max(at, clock.time() + _LEAST))
-            for running in self._living():
-                running.member.beat()
             steps += 1
             if clock.time() - since >= 1:
                 steps, since = 0, clock.time()
@@ -543,7 +528,7 @@ class TestBus:
 
 
 class _LocalConnection:
-    """As much of a connection as a transaction needs."""
+    """As much of a connection as transactions and timers need."""
 
     def __init__(self, broker: LocalBroker, node: Callable[[], LocalNode]) -> None:
         self._broker = broker
@@ -553,11 +538,22 @@ class _LocalConnection:
         return Backoff()
 
     async def call(
-        self, method: Any, request: bus_pb2.TransactRequest, timeout: float, tries: Any
-    ) -> bus_pb2.TransactResponse:
-        for name in written_topics(request):
-            self._broker.need_topic(name)
-        return await self._node().services[TransactService].commit(request, timeout)
+        self, method: Method[Any, Any], request: Any, timeout: float | None, tries: Any = None
+    ) -> Any:
+        if isinstance(request, bus_pb2.TransactRequest):
+            for name in written_topics(request):
+                self._broker.need_topic(name)
+            return await self._node().services[TransactService].commit(request, timeout or _TIMEOUT_S)
+        if isinstance(request, timers_pb2.SetScheduleRequest):
+            self._broker.need_topic(request.schedule.topic)
+        elif isinstance(request, timers_pb2.ListDelayedRequest):
+            self._broker.need_topic(request.topic)
+        channel = self._node().channel()
+        call = channel.unary_unary(method.path, type(request).SerializeToString, method.response.FromString)
+        try:
+            return await call(request, timeout=timeout)
+        except grpc.aio.AioRpcError as error:
+            raise from_rpc(error, "TestBus") from None
 
 
 def _encode(value: Value) -> bytes:

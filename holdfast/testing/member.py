@@ -33,19 +33,16 @@ class LocalMember(Membership):
     def __init__(
         self,
         broker: LocalBroker,
-        clock: VirtualClock,
         hello: bus_pb2.SubscribeStart,
         *,
         max_in_flight: int,
         on_event: Callable[[SubscriptionEvent], None],
     ) -> None:
         self._broker = broker
-        self._clock = clock
         self._stream_here: Session | None = None
         self._assigned = False
         #: The group may have something to say.
         self._notified = False
-        self._spoke = 0.0
         super().__init__(
             Connection("unused:1", ClientOptions()),  # It is never started.
             hello,
@@ -76,17 +73,10 @@ class LocalMember(Membership):
             self._broken(error)
             return True
 
-    def due(self) -> float:
-        """When it has to say that it lives."""
-        if self._stream_here is None or not self._assigned:
-            return math.inf
-        return self._spoke + self._heartbeat_s
-
-    def beat(self) -> None:
-        """Say so if it is time."""
-        if self._stream_here is not None and self.due() <= self._clock.time():
-            self._spoke = self._clock.time()
-            self._broker.live.hear(self._stream_here)
+    def stay_alive(self, until: float) -> None:
+        """Stand in for all heartbeats up to a virtual time, so that a long wait takes no steps."""
+        if self._stream_here is not None:
+            self._stream_here.renewed = until
 
     def cut(self) -> None:
         """The process is gone, without a word."""
@@ -129,7 +119,6 @@ class LocalMember(Membership):
         start = self._greeting().start
         hello = check_start(start, max_credits=self._broker.settings.max_credits)
         self._assigned = False
-        self._spoke = self._clock.time()
         self._stream_here = self._broker.live.join(hello, self._notify)
 
     def _speak(self, session: Session) -> bool:
