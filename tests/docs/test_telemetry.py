@@ -49,6 +49,9 @@ QUIET = {
     'holdfast_clock_jumps_total{instance="n1"}': "0x480",
     'holdfast_clock_ahead_seconds{instance="n1"}': "0x480",
     'holdfast_group_skipped_total{group="f",reason="filter_error"}': "0x480",
+    'holdfast_timers_waiting{topic="t"}': "500000x480",
+    'holdfast_timers_waiting{topic="u"}': "1x480",
+    'holdfast_timers_overdue_seconds{topic="t"}': "0.1x480",
     'holdfast_open_files{instance="n1"}': "100x480",
     'holdfast_open_files_limit{instance="n1"}': "65536x480",
     'holdfast_rejections_total{call="publish",reason="OVERLOADED"}': "0x480",
@@ -78,6 +81,14 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     "a filter fails on all records": (
         {'holdfast_group_skipped_total{group="f",reason="filter_error"}': "0+10x480"},
         {"HoldfastFilterFails"},
+    ),
+    "timers wait for their topic": (
+        {'holdfast_timers_overdue_seconds{topic="t"}': "0x460 15+15x19"},
+        {"HoldfastTimersOverdue"},
+    ),
+    "two topics together hold nearly all delayed records": (
+        {'holdfast_timers_waiting{topic="u"}': "400000x480"},
+        {"HoldfastDelayedNearlyFull"},
     ),
     "no room": ({'holdfast_storage_writable{instance="n1"}': "0x480"}, {"HoldfastStorageFull"}),
     "a dead letter before the group's first scrape": (

@@ -1,12 +1,14 @@
 """Delayed records and schedules as programs use them: in virtual time, and on a real broker."""
 
 import asyncio
+import time
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
 import holdfast
 from holdfast import backup
+from holdfast.backup import restoring
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import (
@@ -17,19 +19,22 @@ from holdfast.errors import (
     UnknownScheduleError,
     UnknownTopicError,
 )
+from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.overload.admission import Admission
 from holdfast.rpc.telemetry.gauges import GroupsMoment, text
 from holdfast.rpc.telemetry.source import read_gauges
 from holdfast.testing import TestBus
 
 from .brokers import single
+from .secure_clients import secured
 
 DAY = 86_400
 
 
-@pytest.mark.slow
-async def test_a_handler_acknowledges_and_is_reminded_in_three_days():
+async def test_a_handler_acknowledges_and_is_reminded_in_three_days(monkeypatch):
     async with TestBus() as bus:
+        moves, move = [], bus.clock.move
+        monkeypatch.setattr(bus.clock, "move", lambda at: (moves.append(at), move(at)))
 
         @bus.subscriber("carts", group="shop", semantics="exactly_once")
         async def remind(record: holdfast.Record, tx: holdfast.Transaction):
@@ -37,7 +42,9 @@ async def test_a_handler_acknowledges_and_is_reminded_in_three_days():
 
         await bus.publish("carts", b"first")
         await bus.publish("carts", b"first")
-        await bus.advance(3 * DAY - 1)
+        await bus.advance(timedelta(days=3, seconds=-1))
+        assert len(moves) < 50, "virtual time does not step through heartbeats"
+        assert [each.name for each in await bus.delayed("mail")] == ["cart-17"]
         bus.restart_broker()
         assert bus.records("mail") == []
         await bus.advance(2)
@@ -65,6 +72,36 @@ async def test_records_are_listed_replaced_and_cancelled_by_name():
         assert last.timestamp == late.due_at
 
 
+async def test_a_test_bus_without_a_client_has_schedules():
+    async with TestBus() as bus:
+        info = await bus.set_schedule("s", "jobs", b"v", every=timedelta(days=1))
+        assert await bus.schedules() == [info]
+        await bus.advance(3 * DAY)
+        assert len(bus.records("jobs")) == 3
+        await bus.delete_schedule("s")
+        with pytest.raises(UnknownScheduleError):
+            await bus.schedule("s")
+
+
+async def test_a_delay_beyond_the_ack_timeout_reaches_one_worker_once():
+    # celery/celery#3270 ran a task on several workers if it was delayed beyond the visibility timeout.
+    @holdfast.subscriber("mail", group="senders", ack_timeout=5)
+    async def send(record: holdfast.Record):
+        await bus.clock.sleep(1)
+
+    async with TestBus() as bus:
+        for _ in range(3):
+            bus.include(send)
+        await bus.publish_later("mail", b"v", delay=3_600)
+        await bus.advance(1_800)
+        bus.restart_broker()
+        await bus.advance(1_799)
+        assert bus.calls("senders") == []
+        await bus.advance(DAY)
+        assert bus.attempts("senders") == [1]
+        assert len(bus.records("mail")) == 1
+
+
 async def test_bad_input_is_refused():
     bus = holdfast.connect("127.0.0.1:1")
     async with TestBus(bus):
@@ -84,8 +121,6 @@ async def test_bad_input_is_refused():
             await bus.set_schedule("s", "t", bytes(65 << 10), every=1)
         with pytest.raises(UnknownTopicError):
             await bus.publish_later("none", b"", delay=1)
-        with pytest.raises(PermissionDeniedError):
-            await bus.set_schedule("s", "holdfast.audit", b"", every=1)
 
 
 async def test_a_schedule_ticks_until_it_is_deleted():
@@ -132,6 +167,72 @@ async def test_timers_outlast_a_restart_of_a_real_broker(tmp_path):
         assert ticks == list(range(ticks[0], ticks[-1] + 1, 1_000_000))
 
 
+async def test_the_sync_client_has_all_calls(tmp_path):
+    def program(address):
+        with holdfast.connect_sync(address) as bus:
+            first = bus.publish_later("t", b"later", delay=timedelta(days=1), name="a")
+            with bus.transaction() as tx:
+                tx.publish_later("t", b"now", delay=0)
+                tx.cancel_delayed("t", "none")
+            assert tx.result.cancelled == (False,)
+            assert next(iter(bus.replay("t", follow=True))).value == b"now"
+            assert bus.delayed("t") == [first]
+            assert bus.cancel_delayed("t", "a")
+            info = bus.set_schedule("s", "t", b"v", cron="0 0 1 1 *", timezone="Asia/Tokyo")
+            assert bus.schedules() == [bus.schedule("s")] == [info]
+            bus.delete_schedule("s")
+            assert bus.schedules() == []
+
+    async with single(tmp_path) as (broker, _):
+        await asyncio.wait_for(asyncio.to_thread(program, broker.client_address), 30)
+
+
+@pytest.mark.not_with_secure("has certificates of its own")
+async def test_schedules_are_audited_without_their_record(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("jobs")
+        ada = await cluster.as_("ada", "manage topic:jobs")
+        assert (await ada.set_schedule("s", "jobs", b"secret", cron="0 0 1 1 *")).defined_by == "ada"
+        await ada.delete_schedule("s")
+        made, deleted = (await cluster.trail())[-2:]
+    assert (made["identity"], made["action"], made["target"]) == ("ada", "set schedule", "schedule:s")
+    assert made["details"]["cron"] == "0 0 1 1 *"
+    assert "record" not in made["details"]
+    assert (deleted["action"], deleted["target"]) == ("delete schedule", "schedule:s")
+
+
+@pytest.mark.not_with_secure("has certificates of its own")
+@pytest.mark.parametrize("auth", [{"required": True, "admins": "admin"}, {}])
+async def test_no_timer_writes_to_the_audit_topic(tmp_path, auth):
+    async with secured(tmp_path, auth) as cluster:
+        await cluster.topics("creates-the-trail")
+        for call in (
+            cluster.admin.publish_later("holdfast.audit", b"{}", delay=0),
+            cluster.admin.set_schedule("s", "holdfast.audit", b"{}", every=1),
+        ):
+            with pytest.raises(PermissionDeniedError, match="only the brokers write"):
+                await call
+
+
+@pytest.mark.not_with_secure("has certificates of its own")
+async def test_timers_need_the_right_to_their_topic(tmp_path):
+    # nats-io/nats-server#8274 let a user have the server deliver to a subject that was closed to that user.
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("own", "closed")
+        await cluster.admin.set_schedule("theirs", "closed", b"", every=DAY)
+        ada = await cluster.as_("ada", "manage topic:own", "publish topic:own")
+        for call in (
+            ada.publish_later("closed", b"", delay=1),
+            ada.cancel_delayed("closed", "x"),
+            ada.delayed("own"),
+            ada.set_schedule("s", "closed", b"", every=1),
+            ada.set_schedule("theirs", "own", b"", every=1),
+            ada.delete_schedule("theirs"),
+        ):
+            with pytest.raises(PermissionDeniedError):
+                await call
+
+
 async def test_gauges_show_the_timers_of_a_topic(tmp_path):
     async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
         await bus.create_topic("mail")
@@ -142,19 +243,27 @@ async def test_gauges_show_the_timers_of_a_topic(tmp_path):
 
 
 @pytest.mark.slow
-async def test_a_restore_counts_and_keeps_timers(tmp_path):
+async def test_a_restore_counts_and_keeps_timers(tmp_path, monkeypatch):
     async with single(tmp_path / "old") as (broker, _), holdfast.connect(broker.client_address) as bus:
         await bus.create_topic("mail")
         waiting = await bus.publish_later("mail", b"v", delay=DAY)
         schedule = await bus.set_schedule("s", "mail", b"", every=DAY)
+        overdue = await bus.publish_later("mail", b"overdue", delay=DAY / 2)
         await bus.backup(tmp_path / "backup")
+    # The restore takes place at a time between the two due times.
+    later_us = int(0.75 * DAY * 1e6)
+    wall_us = SystemClock.wall_us
+    monkeypatch.setattr(SystemClock, "wall_us", lambda self: wall_us(self) + later_us)
+    monkeypatch.setattr(restoring, "time_ns", lambda: time.time_ns() + later_us * 1_000)
     cluster_id = broker.settings.cluster_id
     restored = backup.restore(tmp_path / "backup", tmp_path / "new", node_id=broker.settings.node_id)
-    assert (restored.delayed, restored.overdue) == (1, 0)
+    assert (restored.delayed, restored.overdue) == (2, 1)
     async with (
         single(tmp_path / "new", cluster_id=cluster_id) as (broker, _),
         holdfast.connect(broker.client_address) as bus,
     ):
+        first = await asyncio.wait_for(anext(aiter(bus.replay("mail", follow=True))), 20)
+        assert (first.value, first.timestamp) == (b"overdue", overdue.due_at)
         assert (await bus.delayed("mail"), await bus.schedules()) == ([waiting], [schedule])
 
 

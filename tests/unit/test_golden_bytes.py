@@ -25,7 +25,19 @@ from holdfast.v1 import log_pb2
 
 GOLDEN = Path(__file__).parent.parent / "golden"
 FIELDS = GOLDEN / "fields.txt"
-NAMES = ("errors", "records", "topics", "bus", "groups", "cluster", "access", "quotas", "log", "peer")
+NAMES = (
+    "errors",
+    "records",
+    "topics",
+    "bus",
+    "groups",
+    "cluster",
+    "access",
+    "quotas",
+    "timers",
+    "log",
+    "peer",
+)
 FILES: dict[str, FileDescriptor] = {
     name: import_module(f"holdfast.v1.{name}_pb2").DESCRIPTOR for name in NAMES
 }
