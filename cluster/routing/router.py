@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from holdfast.cluster.routing.cursor import TURN_WORK, Binding, Cursor, Step
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.routing.source import Key, Sources
-from holdfast.cluster.state.route_view import progress_of, scan_routes
+from holdfast.cluster.state.route_view import NO_SOURCE, progress_of, scan_routes
 from holdfast.errors import HoldfastError, InvalidArgumentError, StaleGroupError, UnknownTopicError
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage import topics
@@ -78,6 +78,8 @@ class Router:
                     rule = Rule(route.name, route.definition, target, self._limits)
                     cursor = Cursor(rule, binding, self._max_step_bytes)
                 cursors[route.name] = cursor
+                if not binding.sources:
+                    unusable[route.name] = NO_SOURCE
             except InvalidArgumentError as error:
                 unusable[route.name] = f"this broker cannot compile the route: {error}"
         self._cursors, self._unusable, self._by_topic = cursors, unusable, {}
@@ -153,7 +155,8 @@ class Router:
         if isinstance(error, StaleGroupError | UnknownTopicError):
             cursor.waiting_reason, cursor.not_before = "", now + _CONFLICT_RETRY_S
         else:
-            cursor.waiting_reason = error.message
+            # What follows the semicolon is advice for producers. A route retries by itself.
+            cursor.waiting_reason = error.message.partition("; ")[0]
             cursor.not_before = now + (error.retry_after_ms / 1_000 or _RETRY_S)
         cursor.rewind()
 

@@ -14,6 +14,8 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, routes_pb2
 
+NO_SOURCE = "none of its source topics exists"
+
 
 class StoredRoute(msgspec.Struct, frozen=True):
     """Holds a route's name and the row of its definition."""
@@ -67,7 +69,7 @@ def offsets_of(r: Reader, name: str, topic: TopicRow) -> list[int]:
 def describe_routes(
     r: Reader, chosen: Iterable[StoredRoute], *, positions: bool = False
 ) -> Iterator[routes_pb2.Route]:
-    """Yield routes as messages. Only the leader can add why a route waits."""
+    """Yield routes as messages. Only the leader can add why a route with sources waits."""
     ends: dict[int, list[int]] = {}
     existing = list(topics.scan(r))
     for route in chosen:
@@ -80,7 +82,9 @@ def describe_routes(
             defined_at_us=row.defined_at_us,
             counts=progress_of(r, route.name).counts,
         )
-        for topic in route.sources(existing):
+        sources = route.sources(existing)
+        message.waiting_reason = "" if sources else NO_SOURCE
+        for topic in sources:
             if topic.id not in ends:
                 ends[topic.id] = [state.next_offset for _, _, state in partitions.scan_states(r, topic.id)]
             offsets = offsets_of(r, route.name, topic)

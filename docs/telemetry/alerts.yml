@@ -207,7 +207,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Route {{ $labels.route }} waits for its target'
+          summary: 'Route {{ $labels.route }} waits'
 
       # The counts are replicated, and each leader shows them under its own instance.
       - alert: HoldfastRouteErrors

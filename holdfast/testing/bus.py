@@ -39,6 +39,7 @@ from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.inputs import HeadersInput
 from holdfast.client.model.parameters import method_like_function
 from holdfast.client.model.positions import Place
+from holdfast.client.model.routes import RouteInfo, from_route
 from holdfast.client.model.types import Ack, Batch, Record
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.telemetry.publish_spans import TransactionSpans
@@ -56,7 +57,7 @@ from holdfast.testing.clock import EPOCH, VirtualClock
 from holdfast.testing.member import LocalMember, LocalRunner
 from holdfast.testing.services import MOMENT, LocalNode
 from holdfast.testing.stand_in import StandIn
-from holdfast.v1 import bus_pb2, timers_pb2
+from holdfast.v1 import bus_pb2, routes_pb2, timers_pb2
 
 logger = logging.getLogger(__name__)
 
@@ -376,6 +377,11 @@ class TestBus(TimerCalls):
             for topic in filter(None, (*request.definition.topics, to, dead_letter)):
                 self._broker.need_topic(topic)
         await self._node.services[RouteService].set(request, 30.0)
+
+    async def route(self, name: str) -> RouteInfo:
+        """Return a route's state and counts, as ``Client.route`` does."""
+        answer = await self._node.services[RouteService].get(routes_pb2.GetRouteRequest(name=name), 30.0)
+        return from_route(answer.route)
 
     def transaction(self, *, timeout: float | None = None) -> Transaction:
         """As ``Client.transaction``: records published and consumed ones settled, all or nothing."""

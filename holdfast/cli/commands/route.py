@@ -66,19 +66,25 @@ def set_route(
         raise typer.BadParameter("name the sources with --topic or --pattern.")
     _check_expressions(where, new_key)
     begin = to_place(parse_position(start, "--start"))
-    route = with_client(
-        endpoints,
-        lambda bus: bus.set_route(
+    condition = None if (where or "").lower() == "none" else where
+
+    async def work(bus: holdfast.Client) -> holdfast.RouteInfo:
+        existed = start != "latest" and any(each.name == name for each in await bus.routes(timeout=timeout))
+        route = await bus.set_route(
             name,
             sources,
             to=to,
-            where=where,
+            where=condition,
             new_key=new_key,
             start=begin,
             dead_letter=dead_letter,
             timeout=timeout,
-        ),
-    )
+        )
+        if existed:
+            note(f"--start was ignored, because route {name} exists and keeps its position; delete it first")
+        return route
+
+    route = with_client(endpoints, work)
     _show(route, as_json)
 
 

@@ -32,7 +32,9 @@ _EXPLAIN: Method[pb.ExplainRoutesRequest, pb.ExplainRoutesResponse] = Method(
 _TEST: Method[pb.TestRouteRequest, pb.TestRouteResponse] = Method("Routes", "TestRoute", pb.TestRouteResponse)
 
 _MAX_TRIED = 1_000_000
-_FIRST_POLL_S, _LONGEST_POLL_S = 0.005, 0.25
+#: The time that a poll gets although the deadline is nearer.
+_LAST_CALL_S = 0.5
+_FIRST_POLL_S, _LONGEST_POLL_S = 0.005, 0.05
 
 
 class RouteCalls(Calls):
@@ -130,7 +132,7 @@ class RouteCalls(Calls):
                 )
             await asyncio.sleep(pause)
             pause = min(2 * pause, _LONGEST_POLL_S)
-            route = (await self._connected.call(_GET, request, max(deadline - now(), _LONGEST_POLL_S))).route
+            route = (await self._connected.call(_GET, request, max(deadline - now(), _LAST_CALL_S))).route
         return from_route(route)
 
     async def explain_routes(

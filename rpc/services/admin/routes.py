@@ -201,7 +201,8 @@ class RouteService(Service):
 
     def _for_caller(self, route: pb.Route) -> pb.Route:
         # The store may show the step that ended a wait before the router has heard of it.
-        route.waiting_reason = self._node.waiting_routes.get(route.name, "") if route.lag else ""
+        if route.lag:
+            route.waiting_reason = self._node.waiting_routes.get(route.name, "")
         if not may_read_sources(self._policy, route.definition):
             route.counts.last_error = ""  # It may quote a record.
         return route

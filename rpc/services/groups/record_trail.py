@@ -73,7 +73,14 @@ class RecordTrail:
             while not (search.done or search.hits) and await self._step(search):
                 pass
             if search.hits:
-                route.found(topic, search.hits[0])
+                route.found(topic, hit := search.hits[0])
+                if route.answer.stage == groups_pb2.ROUTE_STAGE_FAILED:
+                    letter = Found(
+                        hit.partition, hit.offset, hit.append_time_us, record_format.read(hit.record)
+                    )
+                    with self._store.read() as reader:
+                        if not still_listed(reader, topic, [letter]):
+                            route.answer.detail += "; it has been redriven or discarded since"
                 break
             if not search.done:
                 route.answer.detail = "the search for its copy timed out"

@@ -112,7 +112,7 @@ def test_a_waiting_route_says_why_counts_what_it_misses_and_holds_up_no_other_ro
     bus.publish("a", record(b"3"))
     free, full = bus.plan()
     bus.commit([free])
-    bus.router.refused(full, OverloadedError("group g is behind", retry_after_ms=500), bus.now)
+    bus.router.refused(full, OverloadedError("group g is behind; publish again", retry_after_ms=500), bus.now)
     assert (bus.router.waiting(), bus.router.due()) == ({"full": "group g is behind"}, 0.5)
     assert not bus.plan()
     bus.do(trim(topics.find(bus.w, "a").id, 0, 2))
