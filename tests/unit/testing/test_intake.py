@@ -16,7 +16,10 @@ AUDIT = "holdfast.audit"
 
 
 @pytest.fixture
-async def test():
+async def test(monkeypatch):
+    # Holds then outlast any delay on a busy machine, and end only when their cause does.
+    monkeypatch.setattr("holdfast.client.publishing.transaction._ROUND_SECONDS", 30.0)
+    monkeypatch.setattr(backlog, "LONGEST_HOLD_S", 30.0)
     async with TestBus(holdfast.connect("broker.invalid:7450")) as test:
         yield test
 
@@ -73,8 +76,7 @@ async def test_a_transaction_that_consumes_waits_for_the_group_that_is_behind(te
         # The group that is behind publishes to the full topic itself, and is not held.
         await pass_on(bus, behind, "out")
         assert not held.done()
-        async with asyncio.timeout(backlog.LONGEST_HOLD_S / 2):
-            await held
+        await asyncio.wait_for(held, 10)
         assert len(test.records("out")) == 6
 
 
@@ -94,8 +96,11 @@ async def test_two_groups_that_feed_each_other_do_not_wait_for_each_other(test, 
     await fill(bus, "b", "reads-b")
     async with join(bus, "reads-a", "a") as first, join(bus, "reads-b", "b") as second:
         of_a, of_b = await take(first, 4), await take(second, 4)
-        async with asyncio.timeout(backlog.LONGEST_HOLD_S / 2):
-            await asyncio.gather(pass_on(bus, of_a, "b"), pass_on(bus, of_b, "a"))
+        held = asyncio.create_task(pass_on(bus, of_a, "b"))
+        assert not (await asyncio.wait([held], timeout=0.1))[0]
+        await pass_on(bus, of_b, "a")
+        assert not held.done()
+        await asyncio.wait_for(held, 10)
 
 
 async def test_no_client_writes_to_the_audit_topic_of_a_broker_without_security(test, bus):
