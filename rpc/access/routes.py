@@ -25,7 +25,7 @@ def may_see(policy: Policy, route: StoredRoute) -> bool:
 
 def may_read_sources(policy: Policy, definition: routes_pb2.RouteDefinition) -> bool:
     """Tell whether the caller may read all the records that a route reads."""
-    return all(map(policy.may, _to_read(definition)))
+    return all(map(policy.shows, _to_read(definition)))
 
 
 def _to_read(definition: routes_pb2.RouteDefinition) -> list[Need]:

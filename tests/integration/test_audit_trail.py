@@ -13,7 +13,12 @@ import pytest
 import holdfast
 from holdfast.cli.commands.recover import recover
 from holdfast.cluster.state.retention import plan_trims
-from holdfast.errors import OffsetOutOfRangeError, PermissionDeniedError, UnknownBrokerError
+from holdfast.errors import (
+    InvalidArgumentError,
+    OffsetOutOfRangeError,
+    PermissionDeniedError,
+    UnknownBrokerError,
+)
 from holdfast.rpc.access.audit_retention import frame_trim
 from holdfast.rpc.node.caller import Port
 from holdfast.v1 import bus_pb2, cluster_pb2
@@ -75,6 +80,9 @@ async def test_no_client_writes_to_the_trail(tmp_path, auth):
         ):
             with pytest.raises(PermissionDeniedError, match="only the brokers write"):
                 await asyncio.wait_for(write(), 20)
+        for outputs in ({"to": TRAIL}, {"to": "dead", "dead_letter": TRAIL}):
+            with pytest.raises(InvalidArgumentError, match="a route cannot append to"):
+                await admin.set_route("r", "orders", **outputs)
         raw = client(cluster.broker, Port.CERTIFICATE, AUTHORITY.issue_client("admin"))
         definition = bus_pb2.GroupDefinition(topics=["orders"], dead_letter_topic=TRAIL)
         with pytest.raises(grpc.aio.AioRpcError, match="only the brokers write"):

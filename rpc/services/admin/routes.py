@@ -203,6 +203,6 @@ class RouteService(Service):
         # The store may show the step that ended a wait before the router has heard of it.
         if route.lag:
             route.waiting_reason = self._node.waiting_routes.get(route.name, "")
-        if not may_read_sources(self._policy, route.definition):
+        if route.counts.last_error and not may_read_sources(self._policy, route.definition):
             route.counts.last_error = ""  # It may quote a record.
         return route
