@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from typing import Any
@@ -54,11 +55,11 @@ class Subject:
         self.steps += steps
 
     def json(self) -> Any:
-        """Return the value, decoded as JSON."""
+        """Return the value, decoded as JSON. A byte order mark, as Windows tools write it, is ignored."""
         found = self._json
         if found is _UNDECODED:
             try:
-                found = _decode_json(self.value)
+                found = _decode_json(self.value.removeprefix(BOM_UTF8))
             except (msgspec.DecodeError, ValueError, RecursionError):
                 found = _NOT_JSON
             self._json = found

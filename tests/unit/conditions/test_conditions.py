@@ -142,6 +142,10 @@ def test_no_depth_of_a_value_raises_a_recursion_error():
     assert causes == {"the value is nested too deeply", "the value is not JSON"}
 
 
+def test_a_byte_order_mark_is_ignored():
+    assert Condition("json.a == 1").test(subject('{"a": 1}'.encode("utf-8-sig")))
+
+
 def test_only_named_variables_are_reported():
     assert Condition("key == 'json' && timestamp('2026-01-31T12:00:00Z') != headers.json").variables == {
         "key",
