@@ -6,7 +6,7 @@ import asyncio
 import os
 from asyncio import _get_running_loop  # without an exception where there is none
 from collections.abc import Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from types import TracebackType
 from typing import Literal
 
@@ -32,6 +32,7 @@ from holdfast.client.model.encoding import Value
 from holdfast.client.model.health import ClientHealth
 from holdfast.client.model.inputs import HeadersInput
 from holdfast.client.model.options import ClientOptions
+from holdfast.client.model.times import to_seconds
 from holdfast.client.model.types import Ack, PublishSummary
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.session import Session
@@ -275,7 +276,7 @@ class Client(
         """
         return self._open_session().health()
 
-    def transaction(self, *, timeout: float | None = None) -> Transaction:
+    def transaction(self, *, timeout: float | timedelta | None = None) -> Transaction:
         """Publish records and settle consumed ones, all or nothing.
 
         ::
@@ -302,7 +303,7 @@ class Client(
                 enabled=bool(self.options.trace_context), unsampled=self.options.propagate_unsampled
             ),
             self._effects.wall_us,
-            self.options.delivery_timeout if timeout is None else timeout,
+            to_seconds(timeout, self.options.delivery_timeout),
         )
 
     # -- parts -----------------------------------------------------------------------

@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from types import TracebackType
 from typing import Any, TypeVar
@@ -169,7 +169,7 @@ class SyncClient(BlockingCalls):
         join = partial(self._client.subscribe, topics, group, **options)
         return self._run(_open(lambda hear: SyncSubscription(self, join(on_event=hear)), on_event))
 
-    def transaction(self, *, timeout: float | None = None) -> SyncTransaction:
+    def transaction(self, *, timeout: float | timedelta | None = None) -> SyncTransaction:
         """Publish records and settle consumed ones, all or nothing. See ``Client.transaction``."""
 
         async def begin() -> Transaction:

@@ -112,7 +112,7 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.backup(place, full=full, report=report))
 
-    def cancel_delayed(self, topic: str, name: str, *, timeout: float | None = None) -> bool:
+    def cancel_delayed(self, topic: str, name: str, *, timeout: float | timedelta | None = None) -> bool:
         """Cancel a delayed record. True: it will never be delivered. False: no record of this name waits."""
         return self._inner.run(self._client.cancel_delayed(topic, name, timeout=timeout))
 
@@ -284,7 +284,9 @@ class BlockingCalls:
         """
         yield from self._inner.iterate(self._client.dead_letters(topic, chosen, limit=limit, brief=brief))
 
-    def delayed(self, topic: str, limit: int | None = None, *, timeout: float | None = None) -> list[Delayed]:
+    def delayed(
+        self, topic: str, limit: int | None = None, *, timeout: float | timedelta | None = None
+    ) -> list[Delayed]:
         """List the records that wait for a topic, in the order of delivery.
 
         Args:
@@ -302,7 +304,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.delete_group(name, timeout=timeout))
 
-    def delete_route(self, name: str, *, timeout: float | None = None) -> None:
+    def delete_route(self, name: str, *, timeout: float | timedelta | None = None) -> None:
         """Delete a route with its position. Its copies stay in the target.
 
         Raises:
@@ -310,7 +312,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.delete_route(name, timeout=timeout))
 
-    def delete_schedule(self, name: str, *, timeout: float | None = None) -> None:
+    def delete_schedule(self, name: str, *, timeout: float | timedelta | None = None) -> None:
         """Delete a schedule. No tick of it fires after this call has returned.
 
         Raises:
@@ -397,7 +399,7 @@ class BlockingCalls:
         *,
         headers: HeadersInput = None,
         timestamp: datetime | int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> list[RouteVerdict]:
         """Say what each route would do with a record, and with its copies. Nothing is published.
 
@@ -514,7 +516,7 @@ class BlockingCalls:
         at: datetime | None = None,
         name: str | None = None,
         headers: HeadersInput = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> Delayed:
         """Store a record that the cluster appends to its topic once, and not before it is due.
 
@@ -720,7 +722,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.rewind_clock(timeout=timeout))
 
-    def route(self, name: str, *, timeout: float | None = None) -> RouteInfo:
+    def route(self, name: str, *, timeout: float | timedelta | None = None) -> RouteInfo:
         """Return a route's definition, state, lag and counts.
 
         Raises:
@@ -728,11 +730,11 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.route(name, timeout=timeout))
 
-    def routes(self, *, timeout: float | None = None) -> list[RouteInfo]:
+    def routes(self, *, timeout: float | timedelta | None = None) -> list[RouteInfo]:
         """List the routes by name: those for whose target or sources the caller has any grant."""
         return self._inner.run(self._client.routes(timeout=timeout))
 
-    def schedule(self, name: str, *, timeout: float | None = None) -> ScheduleInfo:
+    def schedule(self, name: str, *, timeout: float | timedelta | None = None) -> ScheduleInfo:
         """Describe a schedule.
 
         Raises:
@@ -740,7 +742,7 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.schedule(name, timeout=timeout))
 
-    def schedules(self, *, timeout: float | None = None) -> list[ScheduleInfo]:
+    def schedules(self, *, timeout: float | timedelta | None = None) -> list[ScheduleInfo]:
         """List the schedules whose topics the caller has any grant on, by name."""
         return self._inner.run(self._client.schedules(timeout=timeout))
 
@@ -812,7 +814,7 @@ class BlockingCalls:
         new_key: str | None = None,
         start: Place = "latest",
         dead_letter: str | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> RouteInfo:
         """Create or change a route: the brokers copy each matching record to a topic, exactly once.
 
@@ -856,7 +858,7 @@ class BlockingCalls:
         every: float | timedelta | None = None,
         timezone: str = "UTC",
         missed: Missed = "once",
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> ScheduleInfo:
         """Create or replace a schedule, which appends a record to a topic at each tick.
 
@@ -907,7 +909,7 @@ class BlockingCalls:
         where: str | Condition | None = None,
         new_key: str | None = None,
         last: int = 10000,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> RouteTrial:
         """Try a condition and a new key on the ``last`` records of a topic. Nothing is published.
 
@@ -996,7 +998,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.upgrade_cluster(without=without, timeout=timeout))
 
-    def wait_for_route(self, name: str, *, timeout: float | None = None) -> RouteInfo:
+    def wait_for_route(self, name: str, *, timeout: float | timedelta | None = None) -> RouteInfo:
         """Return when a route has passed every record that was acknowledged before this call.
 
         Raises:

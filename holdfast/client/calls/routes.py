@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.encoding import Value, to_value
 from holdfast.client.model.inputs import HeadersInput, check_count, to_headers, to_key
 from holdfast.client.model.positions import Place, to_position
 from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict, from_route, from_verdict
-from holdfast.client.model.times import to_us
+from holdfast.client.model.times import to_seconds, to_us
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
 from holdfast.conditions import Condition, KeyExpression
@@ -50,7 +50,7 @@ class RouteCalls(Calls):
         new_key: str | None = None,
         start: Place = "latest",
         dead_letter: str | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> RouteInfo:
         """Create or change a route: the brokers copy each matching record to a topic, exactly once.
 
@@ -72,7 +72,7 @@ class RouteCalls(Calls):
         request = set_route_request(name, topics, to, where, new_key, start, dead_letter)
         return from_route((await self._connected.call(_SET, request, timeout)).route)
 
-    async def route(self, name: str, *, timeout: float | None = None) -> RouteInfo:
+    async def route(self, name: str, *, timeout: float | timedelta | None = None) -> RouteInfo:
         """Return a route's definition, state, lag and counts.
 
         Raises:
@@ -81,7 +81,7 @@ class RouteCalls(Calls):
         request = pb.GetRouteRequest(name=_text(name, "name"))
         return from_route((await self._connected.call(_GET, request, timeout)).route)
 
-    async def routes(self, *, timeout: float | None = None) -> list[RouteInfo]:
+    async def routes(self, *, timeout: float | timedelta | None = None) -> list[RouteInfo]:
         """List the routes by name: those for whose target or sources the caller has any grant."""
         found: list[RouteInfo] = []
         request = pb.ListRoutesRequest()
@@ -92,7 +92,7 @@ class RouteCalls(Calls):
                 return found
             request.after = page.next
 
-    async def delete_route(self, name: str, *, timeout: float | None = None) -> None:
+    async def delete_route(self, name: str, *, timeout: float | timedelta | None = None) -> None:
         """Delete a route with its position. Its copies stay in the target.
 
         Raises:
@@ -107,7 +107,7 @@ class RouteCalls(Calls):
             if not tries.uncertain:  # Otherwise an earlier attempt of this call has deleted it.
                 raise
 
-    async def wait_for_route(self, name: str, *, timeout: float | None = None) -> RouteInfo:
+    async def wait_for_route(self, name: str, *, timeout: float | timedelta | None = None) -> RouteInfo:
         """Return when a route has passed every record that was acknowledged before this call.
 
         Raises:
@@ -115,7 +115,7 @@ class RouteCalls(Calls):
             DeadlineExceededError: the route is still behind after ``timeout`` seconds.
         """
         now = asyncio.get_running_loop().time
-        deadline = now() + (self.options.timeout if timeout is None else timeout)
+        deadline = now() + to_seconds(timeout, self.options.timeout)
         request = pb.GetRouteRequest(name=_text(name, "name"))
         route = (await self._connected.call(_GET, request, timeout)).route
         ends = {(each.topic, each.partition): each.end_offset for each in route.positions}
@@ -143,7 +143,7 @@ class RouteCalls(Calls):
         *,
         headers: HeadersInput = None,
         timestamp: datetime | int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> list[RouteVerdict]:
         """Say what each route would do with a record, and with its copies. Nothing is published.
 
@@ -167,7 +167,7 @@ class RouteCalls(Calls):
         where: str | Condition | None = None,
         new_key: str | None = None,
         last: int = 10_000,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> RouteTrial:
         """Try a condition and a new key on the ``last`` records of a topic. Nothing is published.
 
@@ -179,7 +179,7 @@ class RouteCalls(Calls):
         request = pb.TestRouteRequest(
             topic=_text(topic, "topic"), where=_condition(where), new_key=_key_expression(new_key), last=last
         )
-        seconds = self.options.timeout if timeout is None else timeout
+        seconds = to_seconds(timeout, self.options.timeout)
         answer = await self._connected.call(_TEST, request, seconds, try_seconds=seconds)
         return RouteTrial(answer.matches, answer.others, answer.errors, tuple(answer.examples))
 

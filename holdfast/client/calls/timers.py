@@ -61,7 +61,7 @@ class TimerCalls(Calls):
         at: datetime | None = None,
         name: str | None = None,
         headers: HeadersInput = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> Delayed:
         """Store a record that the cluster appends to its topic once, and not before it is due.
 
@@ -79,14 +79,16 @@ class TimerCalls(Calls):
             transaction.publish_later(topic, value, key, delay=delay, at=at, name=name, headers=headers)
         return transaction.result.delayed[0]
 
-    async def cancel_delayed(self, topic: str, name: str, *, timeout: float | None = None) -> bool:
+    async def cancel_delayed(
+        self, topic: str, name: str, *, timeout: float | timedelta | None = None
+    ) -> bool:
         """Cancel a delayed record. True: it will never be delivered. False: no record of this name waits."""
         async with self.transaction(timeout=timeout) as transaction:
             transaction.cancel_delayed(topic, name)
         return transaction.result.cancelled[0]
 
     async def delayed(
-        self, topic: str, limit: int | None = None, *, timeout: float | None = None
+        self, topic: str, limit: int | None = None, *, timeout: float | timedelta | None = None
     ) -> list[Delayed]:
         """List the records that wait for a topic, in the order of delivery.
 
@@ -118,7 +120,7 @@ class TimerCalls(Calls):
         every: float | timedelta | None = None,
         timezone: str = "UTC",
         missed: Missed = "once",
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> ScheduleInfo:
         """Create or replace a schedule, which appends a record to a topic at each tick.
 
@@ -155,7 +157,7 @@ class TimerCalls(Calls):
         request = timers_pb2.SetScheduleRequest(schedule=schedule)
         return schedule_of(await self._connected.call(_SET, request, timeout))
 
-    async def schedule(self, name: str, *, timeout: float | None = None) -> ScheduleInfo:
+    async def schedule(self, name: str, *, timeout: float | timedelta | None = None) -> ScheduleInfo:
         """Describe a schedule.
 
         Raises:
@@ -164,7 +166,7 @@ class TimerCalls(Calls):
         request = timers_pb2.GetScheduleRequest(name=to_text(name, "name"))
         return schedule_of(await self._connected.call(_GET, request, timeout))
 
-    async def schedules(self, *, timeout: float | None = None) -> list[ScheduleInfo]:
+    async def schedules(self, *, timeout: float | timedelta | None = None) -> list[ScheduleInfo]:
         """List the schedules whose topics the caller has any grant on, by name."""
         request = timers_pb2.ListSchedulesRequest()
         found: list[ScheduleInfo] = []
@@ -175,7 +177,7 @@ class TimerCalls(Calls):
                 return found
             request.page = page.next_page
 
-    async def delete_schedule(self, name: str, *, timeout: float | None = None) -> None:
+    async def delete_schedule(self, name: str, *, timeout: float | timedelta | None = None) -> None:
         """Delete a schedule. No tick of it fires after this call has returned.
 
         Raises:

@@ -52,6 +52,13 @@ def duration_us(duration: float | timedelta, field: str) -> int:
     return round(max(_MIN, min(duration * 1_000_000, _MAX)))
 
 
+def to_seconds(duration: float | timedelta | None, default: float) -> float:
+    """Convert a timeout to seconds. None stands for the default."""
+    if duration is None:
+        return default
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
 def from_us(time_us: int) -> datetime:
     """The UTC datetime of microseconds since the Unix epoch."""
     return _EPOCH + timedelta(microseconds=time_us)

@@ -7,12 +7,14 @@ import logging
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import TypeVar
 
 import grpc
 from google.protobuf.message import Message
 
 from holdfast.client.model.options import ClientOptions
+from holdfast.client.model.times import to_seconds
 from holdfast.client.process.forking import FORKS
 from holdfast.client.process.green_threads import check_threads
 from holdfast.client.transport.backoff import Backoff
@@ -227,7 +229,7 @@ class Connection:
         self,
         method: Method[_Request, _Response],
         request: _Request,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         tries: Tries | None = None,
         *,
         try_seconds: float = _TRY_SECONDS,
@@ -242,7 +244,7 @@ class Connection:
             HoldfastError: the broker's answer, or the last failure.
         """
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + (self._options.timeout if timeout is None else timeout)
+        deadline = loop.time() + to_seconds(timeout, self._options.timeout)
         backoff = self.backoff()
         no_leader: NoLeaderError | None = None
         changes = self.history.changes
