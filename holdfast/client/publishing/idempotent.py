@@ -243,6 +243,8 @@ class KeyedProducer:
     async def _window(self, queue: _Queue) -> float:
         """Return the seconds for which the topic remembers keys. If it has none, fail the waiting records."""
         topic, found = queue.topic, self._lanes.topics.get(queue.topic)
+        # Records that come during the lookup have later deadlines, and get a lookup of their own.
+        asking = len(queue.waiting)
         try:
             if found is None or not found.limits.idempotency_ttl_ms:
                 left = max(item.deadline for item in queue.waiting) - self._loop.time()
@@ -255,8 +257,7 @@ class KeyedProducer:
                     metadata={"field": "idempotency_key", "topic": topic},
                 )
         except HoldfastError as error:
-            if items := list(queue.waiting):
-                queue.waiting.clear()
+            if items := [queue.waiting.popleft() for _ in range(min(asking, len(queue.waiting)))]:
                 self._fail(queue, items, error)
                 self._measure(queue, items, error)
             return 0.0

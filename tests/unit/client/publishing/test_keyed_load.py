@@ -199,3 +199,24 @@ async def test_records_behind_a_refused_call_fail_at_once_if_the_caller_chose_so
         with pytest.raises(OverloadedError, match="no room for bulk"):
             await future
     assert (rig.seconds, rig.producers.buffered) == (0, 0)
+
+
+@in_virtual_time
+async def test_a_failed_lookup_does_not_fail_the_records_that_came_during_it() -> None:
+    rig = Rig(delivery_timeout=30)
+    look_up = rig.call
+
+    async def time_out(method: Any, request: Any, timeout: float) -> None:
+        rig.call = look_up
+        await asyncio.sleep(timeout)
+        raise DeadlineExceededError("no broker answers")
+
+    rig.call = time_out
+    early = rig.publish("orders", b"early")
+    await asyncio.sleep(29)
+    late = rig.publish("orders", b"late")
+    with pytest.raises(DeadlineExceededError):
+        await early
+    await late
+    assert rig.stored == [b"late"]
+    assert rig.producers.buffered == 0
