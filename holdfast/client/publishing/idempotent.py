@@ -103,6 +103,7 @@ class KeyedProducer:
         self._expiry = Expiry(self._loop)
         self._lanes = lanes
         lanes.on_assigned.append(self._move)
+        lanes.in_flight.append(self._has_in_flight)
         self._fails_at_once = options.when_refused == "fail"
         self._closed = False
 
@@ -265,8 +266,12 @@ class KeyedProducer:
             self._lanes.assign(topic, found.limits.priority)
         return found.limits.idempotency_ttl_ms / 1000
 
+    def _has_in_flight(self, topic: str) -> bool:
+        queue = self._queues.get((topic, self._lanes.default))
+        return queue is not None and bool(queue.under_way)
+
     def _move(self, topic: str, lane: Lane) -> None:
-        """Move a topic's records from the default lane, where none of them has been sent."""
+        """Move a topic's records from the default lane, where none of them is in flight."""
         queue = self._queues.get((topic, self._lanes.default))
         while queue is not None and queue.waiting:
             item = queue.waiting.popleft()

@@ -32,6 +32,7 @@ class Lanes:
         default: the lane of records that name no priority, unless their topic is known as critical or bulk.
         topics: the topics as they were last looked up.
         on_assigned: the functions that move a topic's unsent records from the default lane to another one.
+        in_flight: the functions that tell whether a topic has records in flight in the default lane.
     """
 
     def __init__(self, connection: Connection, options: ClientOptions) -> None:
@@ -44,6 +45,7 @@ class Lanes:
         self.default = self.all[0]
         self.topics: dict[str, topics_pb2.Topic] = {}
         self.on_assigned: list[Callable[[str, Lane], None]] = []
+        self.in_flight: list[Callable[[str], bool]] = []
         self._by_topic: dict[str, Lane] = {}
 
     def of(self, topic: str, priority: str | None = None) -> Lane:
@@ -59,11 +61,11 @@ class Lanes:
         return found
 
     def assign(self, topic: str, priority: int) -> None:
-        """Give a topic the lane of its priority, once: later records must not pass those in flight."""
-        if topic not in self._by_topic:
-            lane = self._by_topic[topic] = self.all[priority if priority in _OWN_LANE else 0]
-            if lane is not self.default:
-                before = lane.buffer.used
-                for move in self.on_assigned:
-                    move(topic, lane)
-                lane.buffer.borrow(self.default.buffer, lane.buffer.used - before)
+        """Move a critical or bulk topic to its lane, for good: no record may pass those in flight."""
+        if priority not in _OWN_LANE or topic in self._by_topic or any(has(topic) for has in self.in_flight):
+            return
+        lane = self._by_topic[topic] = self.all[priority]
+        before = lane.buffer.used
+        for move in self.on_assigned:
+            move(topic, lane)
+        lane.buffer.borrow(self.default.buffer, lane.buffer.used - before)

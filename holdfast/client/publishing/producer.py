@@ -283,6 +283,11 @@ class Producer:
         if topic in self._batcher.topics:
             self._batcher.hand_over(self._batcher.topics[topic], other._batcher)
 
+    def has_in_flight(self, topic: str) -> bool:
+        """Tell whether a topic has unsettled records that ``hand_over`` would leave behind."""
+        known = self._batcher.topics.get(topic)
+        return known is not None and bool(known.partitions and (known.pending or known.in_flight))
+
     def forget(self, topic: str) -> None:
         """What was known of a topic holds no longer: it was deleted or made anew."""
         known = self._batcher.topics.get(topic)

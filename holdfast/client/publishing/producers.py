@@ -25,6 +25,7 @@ class Producers:
         self._default = self._of(self.lanes.default)
         self._by_topic: dict[str, Producer] = {}
         self.lanes.on_assigned.append(self._move)
+        self.lanes.in_flight.append(self._default.has_in_flight)
 
     def of(self, topic: str, priority: str | None = None) -> Producer:
         """Return the streaming producer of a record; an unknown priority raises ``InvalidArgumentError``."""

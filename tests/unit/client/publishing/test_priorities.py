@@ -136,3 +136,30 @@ async def test_records_with_and_without_idempotency_keys_share_one_buffer() -> N
             await bus.publish("t", bytes(800), idempotency_key="k")
         await bus.drain()
         await asyncio.gather(first, bus.publish("t", bytes(800), idempotency_key="k"))
+
+
+@pytest.mark.parametrize("keyed", [False, True])
+async def test_a_topic_that_becomes_bulk_leaves_the_default_lane(keyed: bool) -> None:
+    async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints, max_buffered_bytes=1000) as bus:
+        for topic in ("logs", "orders"):
+            await bus.create_topic(topic)
+        await bus.publish("logs", b"0", idempotency_key="0" if keyed else None)
+        cluster.priorities = {"logs": BULK}
+        bus._forget("logs")  # This is what change_topic does, which the fake cluster lacks.
+        await bus.publish("logs", b"1", idempotency_key="1" if keyed else None)
+        bulk = bus.publish("logs", bytes(800), idempotency_key="2" if keyed else None)
+        await asyncio.gather(bulk, bus.publish("orders", bytes(800)))
+
+
+async def test_a_topic_keeps_its_lane_while_records_are_in_flight() -> None:
+    async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
+        await bus.create_topic("logs")
+        await bus.publish("logs", b"0")
+        cluster.priorities = {"logs": BULK}
+        producers = bus._open_session().producers
+        sent = bus.publish("logs", b"1")
+        producers.lanes.assign("logs", BULK)
+        assert producers.lanes.of("logs") is producers.lanes.default
+        await sent
+        producers.lanes.assign("logs", BULK)
+        assert producers.lanes.of("logs").priority == BULK
