@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -10,15 +11,15 @@ from holdfast.storage.port import Reader, Table, Writer
 
 # DELAYED: topic id, due time, number -> length of the name (u16), name, serialised Record of records.proto.
 # DELAYED_NAMES: topic id, name -> due time, number, size of the record.
-# CURSORS holds the number and the bytes of the records of each topic, and under topic 0 those of all topics.
+# CURSORS holds a summary of each topic's records: their number, their bytes, and the due time and number of
+# the first. Under topic 0 it holds the number and the bytes of all topics.
 _KEY = struct.Struct(">IQQ")
 _TOPIC = struct.Struct(">I")
-_TOPIC_AND_TIME = struct.Struct(">IQ")
 _NAME_LENGTH = struct.Struct(">H")
 _PLACE = struct.Struct(">QQI")
-_TOTALS = struct.Struct(">QQ")
+_SUMMARY = struct.Struct(">QQQQ")
 _NUMBER = struct.Struct(">Q")
-_TOTALS_PREFIX = b"delayed"
+_SUMMARY_PREFIX = b"delayed"
 _LAST_NUMBER = b"last delayed"
 
 #: No topic has this id.
@@ -57,20 +58,21 @@ def find(r: Reader, topic_id: int, name: str) -> Place | None:
 
 def scan(r: Reader, topic_id: int, after: tuple[int, int] = (0, 0)) -> Iterator[DelayedRow]:
     """Yield the records of a topic in the order of delivery, behind a due time and number."""
-    start = _KEY.pack(topic_id, *after) + b"\x00"
+    # Readers step over every row that was deleted since the last commit of LMDB, so begin at the first one.
+    first = _summary(r, topic_id)[2:]
+    if not any(first):
+        return
+    start = max(_KEY.pack(topic_id, *first), _KEY.pack(topic_id, *after) + b"\x00")
     for key, value in r.scan(Table.DELAYED, start, _TOPIC.pack(topic_id + 1)):
         end = _NAME_LENGTH.size + _NAME_LENGTH.unpack_from(value)[0]
         _, due_us, number = _KEY.unpack(key)
         yield DelayedRow(due_us, number, value[_NAME_LENGTH.size : end].decode(), value[end:])
 
 
-def earliest(r: Reader, table: Table = Table.DELAYED) -> Iterator[tuple[int, int]]:
-    """Yield each topic id with its earliest due time, of a table whose keys begin with these two."""
-    start = b""
-    while (key := next(r.scan_keys(table, start), None)) is not None:
-        topic_id, due_us = _TOPIC_AND_TIME.unpack_from(key)
-        yield topic_id, due_us
-        start = _TOPIC.pack(topic_id + 1)
+def earliest(r: Reader) -> Iterator[tuple[int, int]]:
+    """Yield the id of each topic that has delayed records, with their earliest due time."""
+    for key, value in r.scan(Table.CURSORS, _summary_key(ALL_TOPICS + 1), _SUMMARY_PREFIX + b"\xff" * 5):
+        yield _TOPIC.unpack_from(key, len(_SUMMARY_PREFIX))[0], _SUMMARY.unpack(value)[2]
 
 
 def count_due(r: Reader, now_us: int) -> int:
@@ -80,38 +82,65 @@ def count_due(r: Reader, now_us: int) -> int:
 
 def totals(r: Reader, topic_id: int = ALL_TOPICS) -> Totals:
     """Return how much waits for a topic."""
-    value = r.get(Table.CURSORS, _TOTALS_PREFIX + _TOPIC.pack(topic_id))
-    return Totals(0, 0) if value is None else Totals(*_TOTALS.unpack(value))
+    return Totals(*_summary(r, topic_id)[:2])
 
 
-def add(w: Writer, topic_id: int, name: str, due_us: int, record: bytes) -> None:
-    """Store a record under a name that is free."""
-    last = w.get(Table.CURSORS, _LAST_NUMBER)
-    number = 1 if last is None else _NUMBER.unpack(last)[0] + 1
-    w.put(Table.CURSORS, _LAST_NUMBER, _NUMBER.pack(number))
-    encoded = name.encode()
-    value = b"".join((_NAME_LENGTH.pack(len(encoded)), encoded, record))
-    w.put(Table.DELAYED, _KEY.pack(topic_id, due_us, number), value)
-    w.put(Table.DELAYED_NAMES, _name_key(topic_id, name), _PLACE.pack(due_us, number, len(record)))
-    _count(w, topic_id, 1, len(record))
+class Edit:
+    """Adds and removes records. ``finish`` then updates the summaries, once for all changes."""
+
+    def __init__(self, w: Writer) -> None:
+        self._w = w
+        last = w.get(Table.CURSORS, _LAST_NUMBER)
+        self._number = self._stored_number = 0 if last is None else int(_NUMBER.unpack(last)[0])
+        self._records = Counter[int]()
+        self._sizes = Counter[int]()
+
+    def add(self, topic_id: int, name: str, due_us: int, record: bytes) -> None:
+        """Store a record under a name that is free."""
+        self._number += 1
+        encoded = name.encode()
+        value = b"".join((_NAME_LENGTH.pack(len(encoded)), encoded, record))
+        self._w.put(Table.DELAYED, _KEY.pack(topic_id, due_us, self._number), value)
+        place = _PLACE.pack(due_us, self._number, len(record))
+        self._w.put(Table.DELAYED_NAMES, _name_key(topic_id, name), place)
+        self._records[topic_id] += 1
+        self._sizes[topic_id] += len(record)
+
+    def remove(self, topic_id: int, name: str, place: Place) -> None:
+        """Delete a record at the place that ``find`` returned."""
+        self._w.delete(Table.DELAYED, _KEY.pack(topic_id, place.due_us, place.number))
+        self._w.delete(Table.DELAYED_NAMES, _name_key(topic_id, name))
+        self._records[topic_id] -= 1
+        self._sizes[topic_id] -= place.size
+
+    def finish(self) -> None:
+        """Write the summaries. The edit must not be used afterwards."""
+        w = self._w
+        if self._number != self._stored_number:
+            w.put(Table.CURSORS, _LAST_NUMBER, _NUMBER.pack(self._number))
+        for topic_id, records in self._records.items():
+            key = next(w.scan_keys(Table.DELAYED, _TOPIC.pack(topic_id), _TOPIC.pack(topic_id + 1)), None)
+            first = (0, 0) if key is None else _KEY.unpack(key)[1:]
+            _update_summary(w, topic_id, records, self._sizes[topic_id], first)
+        if self._records:
+            _update_summary(w, ALL_TOPICS, self._records.total(), self._sizes.total(), (0, 0))
 
 
-def remove(w: Writer, topic_id: int, places: dict[str, Place]) -> None:
-    """Delete records of a topic, given by name with the places that ``find`` returned."""
-    for name, place in places.items():
-        w.delete(Table.DELAYED, _KEY.pack(topic_id, place.due_us, place.number))
-        w.delete(Table.DELAYED_NAMES, _name_key(topic_id, name))
-    _count(w, topic_id, -len(places), -sum(place.size for place in places.values()))
+def _summary(r: Reader, topic_id: int) -> tuple[int, ...]:
+    value = r.get(Table.CURSORS, _summary_key(topic_id))
+    return (0, 0, 0, 0) if value is None else _SUMMARY.unpack(value)
 
 
-def _count(w: Writer, topic_id: int, records: int, size: int) -> None:
-    for counted in (topic_id, ALL_TOPICS):
-        key = _TOTALS_PREFIX + _TOPIC.pack(counted)
-        before = totals(w, counted)
-        if before.records + records:
-            w.put(Table.CURSORS, key, _TOTALS.pack(before.records + records, before.size + size))
-        else:
-            w.delete(Table.CURSORS, key)
+def _update_summary(w: Writer, topic_id: int, records: int, size: int, first: tuple[int, ...]) -> None:
+    before, key = totals(w, topic_id), _summary_key(topic_id)
+    if before.records + records:
+        w.put(Table.CURSORS, key, _SUMMARY.pack(before.records + records, before.size + size, *first))
+    else:
+        w.delete(Table.CURSORS, key)
+
+
+def _summary_key(topic_id: int) -> bytes:
+    return _SUMMARY_PREFIX + _TOPIC.pack(topic_id)
 
 
 def _name_key(topic_id: int, name: str) -> bytes:

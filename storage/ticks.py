@@ -5,7 +5,6 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 
-from holdfast.storage import delayed
 from holdfast.storage.port import Reader, Table, Writer
 
 # Key: topic id, time of the next tick, name of the schedule. The value is empty.
@@ -30,7 +29,11 @@ def scan(r: Reader, topic_id: int) -> Iterator[tuple[int, str]]:
 
 def earliest(r: Reader) -> Iterator[tuple[int, int]]:
     """Yield the id of each topic that has schedules, with its earliest next tick."""
-    return delayed.earliest(r, Table.TICKS)
+    start = b""
+    while (key := next(r.scan_keys(Table.TICKS, start), None)) is not None:
+        topic_id, next_us = _HEAD.unpack_from(key)
+        yield topic_id, next_us
+        start = _HEAD.pack(topic_id + 1, 0)
 
 
 def count(r: Reader) -> int:

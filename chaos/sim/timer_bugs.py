@@ -71,7 +71,9 @@ def _fires_unchecked() -> AbstractContextManager[None]:
     def due_place(context: EntryContext, topic_id: int, due: log_pb2.DueRecord) -> delayed.Place:
         if delayed.find(context.w, topic_id, due.name) is None:
             # The operation removes this stand-in again, so the tables stay consistent.
-            delayed.add(context.w, topic_id, due.name, 1, b"")
+            edit = delayed.Edit(context.w)
+            edit.add(topic_id, due.name, 1, b"")
+            edit.finish()
         place = delayed.find(context.w, topic_id, due.name)
         assert place is not None
         return place if place.due_us == 1 else stock(context, topic_id, due)

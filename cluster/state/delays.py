@@ -54,18 +54,21 @@ def store_delays(
     context: EntryContext, changes: Sequence[log_pb2.DelayItem], start: int, result: log_pb2.TransactResult
 ) -> None:
     """Apply checked changes in order. Their records lie one after the other in the entry from ``start``."""
-    w = context.w
+    if not changes:
+        return
+    w, edit = context.w, delayed.Edit(context.w)
     for change in changes:
         place = delayed.find(w, change.topic_id, change.name)
         if place is not None:
-            delayed.remove(w, change.topic_id, {change.name: place})
+            edit.remove(change.topic_id, change.name, place)
         if change.due_us:
             # The row gets a copy: a reference would keep the whole log entry for as long as the record waits.
             record = bytes(context.entry[start : start + change.length])
-            delayed.add(w, change.topic_id, change.name, change.due_us, record)
+            edit.add(change.topic_id, change.name, change.due_us, record)
             start += change.length
             context.touched.add(TIMERS_CHANGED)
         result.delays.add(due_at_us=change.due_us, was_waiting=place is not None)
+    edit.finish()
 
 
 def check_delayed_name(name: str) -> None:

@@ -34,8 +34,10 @@ def fire(context: EntryContext, op: log_pb2.FireOp, blob_start: int, blob_length
         store_append(context, op.append, checked, result.append.acks)
     elif places and topics.read(w, topic_id) is not None:
         raise InvalidArgumentError("an operation drops delayed records of a topic that exists")
-    if places:
-        delayed.remove(w, topic_id, places)
+    edit = delayed.Edit(w)
+    for name, place in places.items():
+        edit.remove(topic_id, name, place)
+    edit.finish()
     for tick in op.ticks:
         row = rows[tick.name]
         ticks.remove(w, topic_id, row.next_us, tick.name)

@@ -64,6 +64,7 @@ class Timers(Job):
     async def run_once(self) -> float:
         """Fire what is due, and return the seconds until the next timer."""
         self._watch.add([TIMERS_CHANGED])
+        self._behind = False
         try:
             term = self._bridge.progress.term
             steps = await self._bridge.read_repaired(self._plan, _TIMEOUT_S, needed=True)

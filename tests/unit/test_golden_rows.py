@@ -110,7 +110,9 @@ def history(level: int) -> MemoryStore:
     if level >= SINCE[Table.DEFINITIONS]:
         flows.write(writer, "g", 1, 0, flows.FlowRow(4, restart_index=4, restart_offset=1))
         definitions.write(writer, definitions.Kind.ROUTE, "big", b"definition")
-        delayed.add(writer, 1, "cart-17", START_US + 9, b"record")
+        edit = delayed.Edit(writer)
+        edit.add(1, "cart-17", START_US + 9, b"record")
+        edit.finish()
         ticks.add(writer, 1, START_US + 60, "nightly")
         routes.write_progress(writer, "big", b"progress")
         routes.write_offsets(writer, "big", 1, [3, 1])

@@ -115,6 +115,16 @@ def test_stale_plans_race_with_replacements_and_cancellations(replica, seed):
     assert len(expected) > 5
 
 
+def test_the_summary_follows_the_first_record(replica):
+    replica.do(delay(("b", T0 + 2, b""), ("c", T0 + 3, b"")))
+    for change, first in ((("a", T0 + 1, b""), 1), (("a", T0 + 4, b""), 2), (("b", 0, b""), 3)):
+        replica.do(delay(change))
+        assert list(delayed.earliest(replica.w)) == [(1, T0 + first)]
+        assert next(delayed.scan(replica.w, 1)).due_us == T0 + first
+    drain(replica, T0 + 4)
+    assert list(delayed.earliest(replica.w)) == []
+
+
 def test_a_repeated_transaction_does_not_delay_its_record_again(replica):
     op = delay(("a", T0, b"v"))
     first = replica.do(op).transact.delays
