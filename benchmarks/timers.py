@@ -1,7 +1,8 @@
 """Measures memory and lateness while many delayed records wait: ``python -m benchmarks.timers``.
 
 Three brokers first store ``--waiting`` records that are due tomorrow. Then ``--rate`` further records come
-due each second, and a reader notes how long after its due time each one arrives.
+due each second, and a reader notes how long after its due time each one arrives. With ``--nats``, three NATS
+servers then get the same records as message schedules.
 """
 
 from __future__ import annotations
@@ -11,76 +12,141 @@ import asyncio
 import re
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Protocol
+
+import uvloop
 
 import holdfast
 from holdfast.chaos.processes import LocalCluster
 
 _TOPIC = "timers"
 _VALUE = bytes(100)
-_PER_TRANSACTION = 500
+_PER_CALL = 500
+_CALLS_IN_FLIGHT = 4
 
 
-def memory(cluster: LocalCluster) -> list[int]:
-    """Return the bytes of each broker's own memory, without its mapped data file. This needs Linux."""
-    texts = [Path(f"/proc/{broker.pid}/status").read_text() for broker in cluster.brokers.values()]
+class Timers(Protocol):
+    """Delays records in one system."""
+
+    async def delay(self, value: bytes, times: Sequence[datetime]) -> None:
+        """Store one record for each due time."""
+
+    def arrivals(self) -> AsyncIterator[float]:
+        """Yield the due time of each record as it arrives, in seconds since the Unix epoch."""
+
+
+class HoldfastTimers:
+    """Implements ``Timers`` with delayed records."""
+
+    def __init__(self, bus: holdfast.Client) -> None:
+        self._bus = bus
+
+    async def delay(self, value: bytes, times: Sequence[datetime]) -> None:
+        async with self._bus.transaction() as transaction:
+            for at in times:
+                transaction.publish_later(_TOPIC, value, at=at)
+
+    async def arrivals(self) -> AsyncIterator[float]:
+        async for record in self._bus.replay(_TOPIC, follow=True):
+            yield record.timestamp_us / 1e6
+
+
+def memory(pids: Sequence[int]) -> list[int]:
+    """Return the bytes of each process's own memory, without its mapped files. This needs Linux."""
+    texts = [Path(f"/proc/{pid}/status").read_text() for pid in pids]
     return [int(re.findall(r"RssAnon:\s*(\d+)", text)[0]) * 1024 for text in texts]
 
 
-async def delay(bus: holdfast.Client, first: datetime, records: int, rate: int) -> float:
+async def delay(timers: Timers, first: datetime, records: int, rate: int) -> float:
     """Delay records that come due at a steady rate, and return how many were stored each second."""
     began = time.monotonic()
-    for start in range(0, records, _PER_TRANSACTION):
-        async with bus.transaction() as transaction:
-            for number in range(start, min(start + _PER_TRANSACTION, records)):
-                transaction.publish_later(_TOPIC, _VALUE, at=first + timedelta(seconds=number / rate))
+    starts = iter(range(0, records, _PER_CALL))
+
+    async def work() -> None:
+        for start in starts:
+            numbers = range(start, min(start + _PER_CALL, records))
+            await timers.delay(_VALUE, [first + timedelta(seconds=number / rate) for number in numbers])
+
+    await asyncio.gather(*(work() for _ in range(_CALLS_IN_FLIGHT)))
     return records / (time.monotonic() - began)
 
 
-async def lateness(bus: holdfast.Client, records: int) -> Sequence[float]:
+async def lateness(timers: Timers, records: int) -> Sequence[float]:
     """Read records as they arrive, and return how late each was in milliseconds, in ascending order."""
     found = []
-    async for record in bus.replay(_TOPIC, follow=True):
-        found.append(time.time() * 1_000 - record.timestamp_us / 1_000)
+    async for due in timers.arrivals():
+        found.append((time.time() - due) * 1_000)
         if len(found) == records:
             break
     return sorted(found)
 
 
-async def measure(cluster: LocalCluster, waiting: int, rate: int, seconds: int) -> None:
-    """Run both phases, and print their results."""
+async def measure(name: str, timers: Timers, pids: Sequence[int], options: argparse.Namespace) -> float:
+    """Run both phases, print their results, and return the 99th percentile of the lateness."""
+    waiting, rate, due = options.waiting, options.rate, options.rate * options.seconds
+    before = memory(pids)
+    # Both kinds of records together stay within the cluster's limit.
+    speed = await delay(timers, datetime.now(UTC) + timedelta(days=1), waiting - due, rate)
+    lead_s = 2 + 2 * due / speed
+    first = datetime.now(UTC) + timedelta(seconds=lead_s)
+    await delay(timers, first, due, rate)
+    if datetime.now(UTC) > first:
+        raise SystemExit("storing the records took until they were due; repeat on a quiet machine")
+    growth = max(after - earlier for earlier, after in zip(before, memory(pids), strict=True))
+    print(f"{name}, {waiting:,} waiting: stored {speed:,.0f} a second; memory grew by {growth / 1e6:.1f} MB")
+    late = await asyncio.wait_for(lateness(timers, due), lead_s + 60 + 10 * options.seconds)
+    print(
+        f"{name}, {rate:,} due a second: late by at least {late[0]:.1f} ms, median {late[due // 2]:.1f} ms, "
+        f"99th percentile {late[due * 99 // 100]:.1f} ms, at most {late[-1]:.1f} ms"
+    )
+    return late[due * 99 // 100]
+
+
+async def measure_holdfast(cluster: LocalCluster, options: argparse.Namespace) -> float:
+    """Measure delayed records on three brokers."""
     async with holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic(_TOPIC, partitions=3)
-        due = rate * seconds
-        before = memory(cluster)
-        # Both kinds of records together stay within the cluster's limit.
-        speed = await delay(bus, datetime.now(UTC) + timedelta(days=1), waiting - due, rate)
-        first = datetime.now(UTC) + timedelta(seconds=2 + 2 * due / speed)
-        await delay(bus, first, due, rate)
-        if datetime.now(UTC) > first:
-            raise SystemExit("storing the records took until they were due; repeat on a quiet machine")
-        growth = max(after - earlier for earlier, after in zip(before, memory(cluster), strict=True))
-        print(f"{waiting:,} waiting: stored {speed:,.0f} a second; memory grew by {growth / 1e6:.1f} MB")
-        late = await asyncio.wait_for(lateness(bus, due), 60 + seconds + 2 * due / speed)
-        print(
-            f"{rate:,} due a second: late by at least {late[0]:.1f} ms, median {late[due // 2]:.1f} ms, "
-            f"99th percentile {late[due * 99 // 100]:.1f} ms, at most {late[-1]:.1f} ms"
-        )
+        pids = [broker.pid for broker in cluster.brokers.values()]
+        return await measure("Holdfast", HoldfastTimers(bus), pids, options)
+
+
+async def measure_nats(directory: Path, options: argparse.Namespace) -> float:
+    """Measure message schedules on three NATS servers."""
+    # Only this comparison needs NATS's clients.
+    from benchmarks.peers.nats import FsyncCluster  # noqa: PLC0415
+    from benchmarks.peers.nats_schedules import NatsTimers  # noqa: PLC0415
+
+    if missing := FsyncCluster.missing():
+        raise SystemExit(f"--nats needs {missing}")
+    cluster = FsyncCluster(directory)
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(cluster.stop)
+        await cluster.start()
+        timers = await stack.enter_async_context(NatsTimers.open(cluster, _TOPIC))
+        return await measure("NATS", timers, [pids[0] for pids in cluster.pids()], options)
 
 
 def main() -> None:
-    """Parse the arguments, and measure on a temporary cluster."""
+    """Parse the arguments, and measure on temporary clusters."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--waiting", type=int, default=1_000_000)
     parser.add_argument("--rate", type=int, default=5_000)
     parser.add_argument("--seconds", type=int, default=10)
+    parser.add_argument("--nats", action="store_true", help="also measure NATS's message schedules")
     options = parser.parse_args()
     if not 0 < options.rate * options.seconds < options.waiting:
         parser.error("--waiting must be more than --rate times --seconds")
-    with tempfile.TemporaryDirectory() as folder, LocalCluster(Path(folder)) as cluster:
-        asyncio.run(measure(cluster, options.waiting, options.rate, options.seconds))
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        with tempfile.TemporaryDirectory() as folder, LocalCluster(Path(folder)) as cluster:
+            ours = runner.run(measure_holdfast(cluster, options))
+        if options.nats:
+            with tempfile.TemporaryDirectory() as folder:
+                theirs = runner.run(measure_nats(Path(folder), options))
+            print(f"99th percentile of the lateness, Holdfast divided by NATS: {ours / theirs:.2f}")
 
 
 if __name__ == "__main__":
