@@ -44,10 +44,13 @@ class Timers(Job):
         self._watch = node.bridge.watch()
         self._planning_s = 0.0
         self._behind = False
+        #: The ids of the topics whose present hold has been logged.
+        self._late: set[int] = set()
         self._log_limits = {kind: LogLimit(6) for kind in ("late", "skipped", "dropped")}
 
     def follow(self) -> None:
         self._now_us()  # A follower reads the clock too, so that it knows of a jump when it leads.
+        self._late.clear()
         self._watch.discard([TIMERS_CHANGED])
 
     def wake(self) -> None:
@@ -94,12 +97,17 @@ class Timers(Job):
         except HoldfastError as error:
             pause_ms = min(error.retry_after_ms, _RETRY_MS) or _RETRY_MS
             if isinstance(error, OverloadedError | StorageFullError) or not error.retriable:
-                step.problem = error.message
+                # The advice behind the semicolon is for producers, and the job retries by itself.
+                step.problem = error.message.partition("; ")[0]
         else:
             self._behind |= step.full
             self._report(step)
+            if not step.problem:
+                self._late.discard(step.topic_id)
         if step.problem:
             pause_ms = max(pause_ms, _RETRY_MS)
+        if step.problem and step.topic_id not in self._late:
+            self._late.add(step.topic_id)
             name = step.topic.name if step.topic else step.topic_id
             self._warn("late", "delayed records or ticks of topic %s are late: %s", name, step.problem)
         if pause_ms:

@@ -49,7 +49,8 @@ def test_a_backlog_limit_holds_the_timers_of_its_topic_alone(stage, caplog):
                 tx.publish("slow", b"2")
             await asyncio.sleep(4)
             assert (await values(bus, "slow"), await values(bus)) == ([b"1", b"2"], [b"late"])
-            assert "of topic slow are late" in caplog.text
+            assert caplog.text.count("of topic slow are late") == 1
+            assert "publish again" not in caplog.text
             async for record in member:
                 record.ack()
                 if record.value == b"late":
