@@ -25,6 +25,16 @@ MAX_MISSED = 1_000
 SKIP_AFTER_US = 60 * SECOND_US
 _CRON_FIELDS = 5
 _MAX_CRON_LENGTH = 512
+#: The short forms of crontab(5), which the library does not know.
+_ALIASES = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
 
 
 class DueTicks(NamedTuple):
@@ -45,7 +55,8 @@ def normalise(schedule: timers_pb2.Schedule) -> None:
     Raises:
         InvalidArgumentError: a field is missing, unknown or out of range.
     """
-    schedule.cron = " ".join(schedule.cron.upper().split())
+    typed = schedule.cron
+    schedule.cron = _ALIASES.get(typed.strip().lower()) or " ".join(typed.upper().split())
     schedule.timezone = _zone(schedule.timezone or "UTC").key
     schedule.missed = schedule.missed or timers_pb2.MISSED_TICKS_ONCE
     if schedule.missed not in timers_pb2.MissedTicks.values():
@@ -54,10 +65,12 @@ def normalise(schedule: timers_pb2.Schedule) -> None:
         raise _invalid("cron", "a schedule needs either cron or every")
     if not schedule.cron and not SECOND_US <= schedule.every_us <= MAX_DELAY_US:
         raise _invalid("every", "every must be at least one second and at most ten years")
+    if not schedule.cron and schedule.timezone != "UTC":
+        raise _invalid("timezone", "a time zone has no effect on every; use cron to follow local time")
     if len(schedule.cron) > _MAX_CRON_LENGTH or len(schedule.cron.split()) not in (0, _CRON_FIELDS):
         raise _invalid(
             "cron",
-            f"cron {schedule.cron[:64]!r} needs five fields (minute, hour, day of the month, month, day of "
+            f"cron {typed[:64]!r} needs five fields (minute, hour, day of the month, month, day of "
             f"the week) in at most {_MAX_CRON_LENGTH} characters, such as '30 2 * * *'",
         )
 
@@ -120,7 +133,9 @@ def _cron(schedule: timers_pb2.Schedule, start_us: int, *, reverse: bool = False
     try:
         times = CronSim(schedule.cron, start, reverse)
     except CronSimError as error:
-        raise _invalid("cron", f"cron {schedule.cron!r} is not valid, or never fires: {error}") from error
+        text = f"cron {schedule.cron!r} is not valid, or never fires: {error}"
+        hint = "; a range cannot end with SUN, so write SAT,SUN or 6-7" if "-SUN" in schedule.cron else ""
+        raise _invalid("cron", text + hint) from error
     return (int(time.timestamp()) * SECOND_US for time in times)
 
 

@@ -51,7 +51,10 @@ class When:
 
 def _zoned(text: str) -> datetime:
     """Parse a time that names its zone. Taken as UTC, a local time would be hours early or late."""
-    time = datetime.fromisoformat(text.strip().upper())
+    try:
+        time = datetime.fromisoformat(text.strip().upper())
+    except ValueError:
+        raise ValueError(f"{text!r} is no time like 2030-01-31T09:00Z; for a duration use --delay") from None
     if time.tzinfo is None:
         raise ValueError(f"{text!r} has no time zone: add Z, or an offset such as +02:00")
     return time

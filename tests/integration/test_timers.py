@@ -74,7 +74,7 @@ async def test_records_are_listed_replaced_and_cancelled_by_name():
 
 async def test_a_test_bus_without_a_client_has_schedules():
     async with TestBus() as bus:
-        info = await bus.set_schedule("s", "jobs", b"v", every=timedelta(days=1))
+        info = await bus.set_schedule("s", "jobs", b"v", cron="@daily", timezone=UTC)
         assert await bus.schedules() == [info]
         await bus.advance(3 * DAY)
         assert len(bus.records("jobs")) == 3

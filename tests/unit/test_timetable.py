@@ -63,7 +63,7 @@ def test_a_schedule_that_is_set_in_the_repeated_hour_does_not_fire_in_the_past()
     assert next_tick(schedule("30 2 * * *"), us(second_pass)) == us(tomorrow)
 
 
-@pytest.mark.parametrize("timing", [{"cron": "* * * * *"}, {"every_us": MINUTE}])
+@pytest.mark.parametrize("timing", [{"cron": "* * * * *"}, {"every_us": MINUTE, "timezone": "UTC"}])
 def test_missed_ticks_after_three_years(timing):
     # akvo/akvo-rsr#5248 queued every missed tick.
     first = us(datetime(2026, 1, 1, tzinfo=UTC))
@@ -96,6 +96,7 @@ def test_catching_up_gives_the_ticks_that_would_have_fired_on_time(seed):
 
 def test_spellings_of_one_schedule_are_equal():
     assert schedule(" 0  9 * * mon ", "europe/BERLIN") == schedule("0 9 * * MON", missed=MISSED_TICKS_ONCE)
+    assert schedule("@Daily") == schedule("0 0 * * *")
 
 
 @pytest.mark.parametrize(
@@ -105,7 +106,9 @@ def test_spellings_of_one_schedule_are_equal():
         ({"cron": "0 0 */20 * MON#2"}, "cron", "never fires"),
         ({"cron": "61 * * * *"}, "cron", "Bad minute"),
         ({"cron": "* * * * * *"}, "cron", "five fields"),
-        ({"cron": "@daily"}, "cron", "five fields"),
+        ({"cron": "@reboot"}, "cron", "'@reboot' needs five fields"),
+        ({"cron": "0 9 * * sat-sun"}, "cron", "write SAT,SUN"),
+        ({"every_us": MINUTE, "timezone": "Europe/Berlin"}, "timezone", "no effect"),
         ({}, "cron", "either cron or every"),
         ({"cron": "* * * * *", "every_us": MINUTE}, "cron", "either cron or every"),
         ({"every_us": SECOND_US - 1}, "every", "one second"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, tzinfo
 from typing import TYPE_CHECKING
 
 from holdfast.client.blocking.threaded import ThreadedClient
@@ -856,7 +856,7 @@ class BlockingCalls:
         headers: HeadersInput = None,
         cron: str | None = None,
         every: float | timedelta | None = None,
-        timezone: str = "UTC",
+        timezone: str | tzinfo | None = "UTC",
         missed: Missed = "once",
         timeout: float | timedelta | None = None,
     ) -> ScheduleInfo:
@@ -867,7 +867,7 @@ class BlockingCalls:
         Args:
             cron: five fields, such as "30 2 * * *". Give either this or ``every``.
             every: seconds or a timedelta; at least a second. The first tick is one interval from now.
-            timezone: the IANA time zone of ``cron``.
+            timezone: the time zone of ``cron``, as an IANA name or a ``ZoneInfo``; None: UTC.
             missed: which ticks fire after an outage. "once": the newest. "all": each, up to the newest 1,000.
                 "skip": the newest, if it is less than a minute late.
 

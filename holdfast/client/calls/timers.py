@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, tzinfo
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.encoding import Value
@@ -118,7 +118,7 @@ class TimerCalls(Calls):
         headers: HeadersInput = None,
         cron: str | None = None,
         every: float | timedelta | None = None,
-        timezone: str = "UTC",
+        timezone: str | tzinfo | None = "UTC",
         missed: Missed = "once",
         timeout: float | timedelta | None = None,
     ) -> ScheduleInfo:
@@ -129,7 +129,7 @@ class TimerCalls(Calls):
         Args:
             cron: five fields, such as "30 2 * * *". Give either this or ``every``.
             every: seconds or a timedelta; at least a second. The first tick is one interval from now.
-            timezone: the IANA time zone of ``cron``.
+            timezone: the time zone of ``cron``, as an IANA name or a ``ZoneInfo``; None: UTC.
             missed: which ticks fire after an outage. "once": the newest. "all": each, up to the newest 1,000.
                 "skip": the newest, if it is less than a minute late.
 
@@ -151,7 +151,7 @@ class TimerCalls(Calls):
             cron="" if cron is None else to_text(cron, "cron"),
             # The wire takes 0 for an absent interval, and the broker must refuse it as too short.
             every_us=0 if every is None else duration_us(every, "every") or 1,
-            timezone=to_text(getattr(timezone, "key", timezone), "timezone"),
+            timezone="UTC" if timezone is None else to_text(str(timezone), "timezone"),
             missed=rule,
         )
         request = timers_pb2.SetScheduleRequest(schedule=schedule)
