@@ -15,6 +15,7 @@ lint:
       - proto/holdfast/v1/bus.proto
       - proto/holdfast/v1/cluster.proto
       - proto/holdfast/v1/groups.proto
+      - proto/holdfast/v1/timers.proto
       - proto/holdfast/v1/topics.proto
     RPC_RESPONSE_STANDARD_NAME: *named
     RPC_REQUEST_RESPONSE_UNIQUE: *named
