@@ -21,13 +21,12 @@ from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.broker_search import BrokerSearch, Condition
 from holdfast.client.transport.circuit_breaker import CircuitBreaker
 from holdfast.client.transport.effects import REAL, Effects
-from holdfast.client.transport.election_watch import ElectionWatch
 from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
 from holdfast.client.transport.failures import is_uncertain, said_by_broker
 from holdfast.client.transport.history import KnownHistory, describe
 from holdfast.client.transport.history_watch import HistoryWatch, Statuses
+from holdfast.client.transport.newer_leader import NewerLeader
 from holdfast.client.transport.retry_budget import RetryBudget
-from holdfast.client.transport.single_flight import SharedLook
 from holdfast.client.transport.tasks import cancel
 from holdfast.client.transport.throttle import Throttle
 from holdfast.errors import (
@@ -52,11 +51,8 @@ logger = logging.getLogger(__name__)
 _TRY_SECONDS = 4.0
 #: No other try begins with less time left: it would hide what was wrong behind the end of the time.
 _LEAST_TRY_SECONDS = 0.1
-_PROBE_SECONDS = 0.5
 #: How long a follower is looked for, to take the place of a leader whose calls fail.
 _FOLLOWER_SECONDS = 1.0
-#: A status call waits for an election for up to so long.
-_WATCH_SECONDS = 60.0
 #: Between two looks at the files of certificates and tokens.
 _FILES_SECONDS = 5.0
 #: What still runs on the connection to a broker that has left the cluster may end for so long.
@@ -119,8 +115,7 @@ class Connection:
         self.budget = RetryBudget(options.retry_budget, _loop_time)
         #: The last search for the leader (None), and for a follower instead of a leader that fails.
         self._searches: dict[Endpoint | None, BrokerSearch] = {}
-        self._looks = SharedLook(self._look_for_newer)
-        self._elections = ElectionWatch(self._await_election)
+        self._newer = NewerLeader(lambda: self.endpoints, self._accept, effects.jitter)
         #: The broker that the last subscription was opened at, until one of them ends.
         self.subscribed_at: Endpoint | None = None
         self.leaving = Throttle(_LEAVING_AT_ONCE)
@@ -215,10 +210,10 @@ class Connection:
     async def close(self) -> None:
         self._closed = True
         FORKS.discard(self)
-        await cancel([*self._following, *self._elections.calls])
+        await cancel([*self._following, *self._newer.elections.calls])
         for search in list(self._searches.values()):
             await search.close()
-        await self._looks.close()
+        await self._newer.close()
         await self._history_watch.close()
         endpoints, self._endpoints = self._endpoints, {}
         await asyncio.gather(*[endpoint.close() for endpoint in endpoints.values()], *self._dropping)
@@ -433,34 +428,14 @@ class Connection:
                 elected anew, it ends the streams of earlier terms itself. The others answer when there is
                 news, which a later call finds.
         """
-        if not besides:
-            return await self._looks.shared(than)
-        return await self._elections.elected((one for one in self.endpoints if one.address != besides), than)
+        return await self._newer.exists(than, besides)
 
-    async def _leads_after(self, endpoint: Endpoint, than: int, wait: float = 0.0) -> bool:
-        """Ask a broker whether it leads in a later term; it may wait so many seconds for an election."""
-        request = cluster_pb2.GetStatusRequest(after_term=than, wait_ms=round(wait * 1000))
-        try:
-            status = await endpoint.unary(GET_STATUS, request, wait + _PROBE_SECONDS)
-        except (grpc.aio.AioRpcError, grpc.aio.UsageError):
-            return False
+    def _accept(self, endpoint: Endpoint, status: cluster_pb2.ClusterStatus) -> bool:
+        """Learn from a broker's status, and return True, if the broker belongs to the client's history."""
         if not self.belongs(endpoint, status):
             return False
         self._learn(status)
-        return status.role == cluster_pb2.ROLE_LEADER and status.term > than
-
-    async def _await_election(self, endpoint: Endpoint, than: int) -> bool:
-        return await self._leads_after(endpoint, than, _WATCH_SECONDS * (0.5 + self.effects.jitter() / 2))
-
-    async def _look_for_newer(self, than: int) -> bool:
-        looks = [asyncio.ensure_future(self._leads_after(endpoint, than)) for endpoint in self.endpoints]
-        try:
-            for look in asyncio.as_completed(looks):
-                if await look:
-                    return True
-            return False
-        finally:
-            await cancel(looks)
+        return True
 
     def _knows_leader(self, status: cluster_pb2.ClusterStatus) -> bool:
         return bool(status.leader_id) and status.term >= self._term
@@ -630,7 +605,7 @@ class Connection:
         )
         self.history.change(new)
         self._term, self.subscribed_at = 0, None
-        self._elections.forget()
+        self._newer.elections.forget()
         self._foreign.clear()
         for endpoint in self.endpoints:
             endpoint.leads = False
