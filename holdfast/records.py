@@ -374,7 +374,11 @@ def _encode_times(timestamps_us: Sequence[int] | int | None, count: int) -> tupl
     base = timestamps_us[0]
     if timestamps_us.count(base) == count:
         return base, None
-    return base, [time_us - base for time_us in timestamps_us]
+    deltas = [time_us - base for time_us in timestamps_us]
+    # The difference of two valid times may not fit 64 bits. The sign of the base tells in which direction.
+    if (max(deltas) > _MAX_TIME) if base < 0 else (min(deltas) < _MIN_TIME):
+        return 0, list(timestamps_us)
+    return base, deltas
 
 
 def _envelope(count: int, compression: int, payload: bytes) -> tuple[bytes, bytes]:

@@ -197,3 +197,14 @@ def test_each_match_is_copied_once_and_in_order_whatever_happens_to_the_steps(se
     for who in range(4):
         got = [each.value for each in copies if each.key == b"%d" % who]
         assert got == [value for value in wanted if json.loads(value)["who"] == who]
+
+
+def test_event_times_that_are_far_apart_stop_no_route():
+    bus = Routed("a", "out")
+    bus.do(set_route("r", "a", to="out"))
+    times = [-1, (1 << 63) - 1, -(1 << 63), 5]
+    for first in (0, 1):
+        for time_us in times[first:]:
+            bus.publish("a", record_format.Plain(b"", b"v", time_us))
+        bus.drain()
+    assert [each.timestamp_us for each in bus.records("out")] == times + times[1:]
