@@ -180,19 +180,21 @@ class Cursor:
         """Judge records of a batch until the turn or the draft is full, and return the work."""
         condition, draft, row = self.rule.condition, self.draft, batch.row
         first = self._offset(key) - row.base_offset
-        end = min(row.count, first + TURN_WORK)
-        work = _BATCH + (end - first) * (1 + _KIB * row.length // row.count // 1024)
+        record_work = max(1, _KIB * batch.size // row.count // 1024)
+        end = min(row.count, first + max(1, TURN_WORK // record_work))
+        work = _BATCH + (end - first) * record_work
         for index in self._candidates(batch, first, end):
             if work >= 2 * TURN_WORK and index > first:
                 end = index
                 break
-            work += _EVALUATED
-            error = None
+            subject, error = batch.subject(index), None
             try:
-                if condition is not None and not condition.test(batch.subject(index)):
+                if condition is not None and not condition.test(subject):
                     continue
             except EvaluationError as failure:
                 error = failure
+            finally:
+                work += _EVALUATED + (0 if condition is None else subject.steps)
             if not draft.add(batch, index, error, now_us):
                 end = index
                 break

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections import deque
 from collections.abc import Iterator, Sequence
 from heapq import heapify, heappop, heappush
+from itertools import accumulate
 
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, column
 from holdfast.cluster.routing.rule import Rule
@@ -19,8 +21,8 @@ from holdfast.v1 import routes_pb2
 
 _MAX_VERDICTS = 1_000
 _MAX_EXAMPLES = 5
-#: The records that one step of a trial judges.
-_STEP = 500
+#: One step of a trial judges this many records, or fewer if their values have this many bytes.
+_STEP, _STEP_BYTES = 500, 32 << 10
 
 
 def explain(
@@ -84,6 +86,8 @@ class Trial:
         if self._decoded is None or self._decoded[0] != row:
             self._decoded = row, decode_batch(partitions.read_batch(reader, row, verify=True))
         first = max(row.base_offset, end - min(self._left, _STEP))
+        values = self._decoded[1].values[first - row.base_offset : end - row.base_offset]
+        first = end - max(1, bisect(list(accumulate(map(len, reversed(values)))), _STEP_BYTES))
         before = partitions.index_at(reader, self._topic.id, number, first - 1)
         for offset in range(first, end):
             self._judge(column(self._decoded[1], offset - row.base_offset), number, offset)

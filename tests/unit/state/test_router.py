@@ -8,15 +8,19 @@ from collections import Counter
 
 import pytest
 
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.routing import source
 from holdfast.cluster.routing.router import Router
+from holdfast.cluster.routing.rule import Rule
+from holdfast.cluster.routing.trials import Trial
 from holdfast.conditions import Condition
 from holdfast.errors import OutcomeUnknownError, OverloadedError
 from holdfast.headers import route_origin
-from holdfast.records import partition_for
+from holdfast.records import Compression, encode_batch, partition_for
 from holdfast.storage import journal, topics
 from holdfast.storage.port import Table
+from holdfast.v1 import log_pb2, routes_pb2
 
 from .replica_kit import trim
 from .routing_kit import Routed, record, set_route
@@ -208,3 +212,46 @@ def test_event_times_that_are_far_apart_stop_no_route():
             bus.publish("a", record_format.Plain(b"", b"v", time_us))
         bus.drain()
     assert [each.timestamp_us for each in bus.records("out")] == times + times[1:]
+
+
+def test_a_large_batch_is_copied_in_steps_of_many_records():
+    bus = Routed("a", "out")
+    bus.do(set_route("r", "a", to="out"))
+    bus.publish("a", *[record(b"x" * 1_024)] * 8_000)
+    (step,) = bus.plan()
+    assert step.op.counts.routed > 1_000
+
+
+def test_a_turn_counts_the_decompressed_size_of_records():
+    bus = Routed("a", "out")
+    bus.do(set_route("r", "a", to="out", where="key == 'x'"))
+    batch = encode_batch([b"x" * (1 << 20)] * 12, compression=Compression.ZSTD)
+    op = log_pb2.AppendOp(topic_id=topics.find(bus.w, "a").id)
+    op.batches.add(count=12, length=len(batch))
+    bus.do(encode_op(log_pb2.Op(append=op), [batch]))
+    assert 0 < passed_in_one_scan(bus) < 12
+
+
+def test_a_turn_counts_the_steps_of_a_costly_condition():
+    bus = Routed("a", "out")
+    bus.do(set_route("r", "a", to="out", where=" || ".join(["1 in json"] * 50)))
+    bus.publish("a", *[record(json.dumps([0] * 1_000).encode())] * 20)
+    assert passed_in_one_scan(bus) == 1
+
+
+def test_a_trial_judges_large_records_one_at_a_time():
+    bus = Routed("a")
+    bus.publish("a", *[record(b"x" * 100_000)] * 3, record(b"small"), record(b"small"))
+    trial = Trial(bus.w, topics.find(bus.w, "a"), Rule("", routes_pb2.RouteDefinition()), 100)
+    counts = []
+    while trial.step(bus.w):
+        counts.append(trial.result.matches)
+    assert counts[:4] == [2, 3, 4, 5]
+
+
+def passed_in_one_scan(bus):
+    """Return how many records the router judges before it lets the event loop serve others."""
+    bus.router.touch(bus.router.load(bus.w), bus.index)
+    bus.router.scan(bus.w, 0.0, bus.time_us)
+    (step,) = bus.router.steps(1.0)
+    return step.op.moves[0].to_offset
