@@ -64,8 +64,11 @@ class Routing(Job):
             self._watch.close()
         self._watch = bridge.watch(keys)
         self._watch.on_touch = self.wake
-        # The watch reports every append behind the index that is visible now.
-        self._router.touch(keys, bridge.progress.visible_index)
+        # The watch reports every append behind the index that is visible now. But a topic that was created
+        # meanwhile may be a source with earlier records, so routes then leave newer records to the next load.
+        latest = bridge.progress
+        known = latest if latest.topics_index == progress.topics_index else progress
+        self._router.touch(keys, known.visible_index)
         self._loaded = progress.term, progress.topics_index
         self._lines.clear()
 
