@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from holdfast.errors import HoldfastError
+from holdfast.log_limit import LogLimit
 from holdfast.rpc.services.common.node import Node
 
 logger = logging.getLogger("holdfast.rpc.leader_jobs")
@@ -32,6 +33,7 @@ class Job:
     def __init__(self, node: Node) -> None:
         self.node = node
         self.woken = asyncio.Event()
+        self._warnings = LogLimit(1)
 
     async def run_once(self) -> float:
         """Do what is due, and return the seconds until more is known to be due; infinity: nothing is."""
@@ -49,8 +51,9 @@ class Job:
             self.follow()
             return math.inf
         except HoldfastError as error:
-            # Leadership may have moved, or the disk may be full.
-            logger.debug("%s was put off: %s", self.name, error)
+            # A failure is expected when leadership has moved. On a leader, an operator must hear of it.
+            warn = self.node.leader.leads and self._warnings.allows(self.node.clock.monotonic())
+            logger.log(logging.WARNING if warn else logging.DEBUG, "%s was postponed: %s", self.name, error)
             pause = error.retry_after_ms / 1000 or _RETRY_S
         except Exception:
             logger.exception("%s failed, and is tried again; please report this traceback", self.name)

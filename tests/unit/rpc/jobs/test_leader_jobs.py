@@ -7,7 +7,9 @@ import asyncio
 from rpc_fakes import FakeEngine, Served, make_engine, make_node
 
 from holdfast.cluster.commands import encode_op
+from holdfast.errors import StorageError
 from holdfast.records import encode_batch
+from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.jobs.retention import Retention
 from holdfast.rpc.settings import Maintenance
 from holdfast.storage import marks
@@ -100,6 +102,18 @@ async def test_idempotency_keys_whose_time_is_over_are_forgotten() -> None:
         with engine.store.read() as reader:
             assert marks.count(reader) == 0
         assert await retention(engine, clock).clean() == 0
+
+
+async def test_a_job_that_fails_on_the_leader_warns_once_a_minute(caplog) -> None:
+    class Failing(Job):
+        name = "cleaning"
+
+        async def run_once(self) -> float:
+            raise StorageError("a batch is damaged")
+
+    job = Failing(retention(make_engine(), Clock()).node)
+    assert [await job.run(), await job.run()] == [1.0, 1.0]
+    assert caplog.messages == ["cleaning was postponed: a batch is damaged"]
 
 
 async def test_followers_do_nothing() -> None:
