@@ -54,7 +54,7 @@ class Draft:
     def add(self, batch: SourceBatch, index: int, error: EvaluationError | None, now_us: int) -> bool:
         """Add a record that matches, or for which the condition gave an error; False: the step is full."""
         record = record_format.column(batch.columns, index)
-        if self._rule.passes_over(record):
+        if self._rule.passes_over(batch.topic, record):
             return True
         if self.records and (
             self.records >= self._max_records or self.bytes + len(record.value) > self._max_bytes

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from holdfast import headers as names
-from holdfast.cluster.delivery.dead_letters.record_format import Plain
+from holdfast.cluster.delivery.dead_letters.record_format import Plain, failed_place
 from holdfast.conditions import Condition, EvaluationError, KeyExpression, Subject
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage.topics import TopicRow
@@ -46,15 +46,18 @@ class Rule:
             EvaluationError: an expression fails, or the copy is too large.
         """
         subject = Subject(topic, record.key, record.value, record.headers, record.timestamp_us)
-        if self.passes_over(record) or not (self.condition is None or self.condition.test(subject)):
+        if self.passes_over(topic, record) or not (self.condition is None or self.condition.test(subject)):
             return None
         return self.copy(record, subject)
 
-    def passes_over(self, record: Plain) -> bool:
-        """Tell whether a record was redriven for a group or another route. This route has passed it."""
+    def passes_over(self, topic: str, record: Plain) -> bool:
+        """Tell whether a record was redriven for someone else, and this route has judged its original."""
         found = dict(record.headers)
         # A dead letter keeps the headers of an earlier redrive, but it is a new record in its own topic.
         if names.REDRIVE_GROUP not in found or names.DEAD_GROUP in found:
+            return False
+        original = failed_place(record.headers)
+        if original is not None and original.topic != topic:
             return False
         return found[names.REDRIVE_GROUP] != self.group.encode()
 

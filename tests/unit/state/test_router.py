@@ -78,6 +78,18 @@ def test_a_redriven_record_is_copied_only_by_the_route_that_gave_it_up():
     assert [each.headers for each in bus.records("mine")] == [(("holdfast-route", b"r/a/0/1"),)]
 
 
+def test_a_record_that_is_redriven_into_another_topic_is_new_to_the_routes_there():
+    bus = Routed("a", "b", "mine", "other", "failed")
+    bus.do(set_route("r", "a", to="mine", where="json.n > 0", dead_letter_topic="failed"))
+    bus.do(set_route("s", "b", to="other"))
+    bus.publish("a", record(b"{}"))
+    bus.drain()
+    (letter,) = map(record_format.read, bus.records("failed"))
+    bus.publish("b", record_format.redriven(letter, for_group=True))
+    bus.drain()
+    assert bus.values("other") == [b"{}"]
+
+
 def test_copies_follow_the_order_of_the_log_across_partitions_and_topics():
     bus = Routed("a", "b", "out")
     for number, (topic, partition) in enumerate([("b", 1), ("a", 0), ("a", 1), ("b", 1), ("a", 0)]):
