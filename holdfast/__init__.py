@@ -64,7 +64,6 @@ if TYPE_CHECKING:
     )
     from holdfast.client.model.handler_errors import ParkRecord, RejectRecord, RetryLater
     from holdfast.client.model.health import ClientHealth
-    from holdfast.client.model.options import ClientOptions
     from holdfast.client.model.retry import Retry
     from holdfast.client.model.routes import RecordInRoute, RouteInfo, RouteTrial, RouteVerdict
     from holdfast.client.model.timers import Delayed, ScheduleInfo
@@ -80,6 +79,7 @@ if TYPE_CHECKING:
         Record,
         TopicInfo,
     )
+    from holdfast.client.options import ClientOptions
     from holdfast.client.publishing.transaction import Transaction, TransactionResult
     from holdfast.conditions import Condition
     from holdfast.errors import HoldfastError
@@ -129,7 +129,7 @@ _HOMES = {
     ),
     "client.consuming.membership": ("Membership",),
     "client.model.health": ("ClientHealth",),
-    "client.model.options": ("ClientOptions",),
+    "client.options": ("ClientOptions",),
     "client.calls.quotas": ("Quota",),
     "client.model.timers": ("Delayed", "ScheduleInfo"),
     "client.model.retry": ("Retry",),

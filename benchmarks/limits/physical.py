@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from benchmarks.limits import disk, engine_alone, grpc_alone, loopback, sdk_alone, store
 from benchmarks.limits.apart import alone, run
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.cluster.delivery.settings import DeliverySettings
 
 _T = TypeVar("_T")

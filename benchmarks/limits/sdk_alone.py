@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import TypedDict
 
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.batcher import MAX_RECORDS
 from holdfast.records import decode_batch, encode_batch
 

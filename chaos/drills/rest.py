@@ -9,7 +9,7 @@ import grpc
 from holdfast.chaos.checker.history import History, Replica
 from holdfast.chaos.drills.scene import Target
 from holdfast.chaos.security import open_channel
-from holdfast.client.model.options import CHANNEL_OPTIONS
+from holdfast.client.options import CHANNEL_OPTIONS
 from holdfast.errors import DeadlineExceededError
 from holdfast.records import decode_batch
 from holdfast.v1 import bus_pb2, bus_pb2_grpc, cluster_pb2, cluster_pb2_grpc

@@ -9,7 +9,7 @@ import grpc
 
 from holdfast.chaos.checker.history import History, Leader
 from holdfast.chaos.security import open_channel
-from holdfast.client.model.options import CHANNEL_OPTIONS
+from holdfast.client.options import CHANNEL_OPTIONS
 from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
 
 _INTERVAL_SECONDS = 0.1

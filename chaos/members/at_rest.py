@@ -12,7 +12,7 @@ from holdfast.chaos.checker.delivery_events import DeadLetter, FlowAtRest, LagRe
 from holdfast.chaos.members.evidence import NodeLag
 from holdfast.chaos.members.rules import DEAD, FEED, GROUPS
 from holdfast.chaos.security import open_channel
-from holdfast.client.model.options import CHANNEL_OPTIONS
+from holdfast.client.options import CHANNEL_OPTIONS
 from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
 from holdfast.headers import REDRIVE_COUNT, REDRIVE_GROUP, REDRIVE_OFFSET, REDRIVE_PARTITION, REDRIVE_TOPIC
 from holdfast.v1 import groups_pb2, groups_pb2_grpc

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Literal
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.sim.services import ClientProcess, Front
 from holdfast.client.client import Client
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.errors import HoldfastError
 
 if TYPE_CHECKING:

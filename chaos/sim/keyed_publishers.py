@@ -12,8 +12,8 @@ from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.publishers import outcome_of
 from holdfast.chaos.sim.services import Front
 from holdfast.client.client import Client
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.types import Ack
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport.failures import is_uncertain
 from holdfast.errors import HoldfastError
 

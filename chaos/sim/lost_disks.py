@@ -23,7 +23,7 @@ from holdfast.chaos.sim.replicas import differing_rows, read_replicas
 from holdfast.chaos.sim.sabotage import Sabotage
 from holdfast.chaos.sim.scenario import Scenario
 from holdfast.client.client import Client
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError
 from holdfast.storage.port import Table

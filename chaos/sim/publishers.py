@@ -9,8 +9,8 @@ from holdfast.chaos.checker.history import History, Outcome, Publish
 from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.services import Front
 from holdfast.client.client import Client
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.types import Ack
+from holdfast.client.options import ClientOptions
 from holdfast.errors import DeadlineExceededError, HoldfastError, InvalidArgumentError, OverloadedError
 
 #: Records without an answer, beyond which a publisher waits.

@@ -11,7 +11,7 @@ from holdfast.chaos.sim.fault import Fault
 from holdfast.chaos.sim.network import address_of, peer_address_of
 from holdfast.chaos.sim.services import Front
 from holdfast.client.client import Client
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.errors import HoldfastError
 

@@ -10,7 +10,7 @@ from holdfast.chaos.sim.cluster import Divergence
 from holdfast.chaos.sim.network import address_of, peer_address_of
 from holdfast.chaos.sim.scenario import Scenario
 from holdfast.client.client import Client
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.recovery import recover
 from holdfast.storage.port import Table

@@ -14,7 +14,7 @@ from holdfast.chaos.sim.loop import Loops, SimLoop
 from holdfast.chaos.sim.network import address_of, peer_address_of
 from holdfast.chaos.sim.rpc import ClientNetwork, SimServer
 from holdfast.client.client import Client
-from holdfast.client.model.options import CHANNEL_OPTIONS, ClientOptions
+from holdfast.client.options import CHANNEL_OPTIONS, ClientOptions
 from holdfast.client.transport.effects import Effects, Observer
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.delivery.settings import DeliverySettings

@@ -10,7 +10,7 @@ from typing import Any, Literal, cast
 
 import grpc
 
-from holdfast.client.model.options import CHANNEL_OPTIONS, ClientOptions
+from holdfast.client.options import CHANNEL_OPTIONS, ClientOptions
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.failures import from_rpc
 from holdfast.client.transport.target import PLAIN, Target

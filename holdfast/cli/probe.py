@@ -12,7 +12,7 @@ from pathlib import Path
 import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
-from holdfast.client.model.options import CHANNEL_OPTIONS
+from holdfast.client.options import CHANNEL_OPTIONS
 from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
 
 _PROBE_SECONDS = 3.0

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import holdfast
 from holdfast.cli.options import find_target
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.target import CERTIFICATE_PORT
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError

@@ -31,9 +31,9 @@ from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.health import ClientHealth
 from holdfast.client.model.inputs import HeadersInput
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.times import to_seconds
 from holdfast.client.model.types import Ack, PublishSummary
+from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.session import Session
 from holdfast.client.telemetry.publish_spans import TransactionSpans

@@ -13,7 +13,7 @@ from holdfast.client.calls.topic_requests import Admin
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.health import ClientHealth
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.process.unsent_at_exit import LAST_SECONDS, leftovers
 from holdfast.client.publishing.producers import Producers
 from holdfast.client.transport.connection import Connection

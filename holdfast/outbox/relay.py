@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol, TypeVar
 
 from holdfast.client.handlers.classify import describe
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.types import Ack
+from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.idempotent import MAX_RECORDS
 from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError
 from holdfast.outbox.rows import Row, Rows

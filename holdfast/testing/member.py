@@ -12,8 +12,8 @@ from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.model.events import Disconnected, SubscriptionEvent
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.types import Record
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport.connection import Connection
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session

@@ -13,7 +13,7 @@ import grpc
 from holdfast.client.client import Client
 from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.handlers.subscriber import Handler
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport.credentials import Credentials
 from holdfast.errors import FailedPreconditionError
 from holdfast.testing.broker import LocalBroker

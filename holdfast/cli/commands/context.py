@@ -68,7 +68,7 @@ def add(
 ) -> None:
     """Name a cluster. Files stay where they are, and are read whenever they are needed."""
     from holdfast.cli.output import note
-    from holdfast.client.model.options import ClientOptions
+    from holdfast.client.options import ClientOptions
     from holdfast.client.transport.credentials import Credentials
     from holdfast.client.transport.target import Target
     from holdfast.errors import FailedPreconditionError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import Effects
 

@@ -9,8 +9,8 @@ from typing import Any
 from holdfast.client.calls.topic_requests import Admin
 from holdfast.client.model.backlog import BacklogLimit, to_limits
 from holdfast.client.model.inputs import I64, to_whole
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.types import ClusterInfo, PartitionDigest, TopicInfo
+from holdfast.client.options import ClientOptions
 from holdfast.errors import HoldfastError
 from holdfast.priorities import Priority, parse_priority
 from holdfast.v1 import topics_pb2

@@ -15,9 +15,9 @@ from typing import Any
 
 from holdfast.client.model.encoding import Value, to_value
 from holdfast.client.model.inputs import HeadersInput, to_headers, to_idempotency_key, to_key
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.times import to_us
 from holdfast.client.model.types import Ack
+from holdfast.client.options import ClientOptions
 from holdfast.client.process.unsent_at_exit import leftovers
 from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture
 from holdfast.client.publishing.expiry import Expiry

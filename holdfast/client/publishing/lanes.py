@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import NamedTuple
 
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.buffer import Buffer
 from holdfast.client.publishing.pauses import Pauses
 from holdfast.client.transport.connection import Connection

@@ -14,9 +14,9 @@ import grpc
 
 from holdfast.client.model.encoding import Value, to_value, to_values
 from holdfast.client.model.inputs import HeadersInput, to_headers, to_key
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.times import to_us
 from holdfast.client.model.types import BatchAck, PublishSummary
+from holdfast.client.options import ClientOptions
 from holdfast.client.process.unsent_at_exit import leftovers
 from holdfast.client.publishing.batcher import Batcher
 from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture, Delivery, PublishBatch, TopicQueue

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.idempotent import KeyedProducer
 from holdfast.client.publishing.lanes import Lane, Lanes
 from holdfast.client.publishing.producer import Producer

@@ -13,8 +13,8 @@ from typing import TypeVar
 import grpc
 from google.protobuf.message import Message
 
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.times import to_seconds
+from holdfast.client.options import ClientOptions
 from holdfast.client.process.forking import FORKS
 from holdfast.client.process.green_threads import check_threads
 from holdfast.client.transport.backoff import Backoff

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import grpc
 
 from holdfast import tokens
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.errors import ConfigurationError
 
 logger = logging.getLogger("holdfast.client.credentials")

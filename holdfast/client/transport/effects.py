@@ -10,7 +10,7 @@ from typing import Protocol
 
 import grpc
 
-from holdfast.client.model.options import CHANNEL_OPTIONS, ClientOptions
+from holdfast.client.options import CHANNEL_OPTIONS, ClientOptions
 from holdfast.client.transport.credentials import Credentials
 
 

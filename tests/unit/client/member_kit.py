@@ -9,8 +9,8 @@ from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.delivered import Delivered
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.events import SubscriptionEvent
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.types import Record
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport.connection import Connection
 from holdfast.v1 import bus_pb2
 

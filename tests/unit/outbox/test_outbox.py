@@ -14,8 +14,8 @@ import sqlalchemy
 from sqlalchemy.orm import Session
 
 import holdfast.outbox
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.types import Ack
+from holdfast.client.options import ClientOptions
 from holdfast.errors import (
     ClosedError,
     HoldfastError,

@@ -17,7 +17,7 @@ from holdfast.chaos.sim.plan import make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.chaos.sim.services import ClientProcess, Front
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.v1 import bus_pb2

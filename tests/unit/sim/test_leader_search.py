@@ -9,7 +9,7 @@ import pytest
 
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.services import ClientProcess, Front
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport import connection
 from holdfast.client.transport.broker_search import BrokerSearch
 from holdfast.client.transport.endpoint import Endpoint

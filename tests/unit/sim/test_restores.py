@@ -13,7 +13,7 @@ from holdfast.chaos.sim.restores import Restores
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.client.model.events import AckRefused, Lost
 from holdfast.client.model.groups import GroupDefinition
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport.failures import from_rpc
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import HistoryChangedError

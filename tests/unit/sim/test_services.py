@@ -17,8 +17,8 @@ from holdfast.chaos.sim.network import address_of
 from holdfast.chaos.sim.services import ClientProcess, Front
 from holdfast.chaos.sim.workloads import Workloads
 from holdfast.chaos.sim.world import TICKS, World
-from holdfast.client.model.options import ClientOptions
 from holdfast.client.model.types import Ack
+from holdfast.client.options import ClientOptions
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.state.machine import StateMachine

@@ -12,7 +12,7 @@ import pytest
 from holdfast import Ack
 from holdfast.chaos.sim.loop import Loops
 from holdfast.chaos.sim.world import World
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.producers import Producers
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection

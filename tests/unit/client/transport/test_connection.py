@@ -12,7 +12,7 @@ import pytest
 from google.rpc import error_details_pb2, status_pb2
 
 import holdfast
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.broker_search import BrokerSearch
 from holdfast.client.transport.connection import Connection, Tries, parse_endpoints

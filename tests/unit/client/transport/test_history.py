@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 import holdfast
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import REAL
 from holdfast.errors import HistoryChangedError, UnavailableError

@@ -12,7 +12,7 @@ import pytest
 import holdfast
 from holdfast import tokens
 from holdfast.certificates import Authority
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport import connection
 from holdfast.client.transport.credentials import Credentials
 from holdfast.errors import OutcomeUnknownError, UnauthenticatedError

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.pauses import Pauses
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.circuit_breaker import CircuitBreaker

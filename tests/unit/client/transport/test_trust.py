@@ -15,7 +15,7 @@ import pytest
 import holdfast
 from holdfast import tokens
 from holdfast.certificates import Authority, Issued
-from holdfast.client.model.options import ClientOptions
+from holdfast.client.options import ClientOptions
 from holdfast.client.transport import trust
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.trust import explain_refusal
