@@ -1,6 +1,6 @@
 """Measures memory and lateness while many delayed records wait: ``python -m benchmarks.timers``.
 
-Three brokers first store ``--waiting`` records that are due tomorrow. Then ``--rate`` further records come
+Three brokers first store ``--waiting`` records that are due much later. Then ``--rate`` further records come
 due each second, and a reader notes how long after its due time each one arrives. With ``--nats``, three NATS
 servers then get the same records as message schedules.
 """
@@ -15,6 +15,7 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack
 from datetime import UTC, datetime, timedelta
+from operator import sub
 from pathlib import Path
 from typing import Protocol
 
@@ -90,14 +91,21 @@ async def measure(name: str, timers: Timers, pids: Sequence[int], options: argpa
     waiting, rate, due = options.waiting, options.rate, options.rate * options.seconds
     before = memory(pids)
     # Both kinds of records together stay within the cluster's limit.
-    speed = await delay(timers, datetime.now(UTC) + timedelta(days=1), waiting - due, rate)
+    half = (waiting - due) // 2
+    await delay(timers, datetime.now(UTC) + timedelta(days=1), waiting - due - half, rate)
+    midway = memory(pids)
+    speed = await delay(timers, datetime.now(UTC) + timedelta(days=2), half, rate)
     lead_s = 2 + 2 * due / speed
     first = datetime.now(UTC) + timedelta(seconds=lead_s)
     await delay(timers, first, due, rate)
     if datetime.now(UTC) > first:
         raise SystemExit("storing the records took until they were due; repeat on a quiet machine")
-    growth = max(after - earlier for earlier, after in zip(before, memory(pids), strict=True))
-    print(f"{name}, {waiting:,} waiting: stored {speed:,.0f} a second; memory grew by {growth / 1e6:.1f} MB")
+    after = memory(pids)
+    print(
+        f"{name}, {waiting:,} waiting: stored {speed:,.0f} a second; memory grew by "
+        f"{max(map(sub, after, before)) / 1e6:.1f} MB, "
+        f"and by {max(map(sub, after, midway)) / 1e6:.1f} MB with the second half"
+    )
     late = await asyncio.wait_for(lateness(timers, due), lead_s + 60 + 10 * options.seconds)
     print(
         f"{name}, {rate:,} due a second: late by at least {late[0]:.1f} ms, median {late[due // 2]:.1f} ms, "
@@ -138,7 +146,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=10)
     parser.add_argument("--nats", action="store_true", help="also measure NATS's message schedules")
     options = parser.parse_args()
-    if not 0 < options.rate * options.seconds < options.waiting:
+    if not 0 < options.rate * options.seconds < options.waiting - 1:
         parser.error("--waiting must be more than --rate times --seconds")
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         with tempfile.TemporaryDirectory() as folder, LocalCluster(Path(folder)) as cluster:
