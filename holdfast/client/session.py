@@ -14,7 +14,7 @@ from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.health import ClientHealth
 from holdfast.client.options import ClientOptions
-from holdfast.client.process.unsent_at_exit import LAST_SECONDS, leftovers
+from holdfast.client.process.unsent_at_exit import LAST_SECONDS, exit_guard
 from holdfast.client.publishing.producers import Producers
 from holdfast.client.transport.connection import Connection
 from holdfast.errors import ClosedError, FailedPreconditionError
@@ -36,7 +36,7 @@ class Session:
         self.keyed = self.producers.keyed
         self.admin = Admin(connection)
         self.subscriptions: set[Subscription | Membership] = set()
-        leftovers().sweep()
+        exit_guard().sweep()
         self._thread = threading.get_ident()
         self._process = os.getpid()
         self._end: asyncio.Future[None] | None = None

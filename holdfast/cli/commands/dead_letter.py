@@ -65,7 +65,7 @@ def list_letters(
 ) -> None:
     """List dead letters: place, group, origin, attempts, when given up, last error."""
     chosen = _filter(group, origin, error, key, since, until, partition, offsets)
-    from holdfast.cli.letters import print_letters
+    from holdfast.cli.dead_letter_output import print_letters
     from holdfast.cli.session import with_client
 
     with_client(
@@ -108,7 +108,7 @@ def redrive(
             f"Redrive all dead letters of {topic}?",
             "nothing was done",
         )
-    from holdfast.cli.letters import run_redrive
+    from holdfast.cli.dead_letter_output import run_redrive
     from holdfast.cli.session import with_client
 
     done = with_client(
@@ -148,7 +148,7 @@ def discard(
 ) -> None:
     """Take dead letters off the list for good; their records stay in TOPIC until it is trimmed."""
     chosen = _filter(group, origin, error, key, since, until, partition, offsets)
-    from holdfast.cli.letters import count_letters, run_discard
+    from holdfast.cli.dead_letter_output import count_letters, run_discard
     from holdfast.cli.session import with_client
 
     if not yes and not dry_run:

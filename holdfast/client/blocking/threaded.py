@@ -12,7 +12,7 @@ from holdfast.client.blocking.loop_thread import LoopThread
 from holdfast.client.client import Client
 from holdfast.client.process.forking import FORKS
 from holdfast.client.process.green_threads import check_threads
-from holdfast.client.process.unsent_at_exit import LAST_SECONDS, leftovers
+from holdfast.client.process.unsent_at_exit import LAST_SECONDS, exit_guard
 from holdfast.errors import ClosedError, HoldfastError, OverloadedError
 
 _T = TypeVar("_T")
@@ -65,7 +65,7 @@ class ThreadedClient:
                 thread.stop()
                 raise
             self._thread, self.closed = thread, False
-        leftovers().open(self)
+        exit_guard().open(self)
         FORKS.add_client(self)
         return thread
 
@@ -125,7 +125,7 @@ class ThreadedClient:
         try:
             thread.run(self._leave(failed=failed))
         finally:
-            leftovers().close(self)
+            exit_guard().close(self)
             thread.stop()
         if not failed:
             self._raise_lost()

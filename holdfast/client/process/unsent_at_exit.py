@@ -39,8 +39,8 @@ class Client(Protocol):
         """End at once."""
 
 
-class Leftovers:
-    """Those of one process; its forks have their own."""
+class ExitGuard:
+    """Tracks the unsent records and open clients of one process. A fork has a guard of its own."""
 
     def __init__(self) -> None:
         self._process = os.getpid()
@@ -49,31 +49,31 @@ class Leftovers:
         self._armed = False
 
     def hold(self, publisher: Publisher) -> None:
-        """It has taken records."""
+        """Note that a publisher has unsent records."""
         self._arm()
         self._publishers.add(publisher)
 
     def release(self, publisher: Publisher) -> None:
-        """Its records are settled."""
+        """Note that all records of a publisher are settled."""
         self._publishers.discard(publisher)
 
     def open(self, client: Client) -> None:
-        """It is open."""
+        """Note that a client is open."""
         self._arm()
         self._clients.add(client)
 
     def close(self, client: Client) -> None:
-        """It is closed."""
+        """Note that a client is closed."""
         self._clients.discard(client)
 
     def sweep(self) -> None:
-        """Tell of the records of loops that have ended."""
+        """Report the unsent records of event loops that have ended."""
         ended = [publisher for publisher in self._publishers if publisher.loop.is_closed()]
         self._publishers.difference_update(ended)
         _tell(sum(publisher.waiting for publisher in ended), "its event loop ended")
 
     def finish(self) -> None:
-        """The program ends."""
+        """Deliver or report the unsent records, because the program ends."""
         if self._process != os.getpid():
             return
         deadline = time.monotonic() + LAST_SECONDS
@@ -105,20 +105,20 @@ def _tell(lost: int, when: str, error: str = "") -> None:
         print(text, file=sys.stderr, flush=True)
 
 
-_own = Leftovers()
+_own = ExitGuard()
 
 
-def leftovers() -> Leftovers:
-    """Those of this process."""
+def exit_guard() -> ExitGuard:
+    """Return the guard of this process."""
     return _own
 
 
 def _after_fork() -> None:
     global _own  # noqa: PLW0603  (the parent's records are the parent's)
     _inherited.append(_own)  # never freed: gRPC's objects cannot be, here
-    _own = Leftovers()
+    _own = ExitGuard()
 
 
-_inherited: list[Leftovers] = []
+_inherited: list[ExitGuard] = []
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_after_fork)

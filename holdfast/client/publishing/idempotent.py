@@ -18,7 +18,7 @@ from holdfast.client.model.inputs import HeadersInput, to_headers, to_idempotenc
 from holdfast.client.model.times import to_us
 from holdfast.client.model.types import Ack
 from holdfast.client.options import ClientOptions
-from holdfast.client.process.unsent_at_exit import leftovers
+from holdfast.client.process.unsent_at_exit import exit_guard
 from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture
 from holdfast.client.publishing.expiry import Expiry
 from holdfast.client.publishing.lanes import Lane, Lanes
@@ -204,7 +204,7 @@ class KeyedProducer:
             queue.waiting.clear()
             queue.sender = None  # somebody may be in flush()
         self._expiry.close()
-        leftovers().release(self)
+        exit_guard().release(self)
 
     # -- sending -------------------------------------------------------------------
 
@@ -214,7 +214,7 @@ class KeyedProducer:
         queue = self._queues.setdefault((topic, lane), _Queue(topic, lane))
         queue.waiting.append(item)
         if queue.sender is None:
-            leftovers().hold(self)
+            exit_guard().hold(self)
             # It begins after this turn of the loop: what is handed in together travels together.
             queue.sender = self._loop.create_task(self._send_all(queue))
 
@@ -239,7 +239,7 @@ class KeyedProducer:
             queue.sender = None
         del self._queues[queue.topic, queue.lane]
         if not self._queues:
-            leftovers().release(self)
+            exit_guard().release(self)
 
     async def _window(self, queue: _Queue) -> float:
         """Return the seconds for which the topic remembers keys. If it has none, fail the waiting records."""

@@ -17,7 +17,7 @@ from holdfast.client.model.inputs import HeadersInput, to_headers, to_key
 from holdfast.client.model.times import to_us
 from holdfast.client.model.types import BatchAck, PublishSummary
 from holdfast.client.options import ClientOptions
-from holdfast.client.process.unsent_at_exit import leftovers
+from holdfast.client.process.unsent_at_exit import exit_guard
 from holdfast.client.publishing.batcher import Batcher
 from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture, Delivery, PublishBatch, TopicQueue
 from holdfast.client.publishing.expiry import Expiry
@@ -320,7 +320,7 @@ class Producer:
         self._expiry.close()
         if self._ticker is not None:
             self._ticker.cancel()
-        leftovers().release(self)
+        exit_guard().release(self)
         self._buffer.freed()
 
     def check(self, topic: str | None = None) -> None:
@@ -344,7 +344,7 @@ class Producer:
             self._runner.add_done_callback(self._stopped)
         if self._ticker is None:
             self._ticker = self._loop.call_later(_TICK_SECONDS, self._tick)
-            leftovers().hold(self)
+            exit_guard().hold(self)
         if not topic.partitions:
             if topic.name not in self._lookups:
                 self._lookups[topic.name] = self._loop.create_task(self._look_up(topic))
@@ -396,7 +396,7 @@ class Producer:
         self._ticker = None
         if not self._batcher.outstanding():
             self._batcher.rest()
-            leftovers().release(self)
+            exit_guard().release(self)
         else:  # also while it closes: without a broker, deadlines are what ends that
             self._ticker = self._loop.call_later(_TICK_SECONDS, self._tick)
 
