@@ -11,12 +11,15 @@ from google.protobuf.message import Message
 from holdfast import tokens
 from holdfast.client.calls.access import AccessCalls
 from holdfast.client.model.access import Grant, TokenInfo
+from holdfast.client.transport.effects import REAL
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import access_pb2
 
 
 class Asked(AccessCalls):
     """Gives every call the same answer; keeps what was asked."""
+
+    _effects = REAL
 
     def __init__(self, answer: Message) -> None:
         self.answer = answer
