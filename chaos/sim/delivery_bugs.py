@@ -12,6 +12,7 @@ broke shortly before, whoever held the record.)
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -124,7 +125,7 @@ def _due_in_memory() -> AbstractContextManager[None]:
 
 
 def _dead_apart() -> AbstractContextManager[None]:
-    """One operation stores the dead letter, the next one takes its record out of the group."""
+    """One operation stores the dead letter, a later one takes its record out of the group."""
     record_stock, counted_stock, settled_stock = state_settle.charge_record, Progress.counted, Answers.settled
 
     def charge_record(
@@ -145,7 +146,11 @@ def _dead_apart() -> AbstractContextManager[None]:
         settled_stock(self, result, now)
         for charge in () if it is None else it.charges:
             if charge.dead:
-                self.settling.settle(charge.key, [(charge.offset, charge.offset + 1)], now)
+                # The pause makes it likely that a leader dies between the two operations.
+                ranges = [(charge.offset, charge.offset + 1)]
+                asyncio.get_running_loop().call_later(
+                    0.3, self.settling.settle, charge.key, ranges, now + 0.3
+                )
 
     return together(
         replaced(state_settle, "charge_record", charge_record),
