@@ -50,6 +50,7 @@ def test_a_group_from_birth_to_death(alone: Holdfast) -> None:
         "fair_by": None,
         "tenant_rate": None,
         "tenant_concurrency": None,
+        "where": None,
     }
     assert (made["name"], made["implicit"]) == ("billing", False)
     assert _json(alone, "create", "billing", *options) == made, "one that is just the same is fine"

@@ -9,6 +9,7 @@ import grpc
 import pytest
 
 from holdfast.cluster.commands import encode_op
+from holdfast.cluster.state.delays import TIMERS_CHANGED
 from holdfast.records import Compression, decode_batch, encode_batch
 from holdfast.storage import journal, partitions
 from holdfast.storage.identity import open_store
@@ -237,10 +238,13 @@ async def test_deadline_and_cancellation_are_clean(tmp_path: Path) -> None:
         assert caught.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
         follower = node.bus.Replay(bus_pb2.ReplayRequest(topic="t", follow=True))
         await follower.read()
+        watches = node.broker.bridge._watches
+        # The leader's jobs keep watches, too, but of no partition here.
+        (partition,) = watches._of_key.keys() - {TIMERS_CHANGED}
+        of_replays = set(watches._of_key[partition])
         follower.cancel()
-        bridge = node.broker.bridge
         async with asyncio.timeout(PATIENCE):
-            while bridge._watches:
+            while watches.reads([partition]) or of_replays & watches._open.keys():
                 await asyncio.sleep(0.01)
 
 

@@ -29,7 +29,7 @@ def bounds(monkeypatch: pytest.MonkeyPatch) -> Any:
         def changed(**given: Any) -> DeliverySettings:
             return DeliverySettings(**{**given, **values})
 
-        monkeypatch.setattr("holdfast.rpc.process.node_services.DeliverySettings", changed)
+        monkeypatch.setattr("holdfast.rpc.services.common.node.DeliverySettings", changed)
 
     return use
 

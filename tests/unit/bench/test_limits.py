@@ -30,7 +30,7 @@ _KERNEL = "[kernel.kallsyms]"
         (
             [
                 "Engine._turn (holdfast/cluster/engine.py)",
-                "WriteSide.commit (holdfast/storage/lmdb_store.py)",
+                "WriteSide.commit (holdfast/storage/lmdb_write.py)",
             ],
             "commit",
         ),
