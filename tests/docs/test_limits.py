@@ -18,20 +18,20 @@ ROWS = {
     "partitions of a topic": "max_partitions_per_topic",
     "partitions of all topics": "max_partitions",
     "a topic's maximum record size": "max_record_bytes",
-    "groups with a [backlog limit](../operate/overload.md#backlog-limits) in a topic": "max_backlog_limits",
+    "[backlog limits](../operate/overload.md#backlog-limits) of a topic": "max_backlog_limits",
     "groups": "max_groups",
     "named replays, including finished ones": "max_named_replays",
     "routes": "max_routes",
-    "source topics of all routes, counted for each route": "max_route_sources",
+    "source topics, summed over all routes": "max_route_sources",
     "members of a group": "max_members_per_group",
     "members of all groups": "max_members",
-    "partitions read by groups, counted for each group": "max_flows",
+    "partitions that a group reads, summed over all groups": "max_flows",
     "records that wait for a retry, in all groups": "max_retries",
-    "settled records that follow a partition's oldest unsettled record": "max_settled_ahead",
+    "distance from a partition's oldest unsettled record to its newest settled record": "max_settled_ahead",
     "idempotency keys that a topic remembers": "max_marks_per_topic",
     "idempotency keys of all topics": "max_marks",
-    "publishing clients, counted for each partition they write to": "max_producers",
-    "records published by one transaction": "max_transaction_bytes",
+    "clients that publish to a partition, summed over all partitions": "max_producers",
+    "size of the records that one transaction publishes": "max_transaction_bytes",
     "grants": "max_grants",
     "tokens": "max_tokens",
     "quotas": "max_quotas",
@@ -39,20 +39,20 @@ ROWS = {
     "size of all delayed records": "max_delayed_bytes",
     "records that one transaction delays or cancels": "max_delay_changes",
     "schedules": "max_schedules",
-    "keys of one erase": "max_erase_keys",
+    "keys in one call of `erase`": "max_erase_keys",
     "erases that run at once": "max_running_erasures",
-    "size of the finished erases that are kept for backups": "max_erasure_bytes",
+    "size of the list of finished erases, which brokers keep for backups": "max_erasure_bytes",
 }
 
 
 def test_every_number_is_the_one_that_is_enforced() -> None:
     table = PAGE.partition("<!-- limits: begin -->")[2].partition("<!-- limits: end -->")[0]
-    shown = dict(re.findall(r"^\| ([a-z][^|]*) \| ([^|]+) \|", table, re.MULTILINE))
+    shown = dict(re.findall(r"^\| ([a-z\[][^|]*) \| ([^|]+) \|", table, re.MULTILINE))
     limits = limits_of(LATEST)
     expected = {
         "brokers": str(MAX_MEMBERS),
-        "topics that a group names": str(MAX_TOPICS),
-        "patterns of a group": str(MAX_PATTERNS),
+        "topics listed in a group's definition": str(MAX_TOPICS),
+        "topic patterns of a group": str(MAX_PATTERNS),
     }
     for row, name in ROWS.items():
         value = getattr(limits, name)
