@@ -126,7 +126,7 @@ async def measure(cluster: LocalCluster, options: argparse.Namespace) -> int:
                 ended.result()
         rate = load.stored * options.size / options.seconds / 1e6
     under_way = (
-        f"{options.clients} clients with {options.under_way} publishes of {options.size:,} bytes under way"
+        f"{options.clients} clients with {options.under_way} publishes of {options.size:,} bytes in flight"
     )
     print(
         f"{options.kind}: {under_way}: {most / MIB:.0f} MiB at most, {idle / MIB:.0f} MiB before; "

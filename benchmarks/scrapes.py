@@ -83,7 +83,7 @@ def main() -> int:
             leader = cluster.wait_leader()
             costs = measure(cluster.brokers[leader].pid, pages[leader], given.scrapes, given.interval)
             if cluster.wait_leader() != leader:
-                raise SystemExit("the leader changed; try again on a quieter machine")
+                raise SystemExit("the leader changed; retry on a quieter machine")
     cost = mean(costs)
     met = cost <= GOAL_MS
     print(

@@ -51,7 +51,7 @@ class DataDirectory(Housing):
             make_directory(path)
         except OSError as error:
             full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-            cure = "make room there" if full else "check that it is a directory this user may write"
+            cure = "free some disk space" if full else "check that it is a directory this user may write"
             raise DataDirectoryError(
                 f"cannot use the data directory {path}: {error.strerror}; {cure}"
             ) from error

@@ -32,7 +32,7 @@ class Offsets:
             end = self._ends[ack.partition]
             if ack.base_offset != end:
                 raise RuntimeError(
-                    f"partition {ack.partition} was to go on at {end}, a batch was put at {ack.base_offset}"
+                    f"partition {ack.partition} should continue at {end}, but a batch is at {ack.base_offset}"
                 )
             self._ends[ack.partition] = end + ack.count
             count += ack.count

@@ -12,7 +12,7 @@ _FRAMES: tuple[tuple[str, tuple[str, ...], str], ...] = (
     ("selectors.py", (), "wait for work"),
     ("holdfast/storage/lmdb_store.py", ("LmdbStore.commit", "LmdbStore._reserve_ahead"), "commit"),
     ("holdfast/storage/lmdb_write.py", ("WriteSide.commit",), "commit"),
-    ("holdfast/storage/lmdb_store.py", ("LmdbStore.usage", "LmdbStore._disk_free"), "room on disk"),
+    ("holdfast/storage/lmdb_store.py", ("LmdbStore.usage", "LmdbStore._disk_free"), "free disk space"),
     ("holdfast/storage/journal.py", ("append",), "log: append"),
     ("holdfast/storage/", (), "store: other reads and writes"),
     ("holdfast/cluster/delivery/", (), "replay: reading"),
@@ -108,7 +108,7 @@ _CALLS = (
     (("recv", "recvmsg", "recvfrom", "read", "readv"), "kernel: receive, read"),
     (("epoll", "poll", "select", "ppoll"), "kernel: wait for events"),
     (("futex",), "kernel: futex (locks, GIL, hand-overs)"),
-    (("statfs",), "kernel: room on disk"),
+    (("statfs",), "kernel: free disk space"),
     (("madvise", "mmap", "munmap", "brk", "mprotect"), "kernel: memory"),
 )
 

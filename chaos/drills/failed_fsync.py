@@ -46,5 +46,7 @@ async def _until_ended(scene: Scene, node: str) -> None:
     deadline = time.monotonic() + _END_SECONDS
     while scene.target.running(node):
         if time.monotonic() > deadline:
-            raise DeadlineExceededError(f"{node} goes on after a failed fsync\n{scene.target.log_tail(node)}")
+            raise DeadlineExceededError(
+                f"{node} continues after a failed fsync\n{scene.target.log_tail(node)}"
+            )
         await asyncio.sleep(0.02)

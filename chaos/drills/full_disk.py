@@ -29,7 +29,7 @@ _REFUSAL = "STORAGE_FULL"
 class FullDisk(DiskDrill):
     name = "full-disk"
     summary = (
-        "no room on the leader's disk: another leads; on two disks: refused; with room again: all goes on"
+        "a leader with a full disk is replaced; with two full disks, publishes fail until space is freed"
     )
     settings: ClassVar[Mapping[str, str]] = {"HOLDFAST_QUOTA_BYTES": str(_QUOTA)}
 
@@ -65,7 +65,7 @@ class FullDisk(DiskDrill):
             for node in chosen:
                 scene.require(target.running(node), "outlives-full-disk", f"{node} ended on a full disk")
                 self.disks[node].limit(None)
-        with scene.fault("room-again", ",".join(chosen)):
+        with scene.fault("space-freed", ",".join(chosen)):
             await scene.until_acked()
         await scene.settle(0.5)
 

@@ -12,7 +12,7 @@ _CUT_SECONDS = 2.0
 
 class PartitionBridge(NetworkDrill):
     name = "partition-bridge"
-    summary = "two nodes do not see each other, both see the third: whoever led goes on leading"
+    summary = "two brokers reach the third broker, but not each other; the leader stays the same"
 
     async def run(self, scene: Scene) -> None:
         leader = await scene.target.leader()

@@ -25,7 +25,7 @@ _SHARE = 0.2
 
 class RetryStorm(UnderLoad):
     name = "retry-storm"
-    summary = "a majority stands still, and clients repeat at once what timed out; then all goes on as before"
+    summary = "a majority freezes while clients retry without a delay; throughput then recovers"
 
     async def press(self, scene: Scene, crowds: Crowds, gauges: Gauges) -> None:
         bus = await scene.load.connect()

@@ -12,7 +12,7 @@ _PATIENCE = 3.0
 
 class SlowDisk(DiskDrill):
     name = "slow-disk"
-    summary = "every fsync of a follower, then of the leader takes half a second; the majority goes on"
+    summary = "every fsync takes half a second, on a follower and then on the leader; publishing continues"
 
     async def run(self, scene: Scene) -> None:
         target = scene.target

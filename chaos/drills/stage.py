@@ -152,7 +152,7 @@ async def _play(drill: Drill, scene: Scene) -> None:
         await scene.target.until_serving(node)
     await scene.until_acked()
     await scene.settle(_AFTER_SECONDS)
-    scene.say("all healthy; waiting for what is under way")
+    scene.say("all healthy; waiting for the calls in flight")
     await scene.load.stop_publishing()
     await _drained(scene)
     await drill.conclude(scene)

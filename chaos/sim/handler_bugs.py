@@ -60,8 +60,8 @@ def _open_unhooked() -> AbstractContextManager[None]:
 
 
 PLANTED = (
-    Planted("lane_freed_early", "a queue goes on while its call is told to end", _lane_freed_early),
+    Planted("lane_freed_early", "a queue continues before its cancelled call has ended", _lane_freed_early),
     Planted("stop_charges", "what a stop ends is charged an attempt", _stop_charges),
-    Planted("let_go_early", "a partition is let go before its hook has returned", _let_go_early),
+    Planted("let_go_early", "a partition is released before its hook has returned", _let_go_early),
     Planted("open_unhooked", "records are handled while their hook is called", _open_unhooked),
 )

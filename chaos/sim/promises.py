@@ -13,7 +13,7 @@ PROMISES: dict[str, str] = {
     "snapshot-not-there": "A snapshot counts for a follower when it is on its disk.",
     "sent-again": "Over a connection without trouble, entries are sent once.",
     "term-inflation": "A node that reaches no majority does not raise its term.",
-    "healthy-leader-deposed": "Who hears a live leader votes for no other.",
+    "healthy-leader-deposed": "A broker that hears from a live leader votes for no other broker.",
     "stale-leader-lingers": "A deposed leader that reaches a follower of the new one ends at once.",
     "waiter-hangs": "Whoever waits for an entry that a snapshot jumped over is answered.",
     "stale-barrier": "A read barrier comes after all that was acknowledged before it was asked for.",
@@ -31,13 +31,13 @@ PROMISES: dict[str, str] = {
     "group-stuck": "A group with a living member comes to the end of what it reads.",
     "worker-stuck": "A defined group with a willing member settles all there is but what is parked for good.",
     "timer-stuck": "Delayed records and ticks that are due are appended.",
-    "not-repaired": "Damaged rows are mended, or the disk is asked to be replaced.",
+    "not-repaired": "Damaged rows are repaired, or the broker asks for a new disk.",
     # Around a restore.
     "restore-skips-records": "Groups get every record of a restored cluster, and running replays fail.",
-    "restore-stops-client": "Publishers and members notice a restore once, and go on.",
+    "restore-stops-client": "Publishers and members notice a restore once, and continue.",
     "restore-spoils-records": "A restored cluster stores a retried record, and a transaction's result, once.",
     # Of the simulation itself.
-    "simulation-diverged": "Time goes on, and replicas apply the same.",
+    "simulation-diverged": "Virtual time advances, and all replicas apply the same entries.",
 }
 
 

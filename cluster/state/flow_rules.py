@@ -240,7 +240,7 @@ class FlowEdit:
         # The leader passes any number of removed records at once, and a transaction may overtake its floor.
         if end > max(self.floor, self.state.start_offset, coming) + limit + self.state.rewrites.removed:
             raise LimitExceededError(
-                f"group {self.group!r} would settle records {limit} behind the first open one of "
+                f"group {self.group!r} would settle records {limit} past the first unsettled record of "
                 f"{self.topic.name!r} partition {self.partition}, {self.floor}; settle the oldest first",
                 metadata={
                     "limit": str(limit),

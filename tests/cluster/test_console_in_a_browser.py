@@ -107,7 +107,7 @@ async def the_other_pages_on_a_phone(page):
     await go(page, "Groups")
     await follow(page, "analytics")
     await follow(page, "Move")
-    await page.get_by_label("Go on from").fill("earliest")
+    await page.get_by_label("Continue from").fill("earliest")
     await press(page, "Show the effect")
     await press(page, "Move the group")
     await shows(page, "The group was moved")

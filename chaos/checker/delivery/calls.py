@@ -60,7 +60,7 @@ def _beside(group: Group, calls: list[Called], findings: Findings) -> None:
                 findings.add(
                     "calls-beside",
                     f"group {group.name}: {call.program} began {call.spots[0]} at {call.began:.3f}, while"
-                    f" its call for {before.spots[0]} since {before.began:.3f} was at work",
+                    f" its call for {before.spots[0]} since {before.began:.3f} was running",
                     call.began,
                 )
             last[call.program, queue] = call

@@ -116,7 +116,7 @@ class _Judge:
                     "hooks-around",
                     place,
                     f"{after.program} called on_{after.hook} at {after.began:.3f}"
-                    + (" while another hook was at work" if busy else " without its counterpart before"),
+                    + (" while another hook was running" if busy else " without its counterpart before"),
                     after.began,
                 )
             if after.hook == "revoked":
@@ -155,7 +155,7 @@ class _Judge:
                     "hooks-around",
                     place,
                     f"{program} called on_revoked at {went.began:.3f}, and its call for {call.spots[0]} since"
-                    f" {call.began:.3f} was at work",
+                    f" {call.began:.3f} was running",
                     went.began,
                 )
 

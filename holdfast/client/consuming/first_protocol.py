@@ -75,7 +75,7 @@ class _Call:
 
     async def _settle(self, settle: bus_pb2.Settle) -> None:
         if settle.nacks:
-            raise UnavailableError("a broker of release 0.1 hands records out again to new streams only")
+            raise UnavailableError("a broker of release 0.1 redelivers records only to new streams")
         for ack in settle.acks:
             partition = self._memory.partitions.get(self._places.get(ack.slot, ("", 0)))
             if partition is not None:

@@ -14,10 +14,10 @@ logger = logging.getLogger(__name__)
 #: Why a partition is paused, and what to do.
 _REASONS = {
     "max_unacked": (
-        "max_unacked records have been handed out beyond offset {offset}, which is not settled; while that "
-        "one is worked on, waits or is parked, it holds up the others (holdfast group retries {group})"
+        "max_unacked records were delivered beyond offset {offset}, which is not settled; delivery resumes "
+        "when that record is settled (holdfast group retries {group})"
     ),
-    "retries_full": "max_retrying of its records failed and wait (holdfast group retries {group})",
+    "retries_full": "max_retrying records are waiting for a retry (holdfast group retries {group})",
     "parked": (
         "offset {offset} is parked, and what follows waits for it (holdfast group retries {group}, and "
         "holdfast group restore {group})"

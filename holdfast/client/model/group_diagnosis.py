@@ -133,8 +133,8 @@ def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
             return f"all are busy ({found.busy:,} of {found.handlers:,} handlers), and {waiting} {wait}{most}"
         case "partitions":
             return (
-                f"each partition that is behind has a member to itself, {topic}/{partition} most of all; "
-                "more partitions or ordering by key share the work out further"
+                f"each partition that is behind has a member to itself, and {topic}/{partition} is furthest "
+                "behind; more partitions or ordering by key would spread the work"
             )
         case "key":
             return f"of {waiting} about {found.held_up:,} are of {name}, and are handled one after the other"

@@ -72,7 +72,7 @@ async def move(bus: Bus, name: str, form: Form) -> Response:
 def _target(form: Fields) -> Position:
     to = form.position("to")
     if to is None:
-        raise invalid("to", "say where the group is to go on")
+        raise invalid("to", "enter the position from which the group should continue")
     if not form["topic"] and (isinstance(to, int) or form.text("partition")):
         raise invalid("topic", "choose one topic for an offset or a partition")
     return to

@@ -31,7 +31,7 @@ async def start_replay(request: Request, bus: Bus, group: str, form: Form) -> Re
     try:
         start = form.position("from")
         if start is None:
-            raise invalid("from", "say where the replay begins")
+            raise invalid("from", "enter the position at which the replay should begin")
         await bus.start_replay(
             form.text("name"),
             group,

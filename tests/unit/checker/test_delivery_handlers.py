@@ -111,12 +111,12 @@ BROKEN: dict[str, Broken] = {
     ),
     "put away while a call is at work": (
         "hooks-around",
-        "called on_revoked at 8.000, and its call for ('t', 0, 0) since 7.000 was at work",
+        "called on_revoked at 8.000, and its call for ('t', 0, 0) since 7.000 was running",
         [PART, *log("a"), A, *MINE, called([0], 7, 8.5)],
     ),
     "two hooks at once": (
         "hooks-around",
-        "while another hook was at work",
+        "while another hook was running",
         [PART, *log("a"), A, came(2, 5), went(4, 6, since=2.0)],
     ),
     "put away and never had": (

@@ -87,8 +87,8 @@ def test_offsets_follow_each_other_in_every_partition() -> None:
 @pytest.mark.parametrize(
     ("acks", "why"),
     [
-        ([_ack(0, 0, 2), _ack(0, 3, 1)], "was to go on at 2"),  # a hole
-        ([_ack(0, 0, 2), _ack(0, 1, 1)], "was to go on at 2"),  # a place given twice
+        ([_ack(0, 0, 2), _ack(0, 3, 1)], "should continue at 2"),  # a hole
+        ([_ack(0, 0, 2), _ack(0, 1, 1)], "should continue at 2"),  # a place given twice
         ([_ack(0, 0, 2)], "2 of 3 records"),
     ],
 )
