@@ -65,6 +65,10 @@ class Handling:
         self._running[task] = None
         task.add_done_callback(self._running.pop)
 
+    def has(self, item: Item) -> bool:
+        """Tell whether this delivery of a record is neither settled nor taken away."""
+        return self._items.get(item.spot) is item
+
     def forget(self, item: Item) -> None:
         """It has been said what became of it."""
         self._items.pop(item.spot, None)

@@ -235,11 +235,24 @@ class Transactor(Worker):
         except HoldfastError as error:
             note.outcome = Outcome.FAIL if isinstance(error, _NOT_DONE) else Outcome.UNKNOWN
             note.error = f"{type(error).__name__}: {error}"[:200]
+            if source is None and isinstance(error, TransactionRefusedError):
+                asyncio.get_running_loop().call_soon(self._note_released, items)
         else:
             note.outcome = Outcome.OK
             self._placed(note, transaction)
         note.ended = self.now
         return note.outcome
+
+    def _note_released(self, items: list[Item]) -> None:
+        """Note that the client has released the records of a refused transaction.
+
+        The client does that unless the program settles them at once. A later nack or release would apply to
+        the record's next delivery, which another handler may have.
+        """
+        for item in items:
+            if self._handling_now.has(item):
+                item.notes.told(item.record, "release")
+                self._handling_now.lose(item.spot)
 
     def _placed(self, note: Transacted, transaction: Transaction) -> None:
         for record, ack in zip(note.published, transaction.result.acks, strict=True):
