@@ -72,7 +72,7 @@ PAUSE_REASON_STORAGE: PauseReason
 PAUSE_REASON_BY_CLIENT: PauseReason
 
 class PublishRequest(_message.Message):
-    __slots__ = ("topic", "records", "batches", "producer_id", "producer_epoch", "partition", "base_sequence", "request_id", "idempotency_keys", "priority", "takes_refusals", "traces", "resumes")
+    __slots__ = ("topic", "records", "batches", "producer_id", "producer_epoch", "partition", "base_sequence", "request_id", "idempotency_keys", "priority", "takes_refusals", "traces", "resumes", "reserve_bytes")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     BATCHES_FIELD_NUMBER: _ClassVar[int]
@@ -86,6 +86,7 @@ class PublishRequest(_message.Message):
     TAKES_REFUSALS_FIELD_NUMBER: _ClassVar[int]
     TRACES_FIELD_NUMBER: _ClassVar[int]
     RESUMES_FIELD_NUMBER: _ClassVar[int]
+    RESERVE_BYTES_FIELD_NUMBER: _ClassVar[int]
     topic: str
     records: _containers.RepeatedCompositeFieldContainer[_records_pb2.Record]
     batches: _containers.RepeatedCompositeFieldContainer[PartitionBatch]
@@ -99,7 +100,8 @@ class PublishRequest(_message.Message):
     takes_refusals: bool
     traces: _containers.RepeatedCompositeFieldContainer[RecordTrace]
     resumes: bool
-    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., batches: _Optional[_Iterable[_Union[PartitionBatch, _Mapping]]] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., partition: _Optional[int] = ..., base_sequence: _Optional[int] = ..., request_id: _Optional[int] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., takes_refusals: _Optional[bool] = ..., traces: _Optional[_Iterable[_Union[RecordTrace, _Mapping]]] = ..., resumes: _Optional[bool] = ...) -> None: ...
+    reserve_bytes: int
+    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., batches: _Optional[_Iterable[_Union[PartitionBatch, _Mapping]]] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., partition: _Optional[int] = ..., base_sequence: _Optional[int] = ..., request_id: _Optional[int] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., takes_refusals: _Optional[bool] = ..., traces: _Optional[_Iterable[_Union[RecordTrace, _Mapping]]] = ..., resumes: _Optional[bool] = ..., reserve_bytes: _Optional[int] = ...) -> None: ...
 
 class RecordTrace(_message.Message):
     __slots__ = ("traceparent", "tracestate", "partition", "index", "count")
@@ -162,10 +164,14 @@ class RecordPosition(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ..., duplicate: _Optional[bool] = ...) -> None: ...
 
 class PublishStreamResponse(_message.Message):
-    __slots__ = ("results",)
+    __slots__ = ("results", "reserve_first", "reserved_request_id")
     RESULTS_FIELD_NUMBER: _ClassVar[int]
+    RESERVE_FIRST_FIELD_NUMBER: _ClassVar[int]
+    RESERVED_REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     results: _containers.RepeatedCompositeFieldContainer[PublishResult]
-    def __init__(self, results: _Optional[_Iterable[_Union[PublishResult, _Mapping]]] = ...) -> None: ...
+    reserve_first: bool
+    reserved_request_id: int
+    def __init__(self, results: _Optional[_Iterable[_Union[PublishResult, _Mapping]]] = ..., reserve_first: _Optional[bool] = ..., reserved_request_id: _Optional[int] = ...) -> None: ...
 
 class PublishResult(_message.Message):
     __slots__ = ("request_id", "response", "error", "may_resume")

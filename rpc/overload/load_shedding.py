@@ -200,6 +200,11 @@ class LoadShedder:
         """Publishes that wait for room."""
         return self._waiting
 
+    @property
+    def overloaded(self) -> bool:
+        """Tell whether the limits are lowered, or publishes wait for capacity."""
+        return self.room < 1.0 or self._lacked
+
     def enter(self, size: int, priority: Priority, own: Usage | None = None) -> bool:
         """Let a publish go on, which takes a ``leave``; False: there is no room, see ``wait``.
 
@@ -267,6 +272,12 @@ class LoadShedder:
         self._served += 1
         if self._waiting:
             self._hand_out()
+
+    def cancel(self, size: int, priority: Priority, own: Usage | None = None) -> None:
+        """Free capacity that was never used. Unlike ``leave``, this says nothing about the log's speed."""
+        self.leave(size, priority, own)
+        self._left -= size
+        self._served -= 1
 
     def close(self) -> None:
         """Keep nobody waiting any more: the broker stops."""

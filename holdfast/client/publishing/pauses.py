@@ -59,6 +59,12 @@ class Pauses:
         self._refusals[topic] = (self._until[topic], error)
         return wait
 
+    def prolong(self, error: OverloadedError, seconds: float) -> None:
+        """Make the pause after a refusal last at least so many seconds from now."""
+        topic = scope(error)
+        self._pause(topic, seconds)
+        self._refusals[topic] = (self._until[topic], error)
+
     def served(self, topic: str) -> None:
         """The broker has taken records of the topic."""
         self.rows.pop(topic, None)

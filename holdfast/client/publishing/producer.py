@@ -23,6 +23,7 @@ from holdfast.client.publishing.batches import RECORD_OVERHEAD, AckFuture, Deliv
 from holdfast.client.publishing.expiry import Expiry
 from holdfast.client.publishing.lanes import Lane, Lanes
 from holdfast.client.publishing.pauses import scope
+from holdfast.client.publishing.reservations import Reservations
 from holdfast.client.telemetry.metrics import ClientMetrics, client_metrics
 from holdfast.client.telemetry.publish_spans import PublishSpans, ending
 from holdfast.client.transport.backoff import Backoff
@@ -118,6 +119,7 @@ class Producer:
         self._pause: asyncio.TimerHandle | None = None
         self._outbox: deque[bytes] = deque()
         self._outbox_filled = asyncio.Event()
+        self._reservations = Reservations()
         self._work = asyncio.Event()
         self._last_answer = 0.0
         self._ticker: asyncio.TimerHandle | None = None
@@ -535,7 +537,11 @@ class Producer:
             # The others were refused only because they came behind it.
             self._loop.call_later(wait, self._resume)
             return 0.0
-        return max(wait, backoff.delay())
+        wait = max(wait, backoff.delay())
+        if self._fails_at_once:
+            # Records that were accepted before the stream continues would wait instead of failing.
+            self._pauses.prolong(error, wait)
+        return wait
 
     def _stopped(self, runner: asyncio.Task[None]) -> None:
         """Nothing may wait for a runner that has failed through a fault of ours."""
@@ -584,7 +590,10 @@ class Producer:
         outbox = self._outbox
         while True:
             while outbox:
-                await call.write(outbox.popleft())
+                if self._reservations.wanted:
+                    await self._reservations.write(outbox.popleft(), call.write)
+                else:
+                    await call.write(outbox.popleft())
             self._outbox_filled.clear()
             await self._outbox_filled.wait()
 
@@ -595,6 +604,8 @@ class Producer:
             if not isinstance(response, bus_pb2.PublishStreamResponse):
                 raise UnavailableError("the broker ended the stream")
             self._last_answer = self._loop.time()
+            if response.reserve_first or self._reservations.wanted:
+                self._reservations.on_response(response)
             touched: dict[TopicQueue, None] = {}
             for result in response.results:
                 request = batcher.on_result(result)
@@ -636,6 +647,7 @@ class Producer:
                     response = await call.read()
                     if not isinstance(response, bus_pb2.PublishStreamResponse):
                         break
+                    self._reservations.on_response(response)
                     for result in response.results:
                         batcher.on_result(result)
         except TimeoutError:

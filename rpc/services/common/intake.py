@@ -195,6 +195,13 @@ class Ticket:
         self._intake.quotas.give_back(self.charged)
         self.charged = ()
 
+    def cancel(self) -> None:
+        """Refund and release the ticket of a request that never arrived."""
+        self.refund()
+        if self.size is not None:
+            self._intake.shedder.cancel(self.size, self.priority, self._usage)
+            self.size = None
+
     def release(self, _: object = None) -> None:
         """Free the request's place at the load shedder. This method also serves as a future's callback."""
         if self.size is not None:

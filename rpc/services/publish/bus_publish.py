@@ -166,10 +166,15 @@ class PublishService(Service):
                 response = bus_pb2.PublishStreamResponse()
                 for entry in stream.take_ready():
                     self._admission.leave(entry.size)
+                    if entry.reserved:
+                        response.reserved_request_id = entry.request_id
+                        continue
                     result = response.results.add(request_id=entry.request_id)
                     _fill(result, entry)
                     if self._emit is not None:
                         self._emit(_handled_entry(entry, result))
+                if stream.reservation.wanted:
+                    response.reserve_first = True
                 yield response.SerializeToString()
             if stream.closing:
                 raise UnavailableError("the broker is stopping; use another one")
@@ -202,6 +207,7 @@ class PublishService(Service):
                 pass
         finally:
             incoming.give_back()
+            stream.reservation.cancel()
             stream.end()
 
     async def _read_one(self, incoming: Incoming, stream: Flow) -> bool:
@@ -227,7 +233,10 @@ class PublishService(Service):
                 entry.may_resume = True
                 raise stream.refusal.copy()
             stream.refusal = None
-            await self._start(request, entry, incoming, stream)
+            if request.message.reserve_bytes:
+                await self._reserve(request, entry, incoming, stream)
+            else:
+                await self._start(request, entry, incoming, stream)
         except HoldfastError as error:
             let_go(error)
             entry.error = error
@@ -237,23 +246,61 @@ class PublishService(Service):
         stream.add(entry)
         return True
 
-    async def _start(self, request: Parsed, entry: InFlight, incoming: Incoming, stream: Flow) -> None:
+    async def _reserve(self, request: Parsed, entry: InFlight, incoming: Incoming, stream: Flow) -> None:
+        """Pass a reservation through the guards, and keep its ticket for the stream's next request."""
         message = request.message
-        refuse = message.takes_refusals
+        stream.reservation.cancel()
+        stream.reservation.wanted = True
+        if message.records or message.batches or request.batches:
+            raise invalid("reserve_bytes", "a reservation must not have records")
+        self._check_size(message.reserve_bytes)
+        # Answers keep their order, so the capacity would lie unused until the earlier requests are answered.
+        await stream.room_for(message.reserve_bytes, 0)
         try:
             ticket = await self._intake.admit(
-                ((entry.topic, entry.size),),
+                ((entry.topic, message.reserve_bytes),),
                 self._default_timeout,
                 asked=message.priority,
-                refuse=refuse,
+                refuse=message.takes_refusals,
                 usage=stream.usage,
             )
         except OverloadedError as error:
-            incoming.urgent = self._is_critical(message)
-            if refuse:
-                # Those behind it could only tear a gap into the producer's sequence.
-                stream.refusal = error.copy()
-                entry.may_resume = True
+            self._note_refusal(error, message, entry, incoming, stream)
+            raise
+        incoming.urgent = ticket.priority is Priority.CRITICAL
+        stream.reservation.hold(message, ticket)
+        entry.reserved = True
+
+    def _note_refusal(
+        self,
+        error: OverloadedError,
+        message: bus_pb2.PublishRequest,
+        entry: InFlight,
+        incoming: Incoming,
+        stream: Flow,
+    ) -> None:
+        incoming.urgent = self._is_critical(message)
+        if message.takes_refusals:
+            # Those behind it could only tear a gap into the producer's sequence.
+            stream.refusal = error.copy()
+            stream.reservation.wanted = entry.may_resume = True
+
+    async def _start(self, request: Parsed, entry: InFlight, incoming: Incoming, stream: Flow) -> None:
+        message = request.message
+        ticket = None
+        if stream.reservation.wanted:
+            ticket = stream.reservation.take(message, entry.size)
+            stream.reservation.wanted = self._intake.shedder.overloaded
+        try:
+            ticket = ticket or await self._intake.admit(
+                ((entry.topic, entry.size),),
+                self._default_timeout,
+                asked=message.priority,
+                refuse=message.takes_refusals,
+                usage=stream.usage,
+            )
+        except OverloadedError as error:
+            self._note_refusal(error, message, entry, incoming, stream)
             raise
         incoming.urgent = ticket.priority is Priority.CRITICAL
         entry.pause_ms = ticket.pause_ms

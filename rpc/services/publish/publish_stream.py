@@ -18,6 +18,7 @@ from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError
 from holdfast.rpc.overload.admission import Admission
 from holdfast.rpc.overload.load_shedding import Usage
+from holdfast.rpc.services.publish.reservation import Reservation
 from holdfast.rpc.settings import Limits
 from holdfast.v1 import bus_pb2
 
@@ -43,6 +44,7 @@ class InFlight:
     traces: Iterable[bus_pb2.RecordTrace] = ()  # likewise
     pause_ms: int = 0  # what its producer is asked for
     may_resume: bool = False  # refused early: its stream can be used again
+    reserved: bool = False  # an admitted reservation, which has no result
 
     @property
     def ready(self) -> bool:
@@ -121,6 +123,7 @@ class Flow:
         self.usage = Usage()
         #: Why a request was refused early: all later ones are as well, until one resumes.
         self.refusal: HoldfastError | None = None
+        self.reservation = Reservation()
 
     def close(self) -> None:
         """The broker stops: read no more."""

@@ -1,0 +1,57 @@
+"""Capacity that a publish stream reserves for its next request.
+
+gRPC delivers only whole messages, so a refused request has already cost its transfer and its memory. After a
+refusal, the broker therefore asks the client to send the size of each large request first. That reservation
+passes the guards in place of the request, and the request then uses the reservation's ticket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from holdfast.rpc.services.common.intake import Ticket
+from holdfast.v1 import bus_pb2
+
+#: How long capacity stays reserved, in seconds. A client that has stopped must not keep others out for long.
+#: A request that arrives later passes the guards like any other request.
+HELD_S = 0.1
+
+
+class Reservation:
+    """Holds the ticket for the next request of one stream; event loop only.
+
+    Attributes:
+        wanted: the client is asked to reserve. This is always so while a ticket is held.
+    """
+
+    __slots__ = ("_held", "wanted")
+
+    def __init__(self) -> None:
+        self.wanted = False
+        self._held: tuple[bus_pb2.PublishRequest, Ticket, asyncio.TimerHandle] | None = None
+
+    def hold(self, reservation: bus_pb2.PublishRequest, ticket: Ticket) -> None:
+        """Keep the ticket of an admitted reservation until its request arrives, or for ``HELD_S``."""
+        self._held = (reservation, ticket, asyncio.get_running_loop().call_later(HELD_S, self.cancel))
+
+    def take(self, request: bus_pb2.PublishRequest, size: int) -> Ticket | None:
+        """Return the ticket if it was reserved for this request; cancel a ticket for any other request."""
+        if self._held is None:
+            return None
+        reserved, ticket, expiry = self._held
+        if (request.topic, request.priority) != (reserved.topic, reserved.priority) or (
+            size > reserved.reserve_bytes
+        ):
+            self.cancel()
+            return None
+        expiry.cancel()
+        self._held = None
+        return ticket
+
+    def cancel(self) -> None:
+        """Free the capacity and the quota that are reserved, if any."""
+        if self._held is not None:
+            _, ticket, expiry = self._held
+            self._held = None
+            expiry.cancel()
+            ticket.cancel()
