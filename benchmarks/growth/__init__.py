@@ -16,10 +16,12 @@ restart
     had committed.
 partitions
     One cluster, a topic of 10 partitions and one of 1,000, the same records of 100 B by ``publish_many`` in
-    turn, as long as two seconds each; the ratio of medians. Twice: whole batches, one partition after the
-    other, which is what the SDK does with records that have no key; and records with keys, spread evenly
-    over all partitions, where each call holds so few records per partition that batches become small: the
-    mean count of what is acknowledged together is told.
+    turn, as long as two seconds each (``--seconds``); the ratio of medians. The records have no keys, so the
+    SDK sends whole batches, to one partition after the other.
+keys
+    The same with keys, which spread the records evenly over all partitions. Each call then holds so few
+    records per partition that batches become small. The report gives the mean number of records that are
+    acknowledged together.
 silent
     Each broker in a network namespace of its own. The leader is cut off, without a word, from both other
     brokers and from the client; then the client, which knew that leader, publishes a record. Seconds from

@@ -24,7 +24,7 @@ from benchmarks.growth.report import text, write_json
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
 from holdfast.errors import HoldfastError
 
-SECTIONS = ("log", "restart", "partitions", "silent")
+SECTIONS = ("log", "restart", "partitions", "keys", "silent")
 _LOGS = {"log", "restart"}
 
 Tell = Callable[[str], None]
@@ -34,7 +34,8 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     """Raises SystemExit for arguments that make no sense."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.growth", description=__doc__)
     parser.add_argument("--only", action="append", choices=SECTIONS, help="these sections; may be repeated")
-    parser.add_argument("--gigabytes", type=_gigabytes, help="payload of the long log (8; quick: 0.3)")
+    parser.add_argument("--gigabytes", type=_positive, help="payload of the long log (8; quick: 0.3)")
+    parser.add_argument("--seconds", type=_positive, help="of a burst to few partitions (2; quick: 0.5)")
     parser.add_argument("--quick", action="store_true", help="small sizes: does it run at all")
     parser.add_argument("--directory", type=Path, help="for the brokers' data; on the disk to be measured")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write every single figure")
@@ -43,7 +44,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     if not found.directory.is_dir():
         parser.error(f"--directory: {found.directory} is no directory")
     found.only = [name for name in SECTIONS if name in (found.only or SECTIONS)]
-    found.scale = scale.of(found.quick, found.gigabytes)
+    found.scale = scale.of(found.quick, found.gigabytes, found.seconds)
     return found
 
 
@@ -69,6 +70,8 @@ async def run(options: argparse.Namespace, tell: Tell) -> tuple[list[Finding], l
             await attempt(" and ".join(logs), log_size.findings(root, sizes, logs, tell))
         if "partitions" in options.only:
             await attempt("partitions", partitions.findings(root / "partitions", sizes, tell))
+        if "keys" in options.only:
+            await attempt("keys", partitions.findings(root / "keys", sizes, tell, keyed=True))
         if "silent" in options.only:
             await attempt("silent", silence.findings(root / "silent", sizes, tell))
     return found, failed
@@ -105,7 +108,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return 1 if failed else 0
 
 
-def _gigabytes(of: str) -> float:
+def _positive(of: str) -> float:
     number = float(of)
     if not 0 < number < float("inf"):
         raise argparse.ArgumentTypeError("more than 0")

@@ -16,22 +16,21 @@ from benchmarks.growth.scale import Scale
 from holdfast.chaos.processes import LocalCluster
 
 _RECORD = 100
-_LEAST = 0.9
+#: The goals, as shares of the speed of few partitions. Keys make small batches, which cost more per record.
+_LEAST, _LEAST_KEYED = 0.9, 0.7
 #: Before it is known how fast it is.
 _WARM_CALLS = 3
 
 Tell = Callable[[str], None]
 
 
-async def findings(directory: Path, scale: Scale, tell: Tell) -> list[Finding]:
-    """Two rows. Raises RuntimeError, HoldfastError."""
+async def findings(directory: Path, scale: Scale, tell: Tell, *, keyed: bool = False) -> list[Finding]:
+    """Compare records with keys, or records without. Raises RuntimeError, HoldfastError."""
     values = pool(_RECORD)
-    keys = [b"key-%d" % number for number in range(len(values))]
+    keys = [b"key-%d" % number for number in range(len(values))] if keyed else None
+    title, topic = ("records spread by key", "keys") if keyed else ("whole batches in turn", "batches")
     async with running(directory) as (cluster, bus):
-        return [
-            await _compare("whole batches in turn", cluster, bus, "batches", values, None, scale, tell),
-            await _compare("records spread by key", cluster, bus, "keys", values, keys, scale, tell),
-        ]
+        return [await _compare(title, cluster, bus, topic, values, keys, scale, tell)]
     raise AssertionError("nothing is swallowed")
 
 
@@ -69,7 +68,7 @@ async def _compare(
     counted = {load: of[2:] for load, of in bursts.items()}
     found = share(
         f"{scale.many:,} partitions, of {scale.few}: {title}",
-        _LEAST,
+        _LEAST if keys is None else _LEAST_KEYED,
         [burst.rate for burst in counted[many]],
         [burst.rate for burst in counted[few]],
         "records/s",

@@ -44,9 +44,11 @@ FULL = Scale()
 QUICK = Scale(large=300e6, small=50e6, burst=8e6, pairs=2, restarts=2, seconds=0.5, cuts=2)
 
 
-def of(quick: bool, gigabytes: float | None) -> Scale:
-    """With a log of ``gigabytes``, where that is said."""
+def of(quick: bool, gigabytes: float | None, seconds: float | None = None) -> Scale:
+    """Return the scale, with a log of ``gigabytes`` and bursts of ``seconds`` if they are given."""
     scale = QUICK if quick else FULL
+    if seconds is not None:
+        scale = replace(scale, seconds=seconds)
     return scale if gigabytes is None else replace(scale, large=gigabytes * 1e9)
 
 

@@ -138,6 +138,8 @@ def test_what_makes_no_sense_is_refused(arguments: list[str]) -> None:
 def test_sections_keep_their_order() -> None:
     assert command.parse([]).only == list(command.SECTIONS)
     assert command.parse(["--only", "silent", "--only", "log"]).only == ["log", "silent"]
+    keys = command.parse(["--only", "keys", "--seconds", "0.7"])
+    assert (keys.only, keys.scale.seconds) == (["keys"], 0.7)
 
 
 def test_too_little_room_is_told_before_anything_starts(
