@@ -21,6 +21,7 @@ from holdfast.storage.write_ahead import (
     AHEAD_CHANGES,
     AHEAD_FILE,
     EPOCH,
+    PUT,
     RELEASE,
     Change,
     Changes,
@@ -81,7 +82,7 @@ class LmdbWriter(View, Writer):
         self.changed = True
         for kind, table, key, value in changes:
             try:
-                if kind is Kind.PUT:
+                if kind is PUT:
                     self._put(key, value, True, True, False, self._dbs[table])
                 else:
                     self._delete(key, b"", self._dbs[table])
@@ -96,7 +97,7 @@ class LmdbWriter(View, Writer):
             self._put(key, value, True, True, False, self._dbs[table])
         except lmdb.Error as error:
             self._fail(table, key, error)
-        self._note(Kind.PUT, table, key, value)
+        self._note(PUT, table, key, value)
 
     def append(self, table: Table, key: bytes, value: bytes) -> None:
         self.changed = True
@@ -109,7 +110,7 @@ class LmdbWriter(View, Writer):
         if not placed:  # LMDB does not raise on a key out of order
             self.failed = "append out of order"
             raise StorageError(f"append out of order to table {table.value}: key {key.hex()}")
-        self._note(Kind.PUT, table, key, value)
+        self._note(PUT, table, key, value)
 
     def delete(self, table: Table, key: bytes) -> bool:
         try:

@@ -15,7 +15,7 @@ from typing import Final
 from holdfast.storage.lmdb_view import UNSEALED, View
 from holdfast.storage.port import Reader, Table
 from holdfast.storage.seal import SEAL_BYTES
-from holdfast.storage.write_ahead import Change, Kind, pack_epoch
+from holdfast.storage.write_ahead import PUT, Change, pack_epoch
 
 
 class _Missing:
@@ -48,7 +48,7 @@ class Overlay:
         """Show these changes to readers that begin from now on."""
         version = self.version + 1
         for kind, table, key, value in changes:
-            stored = value if kind is Kind.PUT else None
+            stored = value if kind is PUT else None
             rows = self._rows[table]
             versions = rows.get(key)
             if versions is None:

@@ -47,6 +47,9 @@ _TIME_SCAN_LIMIT = 10_000
 _HASH_MASK = (1 << 128) - 1
 _CHECK_MASK = (1 << 64) - 1
 
+# Python 3.11 is slow to look up a member of an enum, and every appended batch needs these two.
+_INDEX, _PARTITIONS = Table.INDEX, Table.PARTITIONS
+
 _Bytes = bytes  # PartitionState has a field of that name
 
 
@@ -175,7 +178,7 @@ def append_batch(
         )
     else:
         row = _ROW.pack(count, log_index, position, length, time_us, min_ts, max_ts, running, check)
-    w.put(Table.INDEX, _KEY.pack(topic_id, partition, base), row)
+    w.put(_INDEX, _KEY.pack(topic_id, partition, base), row)
     after = PartitionState(
         state.start_offset,
         base + count,
@@ -454,7 +457,7 @@ def write_state(w: Writer, topic_id: int, partition: int, s: PartitionState) -> 
         value = _STATE_REWRITTEN.pack(*fields, s.trimmed_at, *msgspec.structs.astuple(s.rewrites))
     else:
         value = _STATE_TRIMMED.pack(*fields, s.trimmed_at) if s.trimmed_at else _STATE.pack(*fields)
-    w.put(Table.PARTITIONS, _PARTITION.pack(topic_id, partition), value)
+    w.put(_PARTITIONS, _PARTITION.pack(topic_id, partition), value)
 
 
 def _decode_state(value: bytes) -> PartitionState:

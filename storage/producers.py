@@ -21,6 +21,9 @@ _RECENT = struct.Struct(">QIQq")
 #: Batches remembered per producer and partition: the most a producer may have in flight.
 MAX_RECENT = 8
 
+# Python 3.11 is slow to look up a member of an enum, and every appended batch needs this one.
+_PRODUCERS = Table.PRODUCERS
+
 _ALL_BUT_ONE = (MAX_RECENT - 1) * _RECENT.size
 
 # Where the last expiry stopped. Shorter than any producer's key, and part of
@@ -69,7 +72,7 @@ def write(w: Writer, topic_id: int, partition: int, producer_id: int, row: Produ
     """Remember the producer."""
     packed = row.packed
     head = _HEAD.pack(row.epoch, row.last_sequence, row.last_time_us, len(packed) // _RECENT.size)
-    w.put(Table.PRODUCERS, _KEY.pack(topic_id, partition, producer_id), head + packed)
+    w.put(_PRODUCERS, _KEY.pack(topic_id, partition, producer_id), head + packed)
 
 
 def rewind(w: Writer, key: bytes, now_us: int) -> bool:

@@ -32,7 +32,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final
 
 import google_crc32c
 
@@ -73,13 +73,12 @@ class Kind(IntEnum):
     DELETE = 1
 
 
-class Change(NamedTuple):
-    """One row written, its seal included, or deleted."""
+#: Python 3.11 is slow to look up a member of an enum, and every written row needs this one.
+PUT: Final = Kind.PUT
 
-    kind: Kind
-    table: Table
-    key: bytes
-    value: bytes
+#: One row written, its seal included, or deleted: kind, table, key and value. It is a plain tuple, because a
+#: named tuple is several times slower to make.
+Change = tuple[Kind, Table, bytes, bytes]
 
 
 def pack_epoch(epoch: int) -> bytes:
@@ -125,7 +124,7 @@ class Changes:
 
     def note(self, kind: Kind, table: Table, key: bytes, value: bytes) -> None:
         self.size += len(key) + len(value)
-        self.list.append(Change(kind, table, key, value))
+        self.list.append((kind, table, key, value))
 
 
 class WriteAhead:
@@ -229,8 +228,9 @@ class WriteAhead:
             if (found, place) != (epoch, number):
                 return
             for change in _changes(data, body, end, release):
-                if change.table is Table.META and change.key == RELEASE:
-                    release = change.value[:-SEAL_BYTES]
+                _, table, key, value = change
+                if table is Table.META and key == RELEASE:
+                    release = value[:-SEAL_BYTES]
                 yield change
             at, number = end, number + 1
         if _goes_on(data, at, epoch, number):
@@ -271,4 +271,4 @@ def _changes(data: bytes, at: int, end: int, release: bytes) -> Iterator[Change]
             raise StorageError(
                 f"the write-ahead log is of a newer version of Holdfast; use {needed}, or a newer one"
             )
-        yield Change(Kind(kind), _TABLES[table], data[key:value], data[value:at])
+        yield Kind(kind), _TABLES[table], data[key:value], data[value:at]
