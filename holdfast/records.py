@@ -17,6 +17,7 @@ from itertools import accumulate, compress
 from operator import add
 
 import google_crc32c
+import msgspec
 import xxhash
 import zstandard
 from google.protobuf.message import DecodeError, EncodeError
@@ -78,8 +79,7 @@ class BatchLimits:
 DEFAULT_LIMITS = BatchLimits()
 
 
-@dataclass(frozen=True, slots=True)
-class BatchFacts:
+class BatchFacts(msgspec.Struct, frozen=True, gc=False):
     """What a checked batch holds. Times in microseconds since the Unix epoch."""
 
     count: int
@@ -326,14 +326,15 @@ def check_batch(
     """
     if max_batch_bytes is None:
         max_batch_bytes = limits.max_batch_bytes
-    if len(data) > max_batch_bytes:
-        raise _too_large("batch", len(data), max_batch_bytes)
+    length = len(data)
+    if length > max_batch_bytes:
+        raise _too_large("batch", length, max_batch_bytes)
     batch = data if isinstance(data, OpenBatch) else _open(data)
     count = batch.count
     if not count or not batch.records:
         raise MalformedBatchError("a batch needs at least one record, and says how many")
-    if isinstance(batch, records_pb2.RecordBatch):
-        _check_envelope(batch, len(data))
+    if not isinstance(batch, OpenBatch):
+        _check_envelope(batch, length)
     records, column, size = _parse_records(batch, max_batch_bytes)
     if len(UnknownFieldSet(records)):
         raise MalformedBatchError("the batch's records carry fields this broker does not know")

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Protocol
+
+import msgspec
 
 #: Tag of ``Records.values``, the first field of an entry in that column.
 _VALUE = 0x0A
@@ -30,6 +31,8 @@ def varint(value: int) -> bytes:
         return bytes((value,))
     if value < 0x4000:
         return bytes((value & 0x7F | 0x80, value >> 7))
+    if value < 0x200000:
+        return bytes((value & 0x7F | 0x80, value >> 7 & 0x7F | 0x80, value >> 14))
     encoded = bytearray()
     while value >= 0x80:
         encoded.append(value & 0x7F | 0x80)
@@ -49,6 +52,9 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
     if byte < 0x80:
         return byte, at + 1
     value = byte & 0x7F
+    byte = data[at + 1]
+    if 0 < byte < 0x80:  # Most sizes take two bytes, and the loop is slow.
+        return value | byte << 7, at + 2
     for place in range(1, _LONGEST_VARINT):
         byte = data[at + place]
         value |= (byte & 0x7F) << 7 * place
@@ -59,8 +65,7 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
     raise ValueError("not the shortest varint of an integer of 64 bits")
 
 
-@dataclass(frozen=True, slots=True)
-class OpenBatch:
+class OpenBatch(msgspec.Struct, frozen=True, gc=False):
     """A serialised RecordBatch, taken apart: ``head`` and ``records`` together are its bytes."""
 
     count: int

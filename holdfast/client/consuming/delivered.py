@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import repeat
 
 from holdfast.client.consuming.in_flight import Place, offsets_of
 from holdfast.client.model.types import Acknowledger, Batch, Record, make_record
+from holdfast.client.process.collector import CollectorPause
 from holdfast.errors import InternalError
 from holdfast.records import decode_batch
 from holdfast.v1 import bus_pb2, records_pb2
@@ -35,7 +35,8 @@ class Delivered:
     def records(self) -> list[Record]:
         """Return one record for each offset."""
         if callable(self._records):
-            self._records = _all_at_once(self._records())
+            with CollectorPause():  # Collections would take a fifth of a consumer's time.
+                self._records = list(self._records())
         return self._records
 
 
@@ -91,21 +92,6 @@ def from_sparse(
         return map(make_record, fields)
 
     return Delivered(place[0], offsets, make)
-
-
-def _all_at_once(records: Iterable[Record]) -> list[Record]:
-    """Make a list of many records without a pause.
-
-    The garbage collector would stop for every few hundred of them, and find them all in use. That takes a
-    fifth of a consumer's time.
-    """
-    if not gc.isenabled():
-        return list(records)
-    gc.disable()
-    try:
-        return list(records)
-    finally:
-        gc.enable()
 
 
 def _append_times(sparse: bus_pb2.SparseBatch, count: int) -> Sequence[int]:

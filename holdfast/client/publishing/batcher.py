@@ -12,10 +12,11 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from itertools import repeat
 from operator import itemgetter
-from typing import Any, TypeVar
+from typing import Any
 
 import xxhash
 
+from holdfast.client.process.collector import CollectorPause
 from holdfast.client.publishing.batches import (
     RECORD_OVERHEAD,
     AckFuture,
@@ -48,7 +49,11 @@ MAX_RECORDS = 4096
 _WELL_FILLED = 64 << 10
 
 _hash_key = xxhash.xxh64_intdigest
-_T = TypeVar("_T")
+
+#: Returns the entries of a column in certain rows.
+_Pick = Callable[[Sequence[Any]], Sequence[Any]]
+#: Records of one call and one partition: their rows, their picker, their values, and the values' bytes.
+_Piece = tuple[list[int], _Pick, Sequence[bytes], int]
 
 
 class Batcher(Settlement):
@@ -204,6 +209,7 @@ class Batcher(Settlement):
         ``headers`` go onto every record. Those with a key join what their partition's open batch holds:
         over many partitions a call alone makes small batches.
         """
+        overhead = RECORD_OVERHEAD + (_size_of(headers) if headers else 0)
         if keys is None:
             step = self._fitting(_average(values))
             for start in range(0, len(values), step):
@@ -211,31 +217,34 @@ class Batcher(Settlement):
                 part = values[cut]
                 queue = topic.sticky
                 queue.close()
-                self._take(queue, part, [b""] * len(part), times[cut], headers, timeout, delivery, at + start)
+                size = sum(map(len, part)) + overhead * len(part)
+                no_keys = [b""] * len(part)
+                self._take(queue, part, no_keys, times[cut], size, headers, timeout, delivery, at + start)
                 queue.close()
                 self._move_sticky(topic)
             self._alert(topic, full=True)
             return
         full = False
-        for number, rows in _spread(keys, topic.partitions, topic.sticky.number).items():
-            queue = topic.queues[number]
-            column = _pick(values, rows)
-            step = self._fitting(_average(column))
-            for start in range(0, len(rows), step):
-                cut = slice(start, start + step)
-                some = rows[cut]
-                queue_full = self._take(
-                    queue,
-                    column[cut],
-                    _pick(keys, some),
-                    _pick(times, some),
-                    headers,
-                    timeout,
-                    delivery,
-                    at + some[0],
-                )
-                full = full or queue_full
+        same_time = times.count(times[0]) == len(times)
+        with CollectorPause():
+            for number, all_rows in _spread(keys, topic.partitions, topic.sticky.number).items():
+                queue = topic.queues[number]
+                for rows, pick, part, value_bytes in self._pieces(values, all_rows):
+                    part_keys = pick(keys)
+                    stamps = times[: len(rows)] if same_time else pick(times)
+                    size = value_bytes + sum(map(len, part_keys)) + overhead * len(rows)
+                    row = at + rows[0]
+                    full |= self._take(queue, part, part_keys, stamps, size, headers, timeout, delivery, row)
         self._alert(topic, full=full)
+
+    def _pieces(self, values: Sequence[bytes], rows: list[int]) -> list[_Piece]:
+        """Cut the rows of one partition into pieces that each fit a batch."""
+        whole = _piece(values, rows)
+        count, size = len(rows), whole[-1]
+        if count <= MAX_RECORDS and size + RECORD_OVERHEAD * count <= self._batch_bytes:
+            return [whole]
+        step = self._fitting(size // count + RECORD_OVERHEAD)
+        return [_piece(values, rows[start : start + step]) for start in range(0, count, step)]
 
     def whole_batches(self, values: Sequence[bytes], size: int) -> int:
         """How many of these records are about ``size`` bytes in whole batches, at least one of them."""
@@ -253,21 +262,18 @@ class Batcher(Settlement):
         values: Sequence[bytes],
         keys: Sequence[bytes],
         times: Sequence[int],
+        size: int,
         headers: Headers | None,
         timeout: float,
         delivery: Delivery,
         at: int,
     ) -> bool:
-        """Put records that fit a batch into the open batch, or a new one; True when one is full."""
-        count = len(values)
-        size = sum(map(len, values)) + sum(map(len, keys)) + RECORD_OVERHEAD * count
-        if headers:
-            size += count * _size_of(headers)
+        """Put records of ``size`` bytes into the open batch, or a new one; True when one is full."""
         full = False
         batch = queue.open
         if batch is not None and (
             batch.size + size > self._batch_bytes
-            or len(batch.values) + count > MAX_RECORDS
+            or len(batch.values) + len(values) > MAX_RECORDS
             or batch.timeout != timeout
         ):
             queue.close()
@@ -424,13 +430,14 @@ class Batcher(Settlement):
         topic = request.topic.name.encode()
         parts = [b"\x0a", varint(len(topic)), topic]
         for batch in request.batches:
-            size = sum(map(len, batch.data))
-            # The batch has the highest field number, so it ends the encoding.
-            head = bus_pb2.PartitionBatch(
-                partition=batch.queue.number, base_sequence=batch.base_sequence
-            ).SerializeToString()
+            envelope, records = batch.data
+            size = len(envelope) + len(records)
+            # These are the fields of a PartitionBatch. Protobuf leaves out a number that is 0.
+            head = batch.queue.field
+            if batch.base_sequence:
+                head += b"\x10" + varint(batch.base_sequence)
             head += b"\x1a" + varint(size)
-            parts += (b"\x1a", varint(len(head) + size), head, *batch.data)
+            parts += (b"\x1a", varint(len(head) + size), head, envelope, records)
         priority: Any = 0 if request.topic.name in self.go_by_topic else self._priority
         parts.append(
             bus_pb2.PublishRequest(
@@ -465,17 +472,17 @@ def _average(values: Sequence[bytes]) -> int:
 def _spread(keys: Sequence[bytes], partitions: int, keyless: int) -> dict[int, list[int]]:
     """The indexes of the records by partition, in order."""
     rows: defaultdict[int, list[int]] = defaultdict(list)
-    for index, number in enumerate([_hash_key(key) % partitions if key else keyless for key in keys]):
-        rows[number].append(index)
+    for index, key in enumerate(keys):
+        rows[_hash_key(key) % partitions if key else keyless].append(index)
     return rows
 
 
-def _pick(column: Sequence[_T], rows: Sequence[int]) -> Sequence[_T]:
-    """The column's entries in these rows; one statement for all."""
-    if len(rows) == 1:
-        return (column[rows[0]],)
-    picked: tuple[_T, ...] = itemgetter(*rows)(column)
-    return picked
+def _piece(values: Sequence[bytes], rows: list[int]) -> _Piece:
+    """Pick the values in these rows, with one statement for all."""
+    # For a single index, itemgetter would return the entry itself and not a sequence.
+    pick: _Pick = itemgetter(*rows) if len(rows) > 1 else itemgetter(slice(rows[0], rows[0] + 1))
+    picked = pick(values)
+    return rows, pick, picked, sum(map(len, picked))
 
 
 def _too_large(size: int, topic: TopicQueue) -> RecordTooLargeError:

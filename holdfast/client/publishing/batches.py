@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import repeat
 from operator import itemgetter
-from typing import NamedTuple
 
 from holdfast.client.model.types import Ack, BatchAck
 from holdfast.client.telemetry.record_traces import traces_of
 from holdfast.errors import HoldfastError
 from holdfast.records import Compression, Headers, decode_batch, encode_parts
 from holdfast.v1 import bus_pb2
+from holdfast.wire_format import varint
 
 #: What a waiting record costs beside its key and value, roughly.
 RECORD_OVERHEAD = 64
@@ -45,16 +45,19 @@ class Delivery:
     def acknowledge(self, at: int, ack: BatchAck) -> None:
         """These records, the first of which was the call's ``at``-th, are stored."""
         self._acks.append((at, ack))
-        self._settle(ack.count)
+        self.left -= ack.count
+        if not self.left:
+            self._finish()
 
     def fail(self, count: int, error: HoldfastError) -> None:
         """So many records are not stored, or nobody knows."""
         self._error = self._error or error
-        self._settle(count)
-
-    def _settle(self, count: int) -> None:
         self.left -= count
-        if self.left or self.future.done():
+        if not self.left:
+            self._finish()
+
+    def _finish(self) -> None:
+        if self.future.done():
             return
         if self._error is not None:
             self.future.set_exception(self._error)
@@ -63,13 +66,10 @@ class Delivery:
             self.future.set_result([ack for _, ack in self._acks])
 
 
-class Share(NamedTuple):
-    """Records within a batch that one call of ``publish_many`` handed over, one after the other."""
-
-    delivery: Delivery
-    first: int  # index within the batch
-    records: int
-    at: int  # index within the call of the first of them: acknowledgements come in this order
+#: Consecutive records of a batch that one call of ``publish_many`` handed over: the call, the index of the
+#: first record within the batch, the number of records, and the index of the first record within the call.
+#: It is a plain tuple, because a call makes one for each partition.
+Share = tuple[Delivery, int, int, int]
 
 
 class PublishBatch:
@@ -151,11 +151,13 @@ class PublishBatch:
         self.values += values
         self.keys += keys
         self.times += times
-        last = self.shares[-1] if self.shares else None
-        if last is not None and last.delivery is delivery and last.first + last.records == first:
-            self.shares[-1] = last._replace(records=last.records + count)
-        else:
-            self.shares.append(Share(delivery, first, count, at))
+        shares = self.shares
+        if shares and shares[-1][0] is delivery:
+            _, last_first, last_count, last_at = shares[-1]
+            if last_first + last_count == first:
+                shares[-1] = (delivery, last_first, last_count + count, last_at)
+                return
+        shares.append((delivery, first, count, at))
 
     def watch(self, new_future: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
         """Resolves when the batch is settled, well or not."""
@@ -212,9 +214,9 @@ class PublishBatch:
                 if not future.done():
                     future.set_exception(error)
         self.futures = None
-        for share in self.shares:
-            told += share.records
-            share.delivery.fail(share.records, error)
+        for delivery, _, records, _ in self.shares:
+            told += records
+            delivery.fail(records, error)
         self.shares = []
         return told == (self.count or len(self.values))
 
@@ -254,11 +256,13 @@ class PublishBatch:
 class PartitionQueue:
     """The batches of one partition: open, waiting to leave, under way."""
 
-    __slots__ = ("epoch", "in_flight", "next_sequence", "number", "open", "topic", "waiting")
+    __slots__ = ("epoch", "field", "in_flight", "next_sequence", "number", "open", "topic", "waiting")
 
     def __init__(self, topic: TopicQueue, number: int) -> None:
         self.topic = topic
         self.number = number
+        #: The number as a field of a serialised PartitionBatch.
+        self.field = b"\x08" + varint(number) if number > 0 else b""
         self.open: PublishBatch | None = None
         self.waiting: deque[PublishBatch] = deque()
         self.in_flight: deque[PublishBatch] = deque()
@@ -393,5 +397,5 @@ def _cut_shares(shares: Sequence[Share], start: int, stop: int) -> list[Share]:
     for delivery, first, records, at in shares:
         begin, end = max(first, start), min(first + records, stop)
         if begin < end:
-            parts.append(Share(delivery, begin - start, end - begin, at))
+            parts.append((delivery, begin - start, end - begin, at))
     return parts

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
+import msgspec
+
 from holdfast.v1 import bus_pb2
 from holdfast.wire_format import OpenBatch, open_batch, read_varint
 
@@ -19,8 +21,7 @@ _NUMBERS = frozenset((0x20, 0x28, 0x30, 0x38, 0x40, 0x50, 0x58, 0x68))
 _MAX_PARTITION = (1 << 32) - 1
 
 
-@dataclass(frozen=True, slots=True)
-class OpenItem:
+class OpenItem(msgspec.Struct, frozen=True, gc=False):
     """A PartitionBatch; one that has idempotency keys is left to protobuf."""
 
     idempotency_keys: ClassVar[tuple[bytes, ...]] = ()
