@@ -12,6 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
+import msgspec
+
 from holdfast.v1 import peer_pb2
 
 
@@ -64,8 +66,7 @@ class PeerDisconnected:
     refused: bool
 
 
-@dataclass(frozen=True, slots=True)
-class PeerMessage:
+class PeerMessage(msgspec.Struct, frozen=True):
     """One frame, in the order sent; never from a connection since replaced."""
 
     node_id: str

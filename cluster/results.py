@@ -6,9 +6,11 @@ All are immutable and safe to hand from the engine thread to any other.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Protocol
+
+import msgspec
 
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.levels import FIRST
@@ -25,8 +27,7 @@ class Role(StrEnum):
     LEADER = "leader"
 
 
-@dataclass(frozen=True, slots=True)
-class Completed:
+class Completed(msgspec.Struct, frozen=True):
     """The end of one proposal or read barrier.
 
     ``token`` is what the caller handed in. Exactly one of ``result`` and
@@ -41,8 +42,7 @@ class Completed:
     index: int
 
 
-@dataclass(frozen=True, slots=True)
-class Progress:
+class Progress(msgspec.Struct, frozen=True):
     """Where this node stands after a turn.
 
     ``applied_index`` is what the state machine has executed; ``visible_index``
@@ -61,10 +61,10 @@ class Progress:
     term: int
     role: Role
     leader_id: str | None
-    touched: frozenset[tuple[int, int]] = field(default_factory=frozenset)
+    touched: frozenset[tuple[int, int]] = frozenset()
     visible_index: int = 0
     topics_index: int = 0
-    groups: frozenset[str] = field(default_factory=frozenset)
+    groups: frozenset[str] = frozenset()
     access_index: int = 0
     history: bytes = b""
 

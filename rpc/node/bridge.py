@@ -18,8 +18,9 @@ import asyncio
 import heapq
 import itertools
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
 from typing import Protocol, TypeVar
+
+from msgspec.structs import replace
 
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.results import Completed, Progress, Role

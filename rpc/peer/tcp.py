@@ -261,15 +261,8 @@ class TcpTransport:
                 self._dial(node_id, peer, now)
             if peer.dialled is None:
                 due.append(peer.dial_at)
-        for link in [each for each in self._pending if now >= each.opened_at + HANDSHAKE_SECONDS]:
-            self._drop(link, gone=False, why="no handshake in time")
-        due.extend(link.opened_at + HANDSHAKE_SECONDS for link in self._pending)
         if self._pending:
-            ready, next_step = self._opening.due(now)
-            for link in ready:
-                self._serve(link, 0)
-            if next_step is not None:
-                due.append(next_step)
+            due += self._run_handshakes(now)
         if self._listen_at is not None:
             if self._listen_at <= now:
                 assert self._listener is not None
@@ -277,7 +270,20 @@ class TcpTransport:
                 self._selector.register(self._listener, selectors.EVENT_READ, self._listener)
             else:
                 due.append(self._listen_at)
-        return min(due, default=None)
+        return min(due) if due else None
+
+    def _run_handshakes(self, now: float) -> list[float]:
+        """Drop late handshakes and continue the others; return the times at which they need a look again."""
+        for link in [each for each in self._pending if now >= each.opened_at + HANDSHAKE_SECONDS]:
+            self._drop(link, gone=False, why="no handshake in time")
+        due = [link.opened_at + HANDSHAKE_SECONDS for link in self._pending]
+        if self._pending:
+            ready, next_step = self._opening.due(now)
+            for link in ready:
+                self._serve(link, 0)
+            if next_step is not None:
+                due.append(next_step)
+        return due
 
     def _drop_untrusted(self, tls: BrokerTls) -> None:
         """Close the links whose certificate has expired or lost its authority.

@@ -13,6 +13,8 @@ from holdfast.cluster.results import Completed
 #: Each bucket of the histogram is this much wider than the one before.
 _GROWTH = 1.05
 _SHORTEST_S = 1e-5
+#: One proposal in this time is measured. That is enough for a plot, and the other proposals pay nothing.
+_SAMPLE_INTERVAL_S = 0.01
 
 
 class CommitTimes:
@@ -21,10 +23,14 @@ class CommitTimes:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._buckets: Counter[int] = Counter()
+        self._next_sample = -math.inf
 
     def watch(self, proposal: asyncio.Future[Completed]) -> None:
-        """Time a proposal that was just made."""
-        proposal.add_done_callback(partial(self._ended, self._clock.monotonic()))
+        """Time a proposal that was just made, if a sample is due."""
+        now = self._clock.monotonic()
+        if now >= self._next_sample:
+            self._next_sample = now + _SAMPLE_INTERVAL_S
+            proposal.add_done_callback(partial(self._ended, now))
 
     def take(self) -> tuple[float, float] | None:
         """Return the median and the 99th percentile in seconds since the last call; None without commits."""

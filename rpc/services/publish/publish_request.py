@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable
-from dataclasses import dataclass
 from operator import attrgetter
 from typing import Protocol
 
+import msgspec
 from google.protobuf.message import DecodeError
 
 from holdfast.cluster.commands import encode_op
@@ -52,8 +52,7 @@ class TopicFacts(Protocol):
     def idempotency_ttl_ms(self) -> int: ...
 
 
-@dataclass(frozen=True, slots=True)
-class Prepared:
+class Prepared(msgspec.Struct, frozen=True):
     """A framed operation, and for plain records the partition of each.
 
     ``keyed``, when given, takes the place of both.
@@ -72,8 +71,7 @@ class Prepared:
         return 0 if self.appended is None else sum(each.count for each in self.appended.batches)
 
 
-@dataclass(frozen=True, slots=True)
-class Parsed:
+class Parsed(msgspec.Struct, frozen=True):
     """A PublishRequest; ``batches``, when given, are those taken out of ``message``."""
 
     message: bus_pb2.PublishRequest

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
+import msgspec
 import pytest
 
 from holdfast.chaos.sim.cluster import SimCluster
@@ -111,11 +112,11 @@ def test_reports_do_not_pass_each_other() -> None:
     front.reports_wait = True
     sink.deliver([], progress)
     front.reports_wait = False
-    sink.deliver([], replace(progress, visible_index=2))
+    sink.deliver([], msgspec.structs.replace(progress, visible_index=2))
     assert not bridge.seen
     front.loops.run_ready()
     assert bridge.seen == [1, 2]
-    sink.deliver([], replace(progress, visible_index=3))
+    sink.deliver([], msgspec.structs.replace(progress, visible_index=3))
     assert bridge.seen == [1, 2, 3]
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from dataclasses import replace
 
+import msgspec
 import pytest
 from rpc_fakes import START, FakeEngine, make_engine
 
@@ -276,7 +276,7 @@ async def test_groups_that_others_changed_are_told_to_whoever_follows_them() -> 
     told: list[frozenset[str]] = []
 
     def report(index: int, *groups: str) -> None:
-        bridge.deliver((), replace(_report(index), groups=frozenset(groups)))
+        bridge.deliver((), msgspec.structs.replace(_report(index), groups=frozenset(groups)))
 
     report(2, "early")
     await asyncio.sleep(0)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from dataclasses import replace
 from typing import Any, cast
 
+import msgspec
 import pytest
 
 from holdfast.cluster.configuration import Configuration, Member
@@ -206,7 +206,7 @@ async def test_a_change_of_leader_is_logged_as_it_happens(caplog: pytest.LogCapt
     bridge, clock = Bridge(), Clock()
     log = StateLog(cast(Any, bridge), status, clock, reserve=8 * MIB, largest=MIB)
     log.start()
-    bridge.progress = replace(bridge.progress, leader_id="n2")
+    bridge.progress = msgspec.structs.replace(bridge.progress, leader_id="n2")
     bridge.listeners[0](bridge.progress)
     await asyncio.sleep(0)
     assert caplog.messages == ["n2 leads in term 5"]

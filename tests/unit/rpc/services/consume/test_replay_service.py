@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from typing import Any
 
+import msgspec
 import pytest
 from rpc_fakes import FakeEngine, make_node
 
@@ -45,7 +45,7 @@ class Behind(FakeEngine):
 
     def progress(self, *changed: Any) -> Progress:
         leader = "n2" if self.answers else None
-        return replace(super().progress(*changed), role=Role.FOLLOWER, leader_id=leader)
+        return msgspec.structs.replace(super().progress(*changed), role=Role.FOLLOWER, leader_id=leader)
 
 
 class Follower:

@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import Any
 
+import msgspec
 import pytest
 from google.rpc import error_details_pb2, status_pb2
 from rpc_fakes import FakeEngine, make_engine, make_node
@@ -492,9 +493,8 @@ async def test_a_message_that_does_not_parse(node: Node) -> None:
 
 async def test_by_session_only_the_leader_answers(node: Node) -> None:
     progress = node.engine.progress()
-    from dataclasses import replace
 
-    node.engine.bridge.report((), replace(progress, role=Role.FOLLOWER, leader_id=None))
+    node.engine.bridge.report((), msgspec.structs.replace(progress, role=Role.FOLLOWER, leader_id=None))
     assert (await node.refused(consume=[session(0, slot=0)]))[0] == "NO_LEADER"
     await node.transact(consume=[places(0, partition=node.partition)])
 
