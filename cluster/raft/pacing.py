@@ -6,6 +6,8 @@ needs only the fastest majority. So while nobody reads from a follower, the lead
 * The follower hears a new commit index once per interval, and so applies entries in batches.
 * If the majority does not need the follower, it also gets its entries once per interval.
 
+A follower with readers, on the other hand, hears each new commit index at once.
+
 An acknowledgement still means fsynced on a majority. The price is bounded by ``LATEST`` intervals: an unread
 follower lags by so much, and a follower that stalls delays one commit by so much.
 """
@@ -33,6 +35,7 @@ class Pacer:
     def __init__(self, core: RaftCore) -> None:
         self._core = core
         self._interval = core.settings.batch_interval
+        self.enabled = self._interval > 0
 
     def deadline(self, follower: Follower) -> float:
         """Return the time at which a follower gets all that was held back, even if no entry comes."""

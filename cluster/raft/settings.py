@@ -29,7 +29,7 @@ class EngineSettings:
     #: Delay before a pre-vote after the leader's link broke: random in this range.
     broken_link_min: float = 0.005
     broken_link_max: float = 0.04
-    #: A follower hears of a new commit index at the latest after this long.
+    #: Without ``batch_interval``, a follower hears of a new commit index at the latest after this long.
     commit_notice: float = 0.002
     #: A proposal waits this long for a leader to be known.
     leader_wait: float = 1.0

@@ -61,7 +61,10 @@ class Shipper:
         commit = core.commit_index
         beat, self.beat = self.beat, False
         since = self._commit_since
-        tell_commit = since is not None and now >= since + core.settings.commit_notice
+        # With batches, an unread follower has waited for its commit index already, and readers wait for it.
+        tell_commit = self._pacer.enabled or (
+            since is not None and now >= since + core.settings.commit_notice
+        )
         if tell_commit:
             self._commit_since = None
         prompt, paced = self._sort_followers(now, last, beat)
@@ -72,7 +75,6 @@ class Shipper:
                 hungry[follower] = follower.told_commit
         self._send_entries(hungry, last, now)
         for follower in idle:
-            # An unread follower has waited for its commit index already.
             owed = (tell_commit or follower.unread) and follower.told_commit < commit
             if beat or owed or follower.sent_round < self.round:
                 self.send_heartbeat(follower, core.next_index(follower), commit)

@@ -78,7 +78,7 @@ def test_a_follower_with_a_reader_is_not_held_back(which):
     sim.run_for(0.1)
     for count in range(1, 12):
         publish(sim, count)
-        sim.run_for(0.004)
+        sim.run_for(EngineSettings().commit_notice / 2)
         assert lag(sim, read) == 0
 
 
