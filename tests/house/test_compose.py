@@ -99,6 +99,57 @@ def test_the_second_file_makes_the_brokers_secure(tmp_path: Path) -> None:
         assert re.findall(r":(\d+)\"", service) == ["7452", "7453"]
 
 
+def mounts(service, volumes):
+    """Return the folder that stands for each mount point of a service."""
+    pairs = [each.split(":")[:2] for each in service["volumes"]]
+    return {target: volumes / name for name, target in pairs}
+
+
+def run_once(service, volumes):
+    """Run the command of a service that exits, with folders in place of its volumes."""
+    command = [word.replace("$$", "$") for word in service["command"]]
+    folders = mounts(service, volumes)
+    for folder in folders.values():
+        folder.mkdir(exist_ok=True)
+    shutil.rmtree(root := volumes.with_name("root"), ignore_errors=True)
+    for target, folder in folders.items():
+        link = root / target.lstrip("/")
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.symlink_to(folder)
+    command = [re.sub(r"/(certificates|issued)\b", rf"{root}/\1", word) for word in command]
+    if "entrypoint" in service:
+        subprocess.run([*service["entrypoint"], *command], check=True)
+    else:
+        assert run(command) == 0
+
+
+def test_a_service_sees_only_its_own_key_and_gets_renewed_certificates(tmp_path):
+    services = yaml.safe_load(SECURE)["services"]
+    (volumes := tmp_path / "volumes").mkdir()
+    issued = volumes / "certificates"
+    for days in ("400", "500"):
+        for service in services.values():
+            if "command" in service:
+                run_once(service, volumes)
+        for name in ("n1", "n2", "n3", "console"):
+            seen = {
+                f"{target}/{file.relative_to(folder)}": file
+                for target, folder in mounts(services[name], volumes).items()
+                for file in folder.rglob("*")
+                if file.is_file()
+            }
+            keys = [path for path, file in seen.items() if b"PRIVATE KEY" in file.read_bytes()]
+            assert keys == ([] if name == "console" else [f"/certificates/brokers/{name}/tls.key"])
+            assert all(seen[key].stat().st_mode & 0o077 == 0 for key in keys)
+            assert seen.keys() == {each for each in services[name]["environment"].values() if "/" in each}
+            for path, file in seen.items():
+                assert file.read_bytes() == (issued / Path(path).relative_to("/certificates")).read_bytes()
+            assert services[name]["depends_on"] == {
+                "distribute": {"condition": "service_completed_successfully"}
+            }
+        assert run(["security", "renew", "--dir", str(issued), "--days", days]) == 0
+
+
 @pytest.mark.skipif(shutil.which("docker-compose") is None, reason="Compose is not installed")
 def test_compose_takes_both_files() -> None:
     files = [word for name in ("docker-compose.yml", "docker-compose.secure.yml") for word in ("-f", name)]
