@@ -11,6 +11,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+import yaml
 
 from holdfast.client.telemetry.metrics import ClientMetrics
 from holdfast.rpc.settings import load
@@ -63,6 +64,7 @@ QUIET = {
     'holdfast_publish_duration_seconds_bucket{le="1"}': "0+100x480",
     'holdfast_publish_duration_seconds_bucket{le="+Inf"}': "0+100x480",
 }
+BRIEF_TROUBLE = "the new leader is not scraped yet"
 #: What changes, and the alerts that fire at the end.
 TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     "none": ({}, set()),
@@ -75,7 +77,7 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         },
         {"HoldfastNoLeader"},
     ),
-    "the new leader is not scraped yet": ({'holdfast_leader{instance="n1"}': "1x478 0 0"}, set()),
+    BRIEF_TROUBLE: ({'holdfast_leader{instance="n1"}': "1x478 0 0"}, set()),
     "a broker is cut off": ({'holdfast_has_leader{instance="n2"}': "0x480"}, {"HoldfastBrokerCutOff"}),
     "a clock jumps": ({'holdfast_clock_jumps_total{instance="n1"}': "0x470 1x9"}, {"HoldfastClockJumped"}),
     "the log's clock is a day ahead": (
@@ -268,7 +270,9 @@ def test_alerts_fire_when_they_should(trouble: str, tmp_path: Path) -> None:
         "exp_samples": [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in sorted(alerts)],
     }
     test = {"interval": "15s", "input_series": series, "promql_expr_test": [firing]}
-    _promtool("test", tmp_path, {"rule_files": [str(RULES)], "evaluation_interval": "15s", "tests": [test]})
+    # Evaluations take most of the time. Only this case is about a wait of less than a minute.
+    every = "15s" if trouble == BRIEF_TROUBLE else "1m"
+    _promtool("test", tmp_path, {"rule_files": [str(RULES)], "evaluation_interval": every, "tests": [test]})
 
 
 @pytest.mark.slow
@@ -281,7 +285,10 @@ def test_dead_letters_that_wait_for_a_day_raise_an_alert_across_a_change_of_lead
         "exp_samples": [{"labels": "{}", "value": 1}],
     }
     test = {"interval": "1m", "input_series": [series], "promql_expr_test": [firing]}
-    _promtool("test", tmp_path, {"rule_files": [str(RULES)], "tests": [test]})
+    (group,) = yaml.safe_load(RULES.read_text())["groups"]
+    group["rules"] = [rule for rule in group["rules"] if rule["alert"] == "HoldfastDeadLettersWait"]
+    (alone := tmp_path / "alone.yml").write_text(json.dumps({"groups": [group]}))
+    _promtool("test", tmp_path, {"rule_files": [str(alone)], "tests": [test]})
 
 
 def _promtool(command: str, folder: Path, content: dict[str, Any]) -> None:
