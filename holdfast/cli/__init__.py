@@ -6,10 +6,14 @@ and shell completion do not pay for gRPC.
 
 from __future__ import annotations
 
+import gc
 import io
 import os
 import signal
 import sys
+
+#: New objects between two garbage collections. At the default of 700, imports alone cause hundreds.
+_YOUNG_OBJECTS = 50_000
 
 
 def main() -> None:
@@ -25,9 +29,13 @@ def main() -> None:
     # where a script has what it runs in the background ignore it.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+    gc.set_threshold(_YOUNG_OBJECTS)
     from holdfast.cli.run import run
 
-    sys.exit(run(sys.argv[1:]))
+    status = run(sys.argv[1:])
+    # Otherwise the interpreter spends a sixth of a short command's time collecting garbage at its exit.
+    gc.freeze()
+    sys.exit(status)
 
 
 def _open_streams() -> None:

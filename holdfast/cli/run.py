@@ -11,6 +11,7 @@ import os
 import sys
 from collections.abc import Sequence
 from contextvars import copy_context
+from copy import copy
 from typing import Any
 
 import typer
@@ -27,19 +28,30 @@ from holdfast.plain_text import plain
 FAILED, USAGE, INTERRUPTED = 1, 2, 130
 
 
-def command_tree() -> Any:
-    """Return all commands, with what every command shares."""
-    tree = with_context(app)
+def command_tree(only: str | None = None) -> Any:
+    """Return all commands, with what every command shares.
+
+    Args:
+        only: if this names a command, the others are left out, because building them takes time.
+    """
+    tree = with_context(_narrowed(only))
     refuse_repeats(tree)
     use_help_pages(tree)
     return tree
+
+
+def _narrowed(name: str | None) -> typer.Typer:
+    narrow = copy(app)
+    narrow.registered_commands = [each for each in app.registered_commands if each.name == name]
+    narrow.registered_groups = [each for each in app.registered_groups if each.name == name]
+    return narrow if narrow.registered_commands or narrow.registered_groups else app
 
 
 def run(arguments: Sequence[str]) -> int:
     """Run one command and return its exit code."""
     as_json = "--json" in arguments
     try:
-        tree = command_tree()
+        tree = command_tree(arguments[0] if arguments else None)
         # What options leave behind is this command's alone.
         result = copy_context().run(tree, args=list(arguments), prog_name="holdfast", standalone_mode=False)
         sys.stdout.flush()

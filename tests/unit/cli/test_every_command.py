@@ -29,6 +29,15 @@ def test_every_command_takes_json():
     assert {words for words, each in PARAMETERS if "--json" in each.opts} == set(LEAVES)
 
 
+def test_only_the_named_command_is_built():
+    for name in ALL[()].commands:
+        built = dict(walk(command_tree(name)))
+        assert built.keys() == {words for words in ALL if words[:1] in ((), (name,))}
+        for words, command in built.items():
+            assert [each.opts for each in command.params] == [each.opts for each in ALL[words].params]
+    assert command_tree("--help").commands.keys() == ALL[()].commands.keys()
+
+
 def test_every_value_has_a_name():
     assert [(words, each.name) for words, each in PARAMETERS if help_pages.spelling(each)[-1:] in " "] == []
 
