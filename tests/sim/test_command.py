@@ -6,11 +6,13 @@ import os
 import re
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from holdfast.chaos.sim.__main__ import main
+from holdfast.chaos.sim.found import found_by
 from holdfast.chaos.sim.plan import make_plan
 from holdfast.chaos.sim.planfile import from_line, to_line
 from holdfast.chaos.sim.sabotage import SABOTAGES
@@ -49,7 +51,9 @@ def test_a_single_seed_gives_its_trace_and_its_timeline(capsys: pytest.CaptureFi
 def test_a_failing_seed_is_told_with_its_commit_and_how_to_repeat_it(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    assert main(["--seeds", "100", "--sabotage", BUG, "--no-shrink"]) == 1
+    # One seed that passes comes first, as long as the kept plans are recent.
+    first = found_by()[BUG][0].seed - 1
+    assert main(["--seed", str(first), "--seeds", "100", "--sabotage", BUG, "--no-shrink"]) == 1
     printed = capsys.readouterr().out
     seeds, violations = last_line(printed)
     assert violations > 0
@@ -57,14 +61,15 @@ def test_a_failing_seed_is_told_with_its_commit_and_how_to_repeat_it(
     said = "(?:duplicate-record|producer-order)"
     failed = re.search(rf"^seed (\d+) of (.+) breaks: {said}(?:, [a-z-]+)*$", printed, re.MULTILINE)
     assert failed, printed
-    assert seeds == int(failed[1])
+    seed = int(failed[1])
+    assert seed == first + seeds - 1
     if (ROOT / ".git").exists():
         assert re.fullmatch(r"commit [0-9a-f]{7,}( with changes)?", failed[2])
     assert re.search(rf"^  {said}: '?p\d", printed, re.MULTILINE)
-    assert str(make_plan(seeds)) in printed
+    assert str(make_plan(seed)) in printed
     assert re.search(r"^ *\d+\.\d+ s  role +n\d leader in term 1$", printed, re.MULTILINE)
-    assert f"repeat with: make sim SEED={seeds} SABOTAGE={BUG}" in printed
-    assert to_line(make_plan(seeds)) in printed.splitlines()
+    assert f"repeat with: make sim SEED={seed} SABOTAGE={BUG}" in printed
+    assert to_line(make_plan(seed)) in printed.splitlines()
 
 
 @pytest.mark.slow
@@ -72,7 +77,8 @@ def test_a_failing_plan_is_made_small_and_what_is_left_can_be_run(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     file = tmp_path / "plans"
-    plans = [make_plan(seed, kinds=("isolate", "slow_disk"), nodes=3, settings=1) for seed in range(3, 50)]
+    # The kept plans are small already, so each gets a last fault that is not needed.
+    plans = [replace(plan, faults=(*plan.faults, plan.faults[-1])) for plan in found_by()[BUG]]
     file.write_text("".join(f"{to_line(plan)}\n" for plan in plans))
     assert main(["--plan", str(file), "--sabotage", BUG]) == 1
     printed = capsys.readouterr().out
@@ -81,7 +87,8 @@ def test_a_failing_plan_is_made_small_and_what_is_left_can_be_run(
     line = next(line for line in printed.splitlines() if line.startswith("{"))
     small = from_line(line)
     assert str(small) in printed
-    assert small.faults
+    (whole,) = [plan for plan in plans if plan.seed == small.seed]
+    assert 0 < len(small.faults) < len(whole.faults)
     # No fault is left that is not needed.
     for place in range(len(small.faults)):
         assert not run_plan(small.without({place}), BUG).violations

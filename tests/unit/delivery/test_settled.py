@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import count, filterfalse
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -34,10 +36,7 @@ class SettledAgainstSets(RuleBasedStateMachine):
 
     @property
     def floor(self) -> int:
-        floor = 0
-        while floor in self.model:
-            floor += 1
-        return floor
+        return next(filterfalse(self.model.__contains__, count()))
 
     @rule(first=OFFSETS, length=LENGTHS)
     def add_range(self, first: int, length: int) -> None:
