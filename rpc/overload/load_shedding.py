@@ -183,6 +183,8 @@ class LoadShedder:
         self._was_slow = False
         #: When everybody who was refused is back.
         self._all_back = 0.0
+        #: When the log could have stored all requests that were refused.
+        self._refused_until = 0.0
         #: Somebody found no room since the last look.
         self._lacked = False
         self._used = 0.0
@@ -340,24 +342,38 @@ class LoadShedder:
             return
         self._remove(waiter, priority)
         line.refused += 1
-        error = self._refusal(priority)
+        error = self._refusal(priority, waiter.size)
         if self._emit is not None:
             self._emit(PublishShed(priority.word, "load", error.message))
         if not waiter.turn.done():
             waiter.turn.set_exception(error)
         self._hand_out()
 
-    def _refusal(self, priority: Priority) -> OverloadedError:
+    def _refusal(self, priority: Priority, size: int) -> OverloadedError:
+        now = asyncio.get_running_loop().time()
         self._spread = (self._spread + _GOLDEN) % 1.0
         pause_s = min(_LONGEST_PAUSE_S, max(self._lines[priority].pause_s, _WAITS * self._waited_s))
+        if priority is not Priority.CRITICAL:
+            pause_s = max(pause_s, self._queue_refused(size, now))
         pause_s *= 0.75 + self._spread / 2
-        self._all_back = max(self._all_back, asyncio.get_running_loop().time() + pause_s * _BACK)
+        self._all_back = max(self._all_back, now + pause_s * _BACK)
         pause_ms = round(pause_s * 1000)
         return OverloadedError(
             f"this broker is overloaded; {priority.word} records have to wait for {pause_ms} ms",
             retry_after_ms=pause_ms,
             metadata={"cause": "load", "priority": priority.word},
         )
+
+    def _queue_refused(self, size: int, now: float) -> float:
+        """Add a refused request to the earlier ones, and return the seconds that the log needs for those.
+
+        Refused bytes then return no faster than the log can store them. This works from the first refusal of
+        a burst, while ``_adjust_pauses`` needs several seconds.
+        """
+        ahead_s = max(0.0, self._refused_until - now)
+        bytes_per_s = max(self._bytes_per_s, self._max_bytes * UNPROVEN_ROOM / _PROVEN_S)
+        self._refused_until = now + min(_LONGEST_PAUSE_S, ahead_s + size / bytes_per_s)
+        return ahead_s
 
     # -- how much room there is --------------------------------------------------------
 

@@ -356,6 +356,22 @@ async def test_a_refusal_says_when_to_come_back() -> None:
     assert caught.value.metadata == {"cause": "load", "priority": "bulk"}
 
 
+async def test_a_burst_of_large_requests_is_told_to_return_no_faster_than_the_log_stores() -> None:
+    shedder = LoadShedder(1024, 48 << 20)
+    assert shedder.enter(48 << 20, CRITICAL)
+
+    async def pauses_ms(count: int, size: int, priority: Priority) -> list[int]:
+        waits = [shedder.wait(size, priority, 0.0, refuse=True) for _ in range(count)]
+        return [error.retry_after_ms for error in await asyncio.gather(*waits, return_exceptions=True)]
+
+    assert max(await pauses_ms(200, SIZE, NORMAL)) < 200
+    large = await pauses_ms(200, 1 << 20, NORMAL)
+    assert large[0] < 200
+    assert 1_000 < large[48] < 3_000
+    assert 4_000 < max(large) <= 5_000
+    assert max(await pauses_ms(10, 1 << 20, CRITICAL)) < 200
+
+
 async def test_a_broker_that_stops_keeps_nobody_waiting() -> None:
     shedder = LoadShedder(100, 4000)
     assert shedder.enter(1000, CRITICAL)
