@@ -48,8 +48,9 @@ _RECOVERY = 2.0
 _RELIEF = 0.7
 #: What is left each time of the highest speed of the log.
 _FORGOTTEN = 0.9
-#: Publishes may always have under way what the log stores in this time, in seconds.
-_BUSY_S = 0.05
+#: Normal publishes may always have in flight what the log stores in 50 ms. With less, each turn of the log
+#: stores so little that its fixed cost lowers the throughput.
+_BUSY_S = 0.05 / SHARES[Priority.NORMAL]
 #: At most they have under way what the log stores in this time, or ``UNPROVEN_ROOM`` where that is more.
 _PROVEN_S = 0.5
 #: How long refused callers are told to stay away, in seconds.
@@ -58,7 +59,7 @@ _LONGEST_PAUSE_S = 4.0
 #: In a slow broker at least so many times what requests wait.
 _WAITS = 10
 #: Refused callers that may come back for each publish that is served. Refusals must not cost what they save:
-#: a request is read before it is refused.
+#: a request without a reservation is read before it is refused.
 _AFFORDABLE = 0.1
 #: Refused callers are back after so many times the pause that they were asked for, at the latest.
 _BACK = 1.5
