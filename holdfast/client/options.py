@@ -56,7 +56,7 @@ class ClientOptions:
     Attributes:
         linger_ms: the maximum time that a record waits to be batched while an earlier request of its topic is
             in flight. If the topic is idle, records are sent at the end of the current turn of the event
-            loop.
+            loop. Small batches for more than 256 partitions wait until the earlier requests are answered.
         batch_bytes: the size at which a batch is full, up to 4 MiB. A batch is also full at 4,096 records.
         max_in_flight: the maximum number of requests in flight for each topic, 1 to 8.
         max_buffered_bytes: the maximum size of unacknowledged records. Beyond it, ``publish`` and ``send``

@@ -37,6 +37,10 @@ from holdfast.wire_format import varint
 #: Bound on the batches of one request; brokers take 16 MiB, gRPC 64 MiB, but larger requests are no faster.
 _MAX_REQUEST_BYTES = 4 << 20
 
+#: The maximum number of batches in a request. The brokers work on one request while the client encodes the
+#: next, which one large request would not allow.
+_MAX_REQUEST_BATCHES = 256
+
 #: What does not fit a message, whatever brokers are set to.
 _MAX_RECORD_BYTES = 60 << 20
 
@@ -342,12 +346,16 @@ class Batcher(Settlement):
         With nothing under way, everything. Else full batches, and small ones
         when linger is over and not more than one request is on its way:
         under load, waiting for an answer makes better batches than haste.
+        More small batches than one request holds wait for all answers.
+        Once they leave, their requests follow each other at once.
         """
         if self.refused or topic.in_flight >= self._max_in_flight:
             return False
         if not topic.pending or not topic.partitions:
             return False
-        if topic.in_flight == 0 or (topic.due and topic.in_flight < 2):
+        if topic.in_flight == 0 or topic.left_over:
+            return True
+        if topic.due and topic.in_flight < 2 and len(topic.pending) <= _MAX_REQUEST_BATCHES:
             return True
         return any(queue.waiting for queue in topic.pending)
 
@@ -356,7 +364,11 @@ class Batcher(Settlement):
         batches: list[PublishBatch] = []
         size = 0
         emptied: list[PartitionQueue] = []
+        # Only the partitions that are pending now count: later records must wait and form larger batches.
+        to_send = topic.left_over or len(topic.pending)
         for queue in topic.pending:
+            if len(batches) == _MAX_REQUEST_BATCHES:
+                break
             if batches and size + queue.first_size() > _MAX_REQUEST_BYTES:
                 continue  # it stays open for more
             batch = self._leaving(queue)
@@ -379,13 +391,14 @@ class Batcher(Settlement):
                 emptied.append(queue)
             if batch.alone:
                 break
-        sent = {batch.queue for batch in batches}
+        topic.left_over = max(0, to_send - len(batches)) if len(batches) == _MAX_REQUEST_BATCHES else 0
         for queue in emptied:
             topic.pending.pop(queue, None)
-        for queue in [queue for queue in topic.pending if queue in sent]:
-            # To the back, so that a small request bound serves all in turn.
-            del topic.pending[queue]
-            topic.pending[queue] = None
+        for batch in batches:
+            if batch.queue in topic.pending:
+                # To the back, so that a small request bound serves all in turn.
+                del topic.pending[batch.queue]
+                topic.pending[batch.queue] = None
         if not topic.pending:
             topic.due = False
         if not batches:

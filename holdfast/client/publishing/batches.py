@@ -351,6 +351,7 @@ class TopicQueue:
         "epoch",
         "hurried",
         "in_flight",
+        "left_over",
         "max_record_bytes",
         "name",
         "partitions",
@@ -380,10 +381,17 @@ class TopicQueue:
         self.hurried = False
         #: Linger is over: what is here leaves as soon as there is room.
         self.due = False
+        #: The number of partitions whose batches were ready, but too many for the last request.
+        self.left_over = 0
 
     def all_queues(self) -> Iterator[PartitionQueue]:
         yield self.unrouted
         yield from self.queues
+
+    def used_queues(self) -> list[PartitionQueue]:
+        """Return the queues that hold a batch."""
+        queues = (self.unrouted, *self.queues)
+        return [queue for queue in queues if queue.in_flight or queue.waiting or queue.open is not None]
 
 
 def next_epoch(batch: PublishBatch) -> int:

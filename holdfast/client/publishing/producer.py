@@ -387,6 +387,11 @@ class Producer:
                 if len(batcher.requests) == 1:
                     self._last_answer = self._loop.time()
                 self._outbox.append(batcher.message(request))
+                if topic.left_over:
+                    # This request is written before the next one is encoded.
+                    self._outbox_filled.set()
+                    self._hurry(topic)
+                    break
             if self._outbox:
                 self._outbox_filled.set()
         # Whatever is left is looked at after the next answer.
@@ -395,7 +400,7 @@ class Producer:
     def _tick(self) -> None:
         now = self._loop.time()
         self._batcher.expire(now, self._buffer.last_failure)
-        self._batcher.close_older(now - _TICK_SECONDS)
+        self._batcher.close_older(now, _TICK_SECONDS)
         self._spans.refill()
         for topic in list(self._batcher.topics.values()):
             if topic.pending:
@@ -403,7 +408,7 @@ class Producer:
                 self._pump(topic)
         self._buffer.freed()
         self._ticker = None
-        if not self._batcher.outstanding():
+        if self._batcher.is_idle():
             self._batcher.rest()
             exit_guard().release(self)
         else:  # also while it closes: without a broker, deadlines are what ends that
@@ -470,7 +475,7 @@ class Producer:
         backoff = self._connection.backoff()
         endpoint: Endpoint | None = None
         while True:
-            if not self._batcher.outstanding():
+            if self._batcher.is_idle():
                 self._batcher.rest()
                 self._work.clear()
                 await self._work.wait()

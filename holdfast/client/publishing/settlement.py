@@ -48,6 +48,11 @@ from holdfast.v1 import bus_pb2
 #: Fresh starts of a batch whose sequence the broker does not expect.
 _MAX_RESTARTS = 3
 
+#: A batch may stay open this long for each partition of its topic that has something to send, but only for
+#: this share of its timeout. A record that joins a batch late has the batch's earlier deadline.
+_OPEN_SECONDS_PER_PARTITION = 0.001
+_OPEN_SHARE_OF_TIMEOUT = 0.05
+
 OnSettled = Callable[[PublishBatch, HoldfastError | None], None]
 
 
@@ -216,8 +221,7 @@ class Settlement:
         """Give up batches whose delivery timeout is over; ``because`` goes into their errors."""
         reason = f": {because}" if because else ""
         for topic in list(self.topics.values()):
-            for queue in topic.all_queues():
-                # In order, but for timeouts that differ; almost always only the first is looked at.
+            for queue in topic.used_queues():
                 for batch in list(queue.batches()):
                     if batch.deadline <= now and not batch.settled:
                         doubtful = batch.uncertain or batch in queue.in_flight
@@ -225,22 +229,38 @@ class Settlement:
                         text = f"topic {topic.name}: not acknowledged within {batch.timeout:g} s; {outcome}"
                         self._give_up(batch, DeadlineExceededError(text + reason))
 
-    def close_older(self, opened_before: float) -> None:
-        """Close batches that have been open for long, so that deadlines stay those of their records."""
+    def close_older(self, now: float, age: float) -> None:
+        """Close batches that are older than ``age`` seconds, so that deadlines stay those of their records.
+
+        The batches of a topic with many busy partitions stay open for longer. Otherwise the client would
+        close small batches faster than the brokers can store them, and fall further and further behind.
+        """
         for topic in self.topics.values():
+            longer_age = len(topic.pending) * _OPEN_SECONDS_PER_PARTITION
             for queue in topic.all_queues():
-                if queue.open is not None and queue.open.opened < opened_before:
-                    queue.close()
+                if (batch := queue.open) is not None:
+                    allowed = max(age, min(longer_age, batch.timeout * _OPEN_SHARE_OF_TIMEOUT))
+                    if batch.opened < now - allowed:
+                        queue.close()
 
     def outstanding(self) -> list[PublishBatch]:
         """All batches not settled."""
         return [
             batch
             for topic in self.topics.values()
-            for queue in topic.all_queues()
+            for queue in topic.used_queues()
             for batch in queue.batches()
             if not batch.settled
         ]
+
+    def is_idle(self) -> bool:
+        """Tell whether all batches are settled."""
+        return all(
+            batch.settled
+            for topic in self.topics.values()
+            for queue in topic.used_queues()
+            for batch in queue.batches()
+        )
 
     def history_changed(self) -> None:
         """Prepare the waiting batches for a cluster that may lack their predecessors."""
