@@ -119,12 +119,8 @@ class Caller(Worker):
         self._channels = {}
         self._ready = self._ending = False
         async with self.client() as bus:
-            while not await self._create(bus):
-                if self.stopping:
-                    return
-                await self.pause(0.1, 0.5)
-        if self.life == 1:
-            self.history.add(self.work.defined(self.now))
+            if not await self._prepare(bus):
+                return
         self._ready = True
         async with asyncio.TaskGroup() as hands:
             for _ in range(self.rng.choice((1, 1, 3))):

@@ -134,12 +134,8 @@ class Hand(Worker):
             lambda: self.state == "up" and self.life == life,
         )
         async with self.client() as bus:
-            while not await self._create(bus):
-                if self.stopping:
-                    return
-                await self.pause(0.1, 0.5)
-            if life == 1:
-                self.history.add(self.work.defined(self.now))
+            if not await self._prepare(bus):
+                return
             bus.include(self._handler())
             self._look_at(bus, self._calls)
             self._stop_sometimes()

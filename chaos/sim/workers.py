@@ -134,6 +134,8 @@ class Worker(Actor):
         self._static = self.rng.random() < 0.5
         #: It stays, and its handlers take no time and do not fail.
         self.settling = False
+        #: The history has the group's definition.
+        self._defined = False
         self._bus: Client | None = None
         self._member: Membership | None = None
         self._notes: MemberNotes | None = None
@@ -185,12 +187,8 @@ class Worker(Actor):
         )
         async with self.client() as bus:
             self._bus = bus
-            while not await self._create(bus):
-                if self.stopping:
-                    return
-                await self.pause(0.1, 0.5)
-            if self.life == 1:
-                self.history.add(work.defined(self.now))
+            if not await self._prepare(bus):
+                return
             self._member = member = bus.join(
                 work.group,
                 work.asked(),
@@ -226,6 +224,18 @@ class Worker(Actor):
             await member.close()
         except HoldfastError:
             return  # not durable in time: its records come again
+
+    async def _prepare(self, bus: Client) -> bool:
+        """Create the topics and note the group's definition; return False if the program must stop first."""
+        while not await self._create(bus):
+            if self.stopping:
+                return False
+            await self.pause(0.1, 0.5)
+        # The first life may end before this point, and the checker judges only groups that are defined.
+        if not self._defined:
+            self._defined = True
+            self.history.add(self.work.defined(self.now))
+        return True
 
     async def _create(self, bus: Client) -> bool:
         """True when the topics are there."""

@@ -8,10 +8,11 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from holdfast.chaos.checker.delivery_events import Handed, SessionOver, Told
+from holdfast.chaos.checker.delivery_events import GroupDefined, Handed, SessionOver, Told
 from holdfast.chaos.sim.plan import make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
+from holdfast.chaos.sim.workers import Worker
 from holdfast.cluster.delivery.log.offset_ranges import Range
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.storage import retries
@@ -42,6 +43,29 @@ def test_members_fail_and_die_and_come_back() -> None:
     assert handed > 200
     assert deaths > 0
     assert {"ack", "nack", "park", "reject", "release"} <= set(told)
+
+
+@pytest.mark.parametrize("guest", ["workers", "crew", "callers"])
+def test_a_group_is_judged_although_its_members_die_at_their_start(guest, monkeypatch) -> None:
+    """The checker skips a group whose definition is not in the history."""
+    create = Worker._create
+
+    async def die_first(self, bus):
+        if self.life > 1:
+            return await create(self, bus)
+        self.world.at(self.now, self.kill)
+        return False
+
+    monkeypatch.setattr(Worker, "_create", die_first)
+    began = Run(replace(make_plan(7, changes=False), nodes=1, faults=(), guests=(guest,)), NONE)
+    try:
+        began.cluster.start("n1")
+        began.cluster.elect()
+        began.workloads.start()
+        events = began.history.events
+        assert began.cluster.run_until(lambda: any(isinstance(e, GroupDefined) for e in events), 3.0)
+    finally:
+        began.front.close()
 
 
 @pytest.mark.slow
