@@ -4,7 +4,7 @@
 # limited by processor time, and the simulator runs about 1.3 times as fast on it.
 set -eu
 folder=$1
-if [ ! -x "$folder/bin/python" ] && command -v micromamba >/dev/null 2>&1; then
+if [ ! -e "$folder" ] && command -v micromamba >/dev/null 2>&1; then
   micromamba create --quiet --yes --prefix "$folder" --channel conda-forge python=3.11.17 >&2 || rm -rf "$folder"
 fi
 if [ -x "$folder/bin/python" ]; then
