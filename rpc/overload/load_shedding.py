@@ -99,7 +99,7 @@ class _Line:
     row a few hundred patient ones would keep out all others: these give up before they are in front.
     """
 
-    __slots__ = ("_patients_turn", "_rows", "pause_s", "refused", "since")
+    __slots__ = ("_patients_turn", "_rows", "pause_s", "refused", "refused_until", "since")
 
     def __init__(self) -> None:
         #: The patient ones come second.
@@ -108,6 +108,8 @@ class _Line:
             OrderedDict(),
         )
         self._patients_turn = False
+        #: When the log could have stored all requests of this priority that were refused.
+        self.refused_until = 0.0
         #: When nobody waited last who gives up soon.
         self.since = 0.0
         #: How long those are told to stay away who waited too long, and how many that were lately.
@@ -184,8 +186,6 @@ class LoadShedder:
         self._was_slow = False
         #: When everybody who was refused is back.
         self._all_back = 0.0
-        #: When the log could have stored all requests that were refused.
-        self._refused_until = 0.0
         #: Somebody found no room since the last look.
         self._lacked = False
         self._used = 0.0
@@ -355,7 +355,7 @@ class LoadShedder:
         self._spread = (self._spread + _GOLDEN) % 1.0
         pause_s = min(_LONGEST_PAUSE_S, max(self._lines[priority].pause_s, _WAITS * self._waited_s))
         if priority is not Priority.CRITICAL:
-            pause_s = max(pause_s, self._queue_refused(size, now))
+            pause_s = max(pause_s, self._queue_refused(self._lines[priority], size, now))
         pause_s *= 0.75 + self._spread / 2
         self._all_back = max(self._all_back, now + pause_s * _BACK)
         pause_ms = round(pause_s * 1000)
@@ -365,15 +365,15 @@ class LoadShedder:
             metadata={"cause": "load", "priority": priority.word},
         )
 
-    def _queue_refused(self, size: int, now: float) -> float:
+    def _queue_refused(self, line: _Line, size: int, now: float) -> float:
         """Add a refused request to the earlier ones, and return the seconds that the log needs for those.
 
         Refused bytes then return no faster than the log can store them. This works from the first refusal of
         a burst, while ``_adjust_pauses`` needs several seconds.
         """
-        ahead_s = max(0.0, self._refused_until - now)
+        ahead_s = max(0.0, line.refused_until - now)
         bytes_per_s = max(self._bytes_per_s, self._max_bytes * UNPROVEN_ROOM / _PROVEN_S)
-        self._refused_until = now + min(_LONGEST_PAUSE_S, ahead_s + size / bytes_per_s)
+        line.refused_until = now + min(_LONGEST_PAUSE_S, ahead_s + size / bytes_per_s)
         return ahead_s
 
     # -- how much room there is --------------------------------------------------------

@@ -364,6 +364,7 @@ async def test_a_burst_of_large_requests_is_told_to_return_no_faster_than_the_lo
         waits = [shedder.wait(size, priority, 0.0, refuse=True) for _ in range(count)]
         return [error.retry_after_ms for error in await asyncio.gather(*waits, return_exceptions=True)]
 
+    await pauses_ms(200, 1 << 20, BULK)  # These must not delay the other priorities.
     assert max(await pauses_ms(200, SIZE, NORMAL)) < 200
     large = await pauses_ms(200, 1 << 20, NORMAL)
     assert large[0] < 200
