@@ -48,6 +48,7 @@ class Reservations:
             return
         request_id, may_send = self._pending
         if response.reserved_request_id == request_id:
+            self.wanted = response.reserve_first
             may_send.set_result(True)
         elif any(result.request_id == request_id for result in response.results):
             if not response.reserve_first:

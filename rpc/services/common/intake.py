@@ -196,8 +196,7 @@ class Ticket:
         self.charged = ()
 
     def cancel(self) -> None:
-        """Refund and release the ticket of a request that never arrived."""
-        self.refund()
+        """Free the place at the load shedder of a request that has not arrived."""
         if self.size is not None:
             self._intake.shedder.cancel(self.size, self.priority, self._usage)
             self.size = None

@@ -269,6 +269,7 @@ class PublishService(Service):
             raise
         incoming.urgent = ticket.priority is Priority.CRITICAL
         stream.reservation.hold(message, ticket)
+        stream.reservation.wanted = self._intake.shedder.overloaded
         entry.reserved = True
 
     def _note_refusal(
@@ -287,9 +288,8 @@ class PublishService(Service):
 
     async def _start(self, request: Parsed, entry: InFlight, incoming: Incoming, stream: Flow) -> None:
         message = request.message
-        ticket = None
+        ticket = stream.reservation.take(message, entry.size)
         if stream.reservation.wanted:
-            ticket = stream.reservation.take(message, entry.size)
             stream.reservation.wanted = self._intake.shedder.overloaded
         try:
             ticket = ticket or await self._intake.admit(

@@ -20,8 +20,10 @@ HELD_S = 0.1
 class Reservation:
     """Holds the ticket for the next request of one stream; event loop only.
 
+    A reservation always uses up its quota. Otherwise a caller could occupy capacity free of charge.
+
     Attributes:
-        wanted: the client is asked to reserve. This is always so while a ticket is held.
+        wanted: the client is asked to reserve.
     """
 
     __slots__ = ("_held", "wanted")
@@ -31,25 +33,26 @@ class Reservation:
         self._held: tuple[bus_pb2.PublishRequest, Ticket, asyncio.TimerHandle] | None = None
 
     def hold(self, reservation: bus_pb2.PublishRequest, ticket: Ticket) -> None:
-        """Keep the ticket of an admitted reservation until its request arrives, or for ``HELD_S``."""
-        self._held = (reservation, ticket, asyncio.get_running_loop().call_later(HELD_S, self.cancel))
+        """Keep the ticket of an admitted reservation for its request; the capacity lasts ``HELD_S``."""
+        self._held = (reservation, ticket, asyncio.get_running_loop().call_later(HELD_S, ticket.cancel))
 
     def take(self, request: bus_pb2.PublishRequest, size: int) -> Ticket | None:
-        """Return the ticket if it was reserved for this request; cancel a ticket for any other request."""
+        """Return the ticket if it was reserved for this request and has not expired; else cancel it."""
         if self._held is None:
             return None
         reserved, ticket, expiry = self._held
-        if (request.topic, request.priority) != (reserved.topic, reserved.priority) or (
-            size > reserved.reserve_bytes
-        ):
-            self.cancel()
-            return None
-        expiry.cancel()
         self._held = None
-        return ticket
+        expiry.cancel()
+        same_kind = (request.topic, request.priority) == (reserved.topic, reserved.priority)
+        if same_kind and size <= reserved.reserve_bytes and ticket.size is not None:
+            return ticket
+        if same_kind and size == reserved.reserve_bytes:
+            ticket.refund()  # The late request passes the guards again, and must not pay twice.
+        ticket.cancel()
+        return None
 
     def cancel(self) -> None:
-        """Free the capacity and the quota that are reserved, if any."""
+        """Free the capacity that is reserved, if any."""
         if self._held is not None:
             _, ticket, expiry = self._held
             self._held = None

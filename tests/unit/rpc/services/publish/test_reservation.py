@@ -8,11 +8,11 @@ import pytest
 from rpc_fakes import Served, make_engine
 
 import holdfast
-from holdfast.client.publishing.reservations import LARGE_BYTES
+from holdfast.client.publishing.reservations import LARGE_BYTES, Reservations
 from holdfast.errors import OverloadedError
 from holdfast.priorities import Priority
 from holdfast.rpc.overload.load_shedding import LoadShedder
-from holdfast.rpc.services.common.intake import Intake
+from holdfast.rpc.services.common.intake import Intake, Ticket
 from holdfast.rpc.services.publish import bus_publish, reservation
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
@@ -71,6 +71,37 @@ async def test_reservations_are_wanted_from_a_refusal_until_the_overload_ends(ca
     assert (await ask(call, value=b"v", resumes=True)).reserve_first
     shedder.overloaded = False
     assert not (await ask(call, value=b"v")).reserve_first
+
+
+async def test_a_client_that_always_has_a_reservation_pending_stops_when_the_overload_ends(call, shedder):
+    client = Reservations()
+    client.wanted = True
+    request = bus_pb2.PublishRequest(topic="t", request_id=7, batches=[{"batch": bytes(LARGE_BYTES)}])
+
+    async def write(message):
+        if len(message) < LARGE_BYTES:
+            await call.write(bus_pb2.PublishRequest.FromString(message))
+            client.on_response(await call.read())
+
+    for overloaded in (True, False):
+        shedder.overloaded = overloaded
+        await client.write(request.SerializeToString(), write)
+        assert client.wanted == overloaded
+
+
+@pytest.mark.parametrize(("sent", "refunds"), [(None, 0), (b"smaller", 0), (b"v" * SIZE, 1)])
+async def test_only_a_late_request_gets_the_quota_of_its_reservation_back(
+    call, shedder, monkeypatch, sent, refunds
+):
+    refunded = []
+    monkeypatch.setattr(Ticket, "refund", lambda _: refunded.append(True))
+    monkeypatch.setattr(reservation, "HELD_S", 0.0)
+    records = [records_pb2.Record(value=b"v" * SIZE)]
+    size = bus_pb2.PublishRequest(topic="t", records=records, request_id=7, takes_refusals=True).ByteSize()
+    await ask(call, reserve_bytes=size)
+    await until(lambda: not shedder.bytes)
+    await (ask(call, value=sent) if sent else ask(call, reserve_bytes=size))
+    assert len(refunded) == refunds
 
 
 async def test_a_reserved_request_is_not_refused(call, shedder):
