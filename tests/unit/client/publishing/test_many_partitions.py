@@ -52,7 +52,10 @@ async def test_each_record_keeps_its_key_and_its_time(batch_bytes, times):
     assert sorted(found) == sorted(zip(values, keys, times, strict=True))
 
 
-async def test_no_garbage_is_collected_while_a_call_is_spread():
+async def test_no_garbage_is_collected_while_a_call_is_spread(request):
+    if not gc.isenabled():  # The simulator leaves the collector off.
+        gc.enable()
+        request.addfinalizer(gc.disable)
     world = world_of(1000)
     keys = [b"%d" % n for n in range(3000)]
     delivery = Delivery(len(keys), world.loop.create_future())
