@@ -7,7 +7,7 @@ from typing import Literal
 
 from holdfast.chaos.sim.world import NodeClock
 from holdfast.errors import StorageError
-from holdfast.storage.memory_store import MemoryStore, _View
+from holdfast.storage.memory_store import MemoryStore, _Rows, _View
 from holdfast.storage.port import Table
 
 #: What ``disk_free`` says when the disk is not full.
@@ -18,13 +18,32 @@ class PowerCut(BaseException):
     """Raised inside a commit: the node loses power there."""
 
 
+class _DurableTables(dict[Table, _Rows]):
+    """Copies a table without the changes that are not durable, when the table is first scanned."""
+
+    def __init__(self, store: SimStore) -> None:
+        self._store = store
+
+    def __missing__(self, table: Table) -> _Rows:
+        store = self._store
+        rows = self[table] = store._tables[table].clone()
+        for changed, key, old in reversed(store._unsynced + store._shown + store._undo):
+            if changed is not table:
+                continue
+            if old is None:
+                rows.remove(key)
+            else:
+                rows.set(key, old)
+        return rows
+
+
 class DurableView(_View):
-    """Rows by key as a restart after a power cut would find them; scans see what is not committed too."""
+    """Reads rows as a restart after a power cut would find them. A read by key copies no table."""
 
     __slots__ = ("_store",)
 
     def __init__(self, store: SimStore) -> None:
-        super().__init__(store._tables)
+        super().__init__(_DurableTables(store))
         self._store = store
 
     def get(self, table: Table, key: bytes) -> bytes | None:
@@ -75,7 +94,7 @@ class SimStore(MemoryStore):
             raise PowerCut
 
     def durable_view(self) -> DurableView:
-        """Reads by key what a power cut at this moment would leave."""
+        """Return a reader of what a power cut at this moment would leave."""
         return DurableView(self)
 
     def durable(self, table: Table, key: bytes) -> bytes | None:
