@@ -22,6 +22,8 @@ _SEMANTICS: tuple[Semantics, ...] = ("at_least_once", "exactly_once", "exactly_o
 _ORDERINGS: tuple[Ordering, ...] = ("partition", "none", "key")
 #: Seconds after the last fault within which a replay has to end.
 _PATIENCE_S = 30.0
+#: A replay's rate lets it end within so many seconds.
+_LONGEST_REPLAY_S = 15.0
 
 
 def replay_actors(front: Front, history: History) -> list[Actor]:
@@ -68,6 +70,8 @@ class ReplayOperator(Actor):
             run = await self.group.plan(bus, name, rate, skips_key)
         except HoldfastError:
             return  # No worker has defined the group yet.
+        # At the drawn rate, a long log would take longer than the operator waits.
+        run.rate = max(run.rate, sum(run.committed.values()) / _LONGEST_REPLAY_S)
         await self._insist(lambda: self.group.start(bus, run))
         outcome = await self._watch(bus, run)
         await self._insist(lambda: self.group.read_outputs(bus, run))
