@@ -46,7 +46,7 @@ class Cluster(system.Cluster):
 
     @classmethod
     def version(cls) -> str:
-        return f"this checkout ({importlib.metadata.version('holdfast')}), its SDK, grpcio {grpc.__version__}"
+        return f"server and client {importlib.metadata.version('holdfast')}, grpcio {grpc.__version__}"
 
     async def start(self) -> None:
         try:

@@ -46,7 +46,7 @@ _GROUPS_BEHIND = 20
 class Overload(UnderLoad):
     name = "overload"
     summary = (
-        "ten times the load that fits, normal and bulk records; as much is stored, and critical ones go on"
+        "ten times the load that fits, normal and bulk records; throughput holds, and critical records pass"
     )
     limit_seconds = 480.0
 
