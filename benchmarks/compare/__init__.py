@@ -37,8 +37,8 @@ group
 failover
     ``kill -9`` of all processes of the topic's leader while one publisher publishes one record after
     another: the longest time without an acknowledgement from the kill on, in ms. Then the node is
-    restarted, and once it is in sync the next leader is killed. Twenty times over all rounds: median and
-    worst.
+    restarted, and once it is in sync the next leader is killed. By default twenty times over all
+    rounds: median and worst.
 cpu, written
     Processor seconds (user and system; the client's and all nodes') and bytes that the nodes gave to the
     page cache for writing (``write_bytes``) during pipelined-100, per million records.

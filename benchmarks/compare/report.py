@@ -13,12 +13,13 @@ END = "<!-- compare: end -->"
 
 def report(document: Document) -> str:
     """Describe the machine, the versions and all figures, in Markdown."""
-    rounds = f"{document.rounds} round{'s' if document.rounds > 1 else ''}, interleaved"
+    rounds = f"Medians of {document.rounds} rounds" if document.rounds > 1 else "The results of one round"
     lines = [
         f"`{document.machine}`",
         "",
-        f"Medians of {rounds}; {document.seconds:g} s per throughput workload. In brackets: the figure as a "
-        "multiple of Holdfast's, which is 1.00; ↑ more is better, ↓ less.",
+        f"{rounds} follow. Each throughput workload ran for about {document.seconds:g} s. The number in "
+        "brackets is the figure divided by Holdfast's figure. ↑ means that more is better, and ↓ means that "
+        "less is better.",
         "",
         *[f"* {system.title}: {system.version}" for system in document.systems.values()],
         *[f"* not compared: {name}: {why}" for name, why in document.missing.items()],
