@@ -57,7 +57,7 @@ def test_every_fault_of_the_simulator_is_on_the_page() -> None:
 
 
 def test_planted_bugs_named_exist() -> None:
-    named = _names(r"^- Bugs: (.*)")
+    named = _names(r"^- Planted bugs: (.*)")
     assert named
     assert named <= set(SABOTAGES)
 
