@@ -100,7 +100,9 @@ class Gauges:
 
     def others(self) -> str:
         """Say how busy other programs kept the machine: with no time left for brokers, times mean little."""
-        return f"other programs took {self.others_share:.0%} of the processors"
+        watching = any(not task.done() for task in self._tasks)
+        share = self._clock.others(self._pids()) if watching else self.others_share
+        return f"other programs took {share:.0%} of the processors"
 
     def _pids(self) -> list[int]:
         return [pid for node in self.memory if (pid := self._scene.target.pid(node))]
