@@ -256,52 +256,38 @@ class PublishService(Service):
         self._check_size(message.reserve_bytes)
         # Answers keep their order, so the capacity would lie unused until the earlier requests are answered.
         await stream.room_for(message.reserve_bytes, 0)
+        ticket = await self._admit(message, message.reserve_bytes, entry, incoming, stream)
+        incoming.urgent = ticket.priority is Priority.CRITICAL
+        stream.reservation.hold(message, ticket)
+        stream.reservation.wanted = self._intake.shedder.overloaded
+        entry.reserved = True
+
+    async def _admit(
+        self, message: bus_pb2.PublishRequest, size: int, entry: InFlight, incoming: Incoming, stream: Flow
+    ) -> Ticket:
+        """Pass a stream's request or reservation through the guards, and note a refusal in the stream."""
         try:
-            ticket = await self._intake.admit(
-                ((entry.topic, message.reserve_bytes),),
+            return await self._intake.admit(
+                ((entry.topic, size),),
                 self._default_timeout,
                 asked=message.priority,
                 refuse=message.takes_refusals,
                 usage=stream.usage,
             )
         except OverloadedError as error:
-            self._note_refusal(error, message, entry, incoming, stream)
+            incoming.urgent = self._is_critical(message)
+            if message.takes_refusals:
+                # To accept a later request would leave a gap in the producer's sequence.
+                stream.refusal = error.copy()
+                stream.reservation.wanted = entry.may_resume = True
             raise
-        incoming.urgent = ticket.priority is Priority.CRITICAL
-        stream.reservation.hold(message, ticket)
-        stream.reservation.wanted = self._intake.shedder.overloaded
-        entry.reserved = True
-
-    def _note_refusal(
-        self,
-        error: OverloadedError,
-        message: bus_pb2.PublishRequest,
-        entry: InFlight,
-        incoming: Incoming,
-        stream: Flow,
-    ) -> None:
-        incoming.urgent = self._is_critical(message)
-        if message.takes_refusals:
-            # Those behind it could only tear a gap into the producer's sequence.
-            stream.refusal = error.copy()
-            stream.reservation.wanted = entry.may_resume = True
 
     async def _start(self, request: Parsed, entry: InFlight, incoming: Incoming, stream: Flow) -> None:
         message = request.message
         ticket = stream.reservation.take(message, entry.size)
         if stream.reservation.wanted:
             stream.reservation.wanted = self._intake.shedder.overloaded
-        try:
-            ticket = ticket or await self._intake.admit(
-                ((entry.topic, entry.size),),
-                self._default_timeout,
-                asked=message.priority,
-                refuse=message.takes_refusals,
-                usage=stream.usage,
-            )
-        except OverloadedError as error:
-            self._note_refusal(error, message, entry, incoming, stream)
-            raise
+        ticket = ticket or await self._admit(message, entry.size, entry, incoming, stream)
         incoming.urgent = ticket.priority is Priority.CRITICAL
         entry.pause_ms = ticket.pause_ms
         try:
