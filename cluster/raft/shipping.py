@@ -61,7 +61,7 @@ class Shipper:
         commit = core.commit_index
         beat, self.beat = self.beat, False
         since = self._commit_since
-        # With batches, an unread follower has waited for its commit index already, and readers wait for it.
+        # With batching on, only followers with readers or a due batch are prompt, and neither should wait.
         tell_commit = self._pacer.enabled or (
             since is not None and now >= since + core.settings.commit_notice
         )
