@@ -90,25 +90,23 @@ class DeadLetterFilter:
     partition: int | None = None
     offsets: Collection[int] = ()
 
-
-def _filter_message(chosen: DeadLetterFilter) -> groups_pb2.DeadLetterFilter:
-    """Return the filter as a protobuf message.
-
-    Raises:
-        InvalidArgumentError: a time without time zone, a key that is none.
-    """
-    message = groups_pb2.DeadLetterFilter(
-        group=chosen.group,
-        origin_topic=chosen.origin_topic,
-        error_contains=chosen.error,
-        key=b"" if chosen.key is None else to_key(chosen.key),
-        from_us=0 if chosen.since is None else to_us(chosen.since, "since"),
-        to_us=0 if chosen.until is None else to_us(chosen.until, "until"),
-        offsets=sorted(chosen.offsets),
-    )
-    if chosen.partition is not None:
-        message.partition = chosen.partition
-    return message
+    def to_message(self) -> groups_pb2.DeadLetterFilter:
+        """
+        Raises:
+            InvalidArgumentError: a time without time zone, a key that is none.
+        """
+        message = groups_pb2.DeadLetterFilter(
+            group=self.group,
+            origin_topic=self.origin_topic,
+            error_contains=self.error,
+            key=b"" if self.key is None else to_key(self.key),
+            from_us=0 if self.since is None else to_us(self.since, "since"),
+            to_us=0 if self.until is None else to_us(self.until, "until"),
+            offsets=sorted(self.offsets),
+        )
+        if self.partition is not None:
+            message.partition = self.partition
+        return message
 
 
 EVERY = DeadLetterFilter()
@@ -156,7 +154,7 @@ async def letters(
 ) -> AsyncGenerator[DeadLetter, None]:
     """See ``Client.dead_letters``; ``timeout`` is for the first answer, in seconds."""
     request = groups_pb2.ListDeadLettersRequest(
-        topic=topic, filter=_filter_message(chosen), limit=_positive("limit", limit), brief=brief
+        topic=topic, filter=chosen.to_message(), limit=_positive("limit", limit), brief=brief
     )
     async for page in _stream(connection, timeout, LIST, request):
         for letter in page.letters:
@@ -179,7 +177,7 @@ async def redrive(
     """See ``Client.redrive_dead_letters``."""
     request = groups_pb2.RedriveRequest(
         topic=topic,
-        filter=_filter_message(chosen),
+        filter=chosen.to_message(),
         dry_run=dry_run,
         per_second=_positive("rate", rate),
         limit=_positive("limit", limit),
@@ -209,7 +207,7 @@ async def discard(
 ) -> DiscardResult:
     """See ``Client.discard_dead_letters``."""
     request = groups_pb2.DiscardRequest(
-        topic=topic, filter=_filter_message(chosen), dry_run=dry_run, limit=_positive("limit", limit)
+        topic=topic, filter=chosen.to_message(), dry_run=dry_run, limit=_positive("limit", limit)
     )
     result = DiscardResult(0, 0, False)
     try:

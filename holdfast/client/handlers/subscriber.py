@@ -23,7 +23,7 @@ from holdfast.client.model.groups import Start, add_filter
 from holdfast.client.model.inputs import check_name
 from holdfast.client.model.payloads import Decoder, decoder_for, guarded
 from holdfast.client.model.positions import to_position
-from holdfast.client.model.retry import Retry, retry_message
+from holdfast.client.model.retry import Retry
 from holdfast.client.model.tenants import TenantRate, add_tenants
 from holdfast.client.model.times import seconds_of
 from holdfast.conditions import Condition
@@ -240,7 +240,7 @@ class Options:
         if self.exclude:
             made.exclude.patterns.extend(self.exclude)
         if self.retry is not None:
-            made.retry.CopyFrom(retry_message(self.retry))
+            made.retry.CopyFrom(self.retry.message())
         if self.dead_letter is not None:
             made.dead_letter_topic = self.dead_letter
         if self.ack_timeout is not None:

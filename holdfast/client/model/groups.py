@@ -15,7 +15,7 @@ from typing import Any, Literal, TypeAlias, cast
 
 from holdfast.client.model.cut import Cut, from_cut, to_cut
 from holdfast.client.model.inputs import U32, to_whole
-from holdfast.client.model.retry import Retry, retry_message
+from holdfast.client.model.retry import Retry
 from holdfast.client.model.routes import RecordInRoute, from_record_in_route
 from holdfast.client.model.tenants import TenantRate, add_tenants, tenant_rate_of
 from holdfast.client.model.times import moment, seconds_of, to_us
@@ -288,7 +288,7 @@ def to_definition(definition: GroupDefinition) -> bus_pb2.GroupDefinition:
     if not isinstance(definition.retry, Retry):
         raise _invalid("retry", f"must be a Retry, not {type(definition.retry).__name__}")
     if definition.retry != Retry():
-        found.retry.CopyFrom(retry_message(definition.retry))
+        found.retry.CopyFrom(definition.retry.message())
     if definition.ack_timeout is not None:
         found.ack_timeout_ms = _scaled(definition.ack_timeout, 1_000, "ack_timeout", U32)
     if definition.max_lease is not None:

@@ -67,21 +67,20 @@ class Retry:
         if not _within(self.jitter, 0, 1):
             raise _invalid("jitter", "must be 0 to 1")
 
-
-def retry_message(retry: Retry) -> bus_pb2.RetryPolicy:
-    """Return the policy as a protobuf message, without the fields that are None."""
-    found = bus_pb2.RetryPolicy()
-    if retry.attempts is not None:
-        found.max_attempts = retry.attempts
-    if retry.initial is not None:
-        found.initial_ms = round(retry.initial * 1_000)
-    if retry.maximum is not None:
-        found.max_ms = round(retry.maximum * 1_000)
-    if retry.multiplier is not None:
-        found.multiplier_milli = round(retry.multiplier * 1_000)
-    if retry.jitter is not None:
-        found.jitter_permille = round(retry.jitter * 1_000)
-    return found
+    def message(self) -> bus_pb2.RetryPolicy:
+        """Return the policy as a protobuf message, without the fields that are None."""
+        found = bus_pb2.RetryPolicy()
+        if self.attempts is not None:
+            found.max_attempts = self.attempts
+        if self.initial is not None:
+            found.initial_ms = round(self.initial * 1_000)
+        if self.maximum is not None:
+            found.max_ms = round(self.maximum * 1_000)
+        if self.multiplier is not None:
+            found.multiplier_milli = round(self.multiplier * 1_000)
+        if self.jitter is not None:
+            found.jitter_permille = round(self.jitter * 1_000)
+        return found
 
 
 def _within(value: float | None, low: float, high: float) -> bool:
