@@ -80,6 +80,13 @@ class CallRefused:
 
 
 @dataclass(frozen=True, slots=True)
+class ReservationEnded:
+    """The capacity that a publish stream had reserved was used, or was freed unused."""
+
+    outcome: Literal["used", "expired", "cancelled"]
+
+
+@dataclass(frozen=True, slots=True)
 class PublishShed:
     """A publish was refused early."""
 

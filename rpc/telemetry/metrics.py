@@ -132,6 +132,11 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         "{request}",
         "Publishes that were refused early, by priority and cause (load, quota or backlog)",
     )
+    reservations = counter(
+        "holdfast.publish.reservations",
+        "{reservation}",
+        "Reservations of capacity for large publishes, by outcome (used, expired or cancelled)",
+    )
     queued = latency(
         "holdfast.queue.duration", "Time that operations wait before they are appended to the log"
     )
@@ -445,6 +450,7 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         rpc.BackupSent: on_backup,
         RouteStepped: lambda e: route_steps.add(1),
         rpc.PublishShed: lambda e: shed.add(1, {"priority": e.priority, "cause": e.cause}),
+        rpc.ReservationEnded: lambda e: reservations.add(1, {"outcome": e.outcome}),
         rpc.CallRefused: lambda e: rejections.add(1, {"call": "access", "reason": e.reason}),
         rpc.DeadLettersTaken: lambda e: taken[e.how].add(e.records, {"topic": e.topic}),
         engine.ProposalTimings: on_entry,

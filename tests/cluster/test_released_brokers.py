@@ -5,6 +5,7 @@ import pytest
 import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
+from holdfast.client.publishing.reservations import LARGE_BYTES, Reservations
 from holdfast.errors import FailedPreconditionError
 
 pytestmark = [
@@ -44,3 +45,22 @@ async def test_old_features_work_and_new_ones_are_refused(tmp_path):
                     assert record.value == value
                     member.ack(record)
             assert [lag.floor for lag in await bus.lag(linearizable=True)] == [2]
+
+
+async def test_a_client_that_reserves_capacity_publishes_each_record_once(tmp_path, monkeypatch):
+    """During an upgrade, a new leader asks for reservations, and then an old one takes over."""
+    producers, create = [], Reservations.__init__
+    monkeypatch.setattr(Reservations, "__init__", lambda self: producers.append(self) or create(self))
+    cluster = LocalCluster(tmp_path, size=1)
+    cluster.brokers["n1"].release = released.source(released.THIRD_LEVEL)
+    values = [bytes([number]) * LARGE_BYTES for number in range(6)]
+    with cluster:
+        async with holdfast.connect(cluster.endpoints) as bus:
+            await bus.create_topic("t", partitions=1)
+            await bus.publish("t", values[0])
+            (reservations,) = producers
+            reservations.wanted = True
+            acks = [await each for each in [bus.publish("t", value) for value in values[1:]]]
+            assert [ack.offset for ack in acks] == [1, 2, 3, 4, 5]
+            assert not reservations.wanted
+            assert [record.value async for record in bus.replay("t")] == values

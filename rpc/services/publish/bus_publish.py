@@ -156,7 +156,7 @@ class PublishService(Service):
             counted.enter_context(self._intake.quotas.stream())
         except HoldfastError as error:
             await abort(context, error)
-        stream = Flow(self._limits)
+        stream = Flow(self._limits, self._emit)
         incoming = Incoming(requests, context, self._admission)
         stream.reader = reader = asyncio.create_task(self._read(incoming, stream))
         self._streams.add(stream)

@@ -14,6 +14,7 @@ from typing import Any
 
 import grpc
 
+from holdfast.cluster.ports import EventSink
 from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError
 from holdfast.rpc.overload.admission import Admission
@@ -109,7 +110,7 @@ class Incoming:
 class Flow:
     """What one PublishStream has in flight, in order and bounded."""
 
-    def __init__(self, limits: Limits) -> None:
+    def __init__(self, limits: Limits, emit: EventSink | None = None) -> None:
         self._max_requests = limits.stream_inflight_requests
         self._max_bytes = max(limits.stream_inflight_bytes, limits.max_request_bytes)
         self._entries: deque[InFlight] = deque()
@@ -123,7 +124,7 @@ class Flow:
         self.usage = Usage()
         #: Why a request was refused early: all later ones are as well, until one resumes.
         self.refusal: HoldfastError | None = None
-        self.reservation = Reservation()
+        self.reservation = Reservation(emit)
 
     def close(self) -> None:
         """The broker stops: read no more."""

@@ -8,7 +8,10 @@ passes the guards in place of the request, and the request then uses the reserva
 from __future__ import annotations
 
 import asyncio
+from typing import Literal
 
+from holdfast.cluster.ports import EventSink
+from holdfast.rpc.node.events import ReservationEnded
 from holdfast.rpc.services.common.intake import Ticket
 from holdfast.v1 import bus_pb2
 
@@ -26,15 +29,17 @@ class Reservation:
         wanted: the client is asked to reserve.
     """
 
-    __slots__ = ("_held", "wanted")
+    __slots__ = ("_emit", "_held", "wanted")
 
-    def __init__(self) -> None:
+    def __init__(self, emit: EventSink | None) -> None:
+        self._emit = emit
         self.wanted = False
         self._held: tuple[bus_pb2.PublishRequest, Ticket, asyncio.TimerHandle] | None = None
 
     def hold(self, reservation: bus_pb2.PublishRequest, ticket: Ticket) -> None:
         """Keep the ticket of an admitted reservation for its request; the capacity lasts ``HELD_S``."""
-        self._held = (reservation, ticket, asyncio.get_running_loop().call_later(HELD_S, ticket.cancel))
+        expiry = asyncio.get_running_loop().call_later(HELD_S, self._free, ticket, "expired")
+        self._held = (reservation, ticket, expiry)
 
     def take(self, request: bus_pb2.PublishRequest, size: int) -> Ticket | None:
         """Return the ticket if it was reserved for this request and has not expired; else cancel it."""
@@ -45,10 +50,12 @@ class Reservation:
         expiry.cancel()
         same_kind = (request.topic, request.priority) == (reserved.topic, reserved.priority)
         if same_kind and size <= reserved.reserve_bytes and ticket.size is not None:
+            if self._emit is not None:
+                self._emit(ReservationEnded("used"))
             return ticket
         if same_kind and size == reserved.reserve_bytes:
             ticket.refund()  # The late request passes the guards again, and must not pay twice.
-        ticket.cancel()
+        self._free(ticket, "cancelled")
         return None
 
     def cancel(self) -> None:
@@ -57,4 +64,9 @@ class Reservation:
             _, ticket, expiry = self._held
             self._held = None
             expiry.cancel()
-            ticket.cancel()
+            self._free(ticket, "cancelled")
+
+    def _free(self, ticket: Ticket, outcome: Literal["expired", "cancelled"]) -> None:
+        if ticket.size is not None and self._emit is not None:
+            self._emit(ReservationEnded(outcome))
+        ticket.cancel()

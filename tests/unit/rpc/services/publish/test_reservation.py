@@ -11,6 +11,7 @@ import holdfast
 from holdfast.client.publishing.reservations import LARGE_BYTES, Reservations
 from holdfast.errors import OverloadedError
 from holdfast.priorities import Priority
+from holdfast.rpc.node.events import ReservationEnded
 from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.services.common.intake import Intake, Ticket
 from holdfast.rpc.services.publish import bus_publish, reservation
@@ -41,8 +42,13 @@ def shedder(monkeypatch):
 
 
 @pytest.fixture
-async def call(shedder):
-    async with Served(make_engine(), shedder=shedder) as served:
+def events():
+    return []
+
+
+@pytest.fixture
+async def call(shedder, events):
+    async with Served(make_engine(), emit=events.append, shedder=shedder) as served:
         for name in ("t", "other"):
             await served.topics.CreateTopic(topics_pb2.CreateTopicRequest(name=name, partitions=1))
         call = served.bus.PublishStream()
@@ -128,6 +134,20 @@ async def test_a_stream_holds_one_reservation_and_frees_it_when_it_ends(call, sh
     assert shedder.bytes == 2 * SIZE
     call.cancel()
     await until(lambda: not shedder.bytes)
+
+
+async def test_each_reservation_is_counted_once_with_its_outcome(call, shedder, events, monkeypatch):
+    await ask(call, reserve_bytes=SIZE)
+    await ask(call, value=b"v")
+    await ask(call, reserve_bytes=SIZE)
+    await ask(call, "other", value=b"v")
+    await ask(call, reserve_bytes=SIZE)
+    monkeypatch.setattr(reservation, "HELD_S", 0.0)
+    await ask(call, reserve_bytes=SIZE)
+    await until(lambda: not shedder.bytes)
+    await ask(call, value=b"late")
+    outcomes = [event.outcome for event in events if isinstance(event, ReservationEnded)]
+    assert outcomes == ["used", "cancelled", "cancelled", "expired"]
 
 
 async def test_an_unused_reservation_expires(call, shedder, monkeypatch):
