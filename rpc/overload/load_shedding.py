@@ -7,7 +7,7 @@ Whoever finds no room waits in a line that controlled delay keeps short, in the 
 CoDel (Maurer, "Fail at Scale", 2015): up to 100 ms in a line that was empty a moment ago; up to 20 ms, or one
 turn of the log, in one that never empties, and in any line of an overloaded broker.
 
-Large requests take their time, which is no overload: there is room for what the log stores in 50 ms, and no
+Large requests take their time, which is no overload: there is room for what the log stores in 70 ms, and no
 producer waits for requests of its own.
 """
 
@@ -48,9 +48,11 @@ _RECOVERY = 2.0
 _RELIEF = 0.7
 #: What is left each time of the highest speed of the log.
 _FORGOTTEN = 0.9
-#: Normal publishes may always have in flight what the log stores in 50 ms. With less, each turn of the log
+#: Normal publishes may always have in flight what the log stores in 70 ms. With less, each turn of the log
 #: stores so little that its fixed cost lowers the throughput.
-_BUSY_S = 0.05 / SHARES[Priority.NORMAL]
+_BUSY_S = 0.07 / SHARES[Priority.NORMAL]
+#: With slow disks or links, the log is busy only with what it stores in the time of so many commits.
+_BUSY_COMMITS = 3 / SHARES[Priority.NORMAL]
 #: At most they have under way what the log stores in this time, or ``UNPROVEN_ROOM`` where that is more.
 _PROVEN_S = 0.5
 #: How long refused callers are told to stay away, in seconds.
@@ -420,7 +422,8 @@ class LoadShedder:
         room = self.room
         if not slow:
             # That nobody waits says little while many stay away: they come back together.
-            room *= _GROWTH if self._lacked or now < self._all_back else _RECOVERY
+            contended = self._lacked or now < self._all_back
+            room = self._grown(queue.commit_s) if contended else room * _RECOVERY
         elif was_slow and used > LEAST_ROOM:
             # A single slow moment is a pause of the disk or of the machine. And with little under way, it is
             # not what was let in that makes others wait: less room would refuse some, and help nobody.
@@ -432,6 +435,17 @@ class LoadShedder:
         if now >= self._next_pause:
             self._next_pause = now + 1.0
             self._adjust_pauses()
+
+    def _grown(self, commit_s: float) -> float:
+        """Return the next room of a broker whose queue is short, but whose callers still want more.
+
+        Large requests pass the queue quickly and then wait for the followers, which the queue does not show.
+        They therefore get no more room than keeps the log busy.
+        """
+        room = self.room * _GROWTH
+        if self.room == 1.0 or self.bytes / self._max_bytes <= self.calls / self._max_calls:
+            return room
+        return min(room, self._bytes_per_s * max(_BUSY_S, _BUSY_COMMITS * commit_s) / self._max_bytes)
 
     def _resize(self, room: float) -> None:
         self.room = room = min(1.0, max(LEAST_ROOM, room))

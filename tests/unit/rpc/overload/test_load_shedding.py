@@ -61,14 +61,30 @@ class Log:
             shedder.leave(size, priority, own)
 
 
+class ReplicatedLog(Log):
+    """Appends at once. Its followers store 60 MB a second, and their answers take ``trip`` seconds."""
+
+    trip = 0.002
+    followers_free = 0.0
+
+    async def run(self) -> None:
+        while True:
+            batch, self.waiting = self.waiting, []
+            self.times = QueueTimes(0.0, 0, 0.002, self.trip)
+            for _, size, done in batch:
+                self.followers_free = max(self.followers_free, self.loop.time()) + size / 60e6
+                self.loop.call_at(self.followers_free + self.trip, done.set_result, None)
+            await asyncio.sleep(0.002)
+
+
 class Load:
     """Clients that publish one record after the other, for some seconds of virtual time."""
 
-    def __init__(self, **bounds: int) -> None:
+    def __init__(self, log: type[Log] = Log, **bounds: int) -> None:
         self.world = World(1)
         self.loops = Loops(self.world)
         self.loop = self.loops.loop("broker")
-        self.log = Log(self.loop, **bounds)
+        self.log = log(self.loop, **bounds)
         self.took: dict[Priority, list[float]] = defaultdict(list)
         self.refused: dict[Priority, list[int]] = defaultdict(list)
         #: Publishes of clients that take refusals, and of those that do not.
@@ -165,6 +181,18 @@ def test_critical_records_pass_large_requests_of_others() -> None:
     assert len(load.took[CRITICAL]) > 300
     assert not load.refused[CRITICAL]
     assert slowest(load.took[CRITICAL]) < 0.4, "two turns of the log, with 16 MB at 100 MB/s each"
+
+
+@pytest.mark.parametrize(("trip", "longest"), [(0.002, 0.15), (0.1, 0.45)])
+def test_large_requests_keep_the_followers_busy_and_do_not_pile_up_there(trip: float, longest: float) -> None:
+    load = Load(ReplicatedLog)
+    load.log.trip = trip
+    load.add(100, NORMAL, size=800_000)
+    load.run(1)
+    load.log.shedder.room = 0.1  # The broker has just found that it is overloaded.
+    load.measure(5)
+    assert load.served[True] * 800_000 / 5 > 0.95 * 60e6
+    assert slowest(load.took[NORMAL]) < longest
 
 
 def test_a_single_slow_moment_is_no_overload() -> None:
