@@ -1,4 +1,4 @@
-"""overload."""
+"""The drill ``overload``: ten times the load that fits."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from holdfast.chaos.crowd.plan import Plan, Report
 from holdfast.chaos.drills.critical_probe import CriticalProbe
 from holdfast.chaos.drills.crowds import Crowds, latency_ms, rate_of, steady_acks, steady_time
 from holdfast.chaos.drills.gauges import Gauges
+from holdfast.chaos.drills.page_cache import bounded_page_cache
 from holdfast.chaos.drills.scene import Scene
 from holdfast.chaos.drills.under_load import UnderLoad, watched
 from holdfast.cluster.engine import EngineSettings
@@ -59,7 +60,8 @@ class Overload(UnderLoad):
         idle = max(scene.target.memory(node) for node in scene.target.nodes) / _MIB
         probe = CriticalProbe(scene)
         async with watched(gauges), probe.running():
-            everything = await _flood(scene, crowds, gauges)
+            async with bounded_page_cache(scene.target):
+                everything = await _flood(scene, crowds, gauges)
             await _catch_up(scene, crowds)
         _check_probe(scene, gauges, probe)
         gauges.check_memory(idle + _SLACK * _allowed_bytes(len(_PRIORITIES) * _CLIENTS) / _MIB)
