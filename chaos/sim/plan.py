@@ -117,6 +117,7 @@ _LATER: dict[str, float] = {
     "replays": 0.15,  # handlers with and without on_replay, and an operator who replays the main topic
     "erasers": 0.2,  # a program that erases keys, and an operator who vacuums brokers that are down
     "compaction": 0.25,  # a program that rewrites, compacts, replays and consumes a compacted topic
+    "refusals": 0.1,  # no client: brokers refuse publishes at random, and publishers reserve capacity
 }
 GUESTS |= _LATER
 

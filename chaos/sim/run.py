@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import zlib
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 
 import msgspec
@@ -29,6 +30,7 @@ from holdfast.chaos.sim.order import Moments
 from holdfast.chaos.sim.plan import Plan
 from holdfast.chaos.sim.prober import Prober
 from holdfast.chaos.sim.promises import violation
+from holdfast.chaos.sim.refusals import random_refusals
 from holdfast.chaos.sim.replicas import differing_rows, read_replicas
 from holdfast.chaos.sim.reshaping import Rebalance
 from holdfast.chaos.sim.restores import Restores
@@ -232,7 +234,8 @@ class Run:
         self.workloads.start()
         self.prober.start()
         self.nemesis.schedule()
-        cluster.run_for(self.plan.storm)
+        with random_refusals(cluster.world) if "refusals" in self.plan.guests else nullcontext():
+            cluster.run_for(self.plan.storm)
         if self.violations or self._met():
             # Nodes that have diverged may never come to rest.
             self.violations += self._met()

@@ -1,0 +1,48 @@
+"""Makes brokers refuse publishes at random, so that clients pause, resume and reserve capacity.
+
+A simulated broker never lacks processor time, so it would hardly ever refuse a publish by itself.
+"""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+from typing import Any
+
+from holdfast.chaos.sim.planting import replaced, together
+from holdfast.chaos.sim.world import World
+from holdfast.client.publishing import reservations
+from holdfast.errors import OverloadedError
+from holdfast.rpc.overload.load_shedding import LoadShedder
+from holdfast.rpc.overload.quotas import Parts
+from holdfast.rpc.services.common.intake import Intake, Ticket
+
+#: Brokers are overloaded for the first part of each period, in seconds.
+_PERIOD_S, _OVERLOADED_S = 2.0, 1.4
+#: The share of a stream's requests and reservations that an overloaded broker refuses.
+_REFUSED = 0.2
+_PAUSES_MS = (1, 20, 150)
+#: About half of the simulated requests are larger than this, and need a reservation.
+_LARGE_BYTES = 120
+
+
+def random_refusals(world: World) -> AbstractContextManager[None]:
+    """Overload all brokers periodically while the context is open."""
+    rng = world.stream("refusals")
+    stock = Intake.admit
+
+    def overloaded() -> bool:
+        return world.now % _PERIOD_S < _OVERLOADED_S
+
+    async def admit(self: Intake, parts: Parts, timeout: float, **named: Any) -> Ticket:
+        streamed = named.get("usage") is not None
+        if streamed and named["refuse"] and overloaded() and rng.random() < _REFUSED:
+            raise OverloadedError(
+                "this broker is overloaded", retry_after_ms=rng.choice(_PAUSES_MS), metadata={"cause": "load"}
+            )
+        return await stock(self, parts, timeout, **named)
+
+    return together(
+        replaced(Intake, "admit", admit),
+        replaced(LoadShedder, "overloaded", property(lambda _: overloaded())),
+        replaced(reservations, "LARGE_BYTES", _LARGE_BYTES),
+    )
