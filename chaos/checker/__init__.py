@@ -62,7 +62,7 @@ def check(history: History) -> list[Violation]:
     Takes time linear in the events, but for sorting.
 
     Raises:
-        HistoryError: the history contradicts its own rules (one value in two publishes).
+        HistoryError: the history contradicts its own rules (such as one value in two publishes).
     """
     return judge(history)[0]
 

@@ -1,7 +1,7 @@
 """What members of defined groups did and were told, and what the brokers hold of the groups at rest.
 
-Part of the vocabulary of `history`; these events are judged in `delivery`. Of a
-group that has no `GroupDefined` nothing is judged there.
+Part of the vocabulary of `history`; these events are judged in `delivery`. Every
+group that a member joins must have a `GroupDefined`.
 
 Times are the observer's seconds, as in all events. Where a moment is not known
 exactly, the attribute says to which side it has to err: a checker that is told

@@ -33,6 +33,7 @@ from holdfast.chaos.checker.delivery_events import (
     Told,
 )
 from holdfast.chaos.checker.history import Acked, Outcome
+from holdfast.chaos.checker.outcome import HistoryError
 from holdfast.chaos.checker.transacted import Transaction
 from holdfast.chaos.checker.view import Log, View
 
@@ -194,15 +195,21 @@ class Group:
 
 
 def groups(view: View, late: float) -> list[Group]:
-    """Every defined group with what became of its records."""
+    """Return every defined group with what became of its records.
+
+    Raises:
+        HistoryError: a group has members but no definition, so none of its promises could be checked.
+    """
     defined: dict[str, list[GroupDefined]] = defaultdict(list)
     for event in view.of(GroupDefined):
         defined[event.group].append(event)
+    joins = _by_group(view.of(Joined))
+    if undefined := joins.keys() - defined.keys():
+        raise HistoryError(f"group {min(undefined)!r} has members, but the history lacks its definition")
     if not defined:
         return []
     reigns = Reigns(view, late)
     found = {name: Group(name, events, _sessions(events)) for name, events in defined.items()}
-    joins = _by_group(view.of(Joined))
     for name, group in found.items():
         for joined in joins.get(name, ()):
             group.sessions.joined(joined)

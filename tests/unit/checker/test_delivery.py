@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from holdfast.chaos.checker import check, delivery
+from holdfast.chaos.checker import HistoryError, check, delivery
 from holdfast.chaos.checker.delivery_events import Conditions, Handed, Received, Told
 from holdfast.chaos.checker.handler_events import Called, Hooked
 from holdfast.chaos.checker.history import Event, History, Leader
@@ -74,6 +74,11 @@ def test_every_promise_is_explained_where_it_is_judged() -> None:
     assert set(DELIVERY) <= set(re.findall(r"\*([a-z-]+)\*", text))
 
 
+def test_members_of_a_group_without_a_definition_are_not_overlooked() -> None:
+    with pytest.raises(HistoryError, match="has members, but the history lacks its definition"):
+        found([*log("ab"), joined("a1"), handed(0, 2)])
+
+
 def test_a_file_of_these_events_reads_back(tmp_path: Path) -> None:
     events: list[Event] = [
         *(group(), *log("ab", "xy"), joined("a1", held=[1]), handed(0, 2, key="x", received=1.9), told(0, 3)),
@@ -111,10 +116,6 @@ def test_what_is_no_event_is_said(tmp_path: Path, line: str) -> None:
     path.write_text(line + "\n")
     with pytest.raises(ValueError, match="line 1"):
         History.load(path)
-
-
-def test_of_a_group_that_was_not_defined_nothing_is_judged() -> None:
-    assert found([*log("ab"), joined("a1"), handed(1, 2), handed(1, 3, "b1"), handed(0, 4), told(0, 5)]) == []
 
 
 def long_history(records: int, ordering: str) -> History:

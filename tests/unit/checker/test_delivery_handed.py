@@ -214,7 +214,6 @@ ALLOWED: dict[str, list[Event]] = {
         *(G, *log("ab"), A, *DONE, Acked("m", "g", "s", "t", 0, 1, 1, 3.0), *at_rest(2), calm()),
     ],
     "handed, acked, at rest": [G, *log("ab"), A, *DONE, handed(1, 4), told(1, 5), *at_rest(2), calm()],
-    "another group's events": [*log("ab"), A, handed(0, 2), handed(0, 3), handed(1, 3, value="q")],
     "again before its ack was confirmed": [
         *(G, *log("a"), A, handed(0, 2), told(0, 3, lost=True), over("a1", 3.1), joined("b1", 4)),
         *(handed(0, 5, "b1"), told(0, 6, session="b1"), *at_rest(1), calm()),
