@@ -45,3 +45,27 @@ def test_a_pickle_of_a_released_client_loads():
         holdfast.Ack,
         holdfast.TopicInfo,
     ]
+
+
+PUBLIC_NAMES = """
+import holdfast
+for name in holdfast.__all__:
+    print(name)
+    if isinstance(exported := getattr(holdfast, name), type):
+        print(*(f"{name}.{member}" for member in dir(exported) if not member.startswith("_")))
+"""
+
+
+def public_names(environment=None):
+    listed = subprocess.run(
+        [sys.executable, "-c", PUBLIC_NAMES], env=environment, capture_output=True, check=True, text=True
+    )
+    return set(listed.stdout.split())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", [released.FIRST_RELEASE, released.THIRD_LEVEL])
+def test_exported_classes_keep_their_released_members(release):
+    then, now = public_names(released.environment(released.source(release))), public_names()
+    assert "Client.publish" in then
+    assert then < now, sorted(then - now)
