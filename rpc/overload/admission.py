@@ -13,6 +13,8 @@ from collections import deque
 
 from holdfast.errors import OverloadedError, UnavailableError
 
+_LARGE_REQUEST_BYTES = 1 << 20
+
 
 class Admission:
     """Counts publishes in flight on one node; event loop only.
@@ -50,6 +52,11 @@ class Admission:
     def crowded(self) -> bool:
         """Whether more than half of the room is taken."""
         return self.bytes > self._max_bytes >> 1 or bool(self._waiting or self._urgent)
+
+    @property
+    def oversubscribed(self) -> bool:
+        """Tell whether one large request from each open stream would exceed the bound."""
+        return self.streams * _LARGE_REQUEST_BYTES > self._max_bytes
 
     @property
     def share(self) -> int:

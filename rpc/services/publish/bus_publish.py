@@ -173,7 +173,8 @@ class PublishService(Service):
                     _fill(result, entry)
                     if self._emit is not None:
                         self._emit(_handled_entry(entry, result))
-                if stream.reservation.wanted:
+                reservation = stream.reservation
+                if reservation.wanted or (self._admission.oversubscribed and reservation.expects_small):
                     response.reserve_first = True
                 yield response.SerializeToString()
             if stream.closing:
@@ -233,6 +234,7 @@ class PublishService(Service):
                 entry.may_resume = True
                 raise stream.refusal.copy()
             stream.refusal = None
+            stream.reservation.note_size(request.message.reserve_bytes or size)
             if request.message.reserve_bytes:
                 await self._reserve(request, entry, incoming, stream)
             else:

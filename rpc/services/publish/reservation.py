@@ -3,6 +3,9 @@
 gRPC delivers only whole messages, so a refused request has already cost its transfer and its memory. After a
 refusal, the broker therefore asks the client to send the size of each large request first. That reservation
 passes the guards in place of the request, and the request then uses the reservation's ticket.
+
+A broker with many streams also asks those that send small requests. They have a backlog at the same moment,
+for example after a failover, and their first large requests would otherwise all arrive at once.
 """
 
 from __future__ import annotations
@@ -18,6 +21,10 @@ from holdfast.v1 import bus_pb2
 #: How long capacity stays reserved, in seconds. A client that has stopped must not keep others out for long.
 #: A request that arrives later passes the guards like any other request.
 HELD_S = 0.1
+#: A stream is no longer expected to send large requests after so many small ones in a row.
+SMALL_IN_A_ROW = 16
+#: The least size for which the Python client makes a reservation.
+_LARGE_BYTES = 128 << 10
 
 
 class Reservation:
@@ -26,15 +33,25 @@ class Reservation:
     A reservation always uses up its quota. Otherwise a caller could occupy capacity free of charge.
 
     Attributes:
-        wanted: the client is asked to reserve.
+        wanted: the client is asked to reserve, because the broker is overloaded.
     """
 
-    __slots__ = ("_emit", "_held", "wanted")
+    __slots__ = ("_emit", "_held", "_small", "wanted")
 
     def __init__(self, emit: EventSink | None) -> None:
         self._emit = emit
         self.wanted = False
+        self._small = SMALL_IN_A_ROW
         self._held: tuple[bus_pb2.PublishRequest, Ticket, asyncio.TimerHandle] | None = None
+
+    @property
+    def expects_small(self) -> bool:
+        """Tell whether the stream's recent requests were small, so that a large one would be a surprise."""
+        return self._small >= SMALL_IN_A_ROW
+
+    def note_size(self, size: int) -> None:
+        """Note the size of a request, or the size that a reservation announces."""
+        self._small = self._small + 1 if size < _LARGE_BYTES else 0
 
     def hold(self, reservation: bus_pb2.PublishRequest, ticket: Ticket) -> None:
         """Keep the ticket of an admitted reservation for its request; the capacity lasts ``HELD_S``."""

@@ -79,6 +79,22 @@ async def test_reservations_are_wanted_from_a_refusal_until_the_overload_ends(ca
     assert not (await ask(call, value=b"v")).reserve_first
 
 
+async def test_a_broker_with_many_streams_wants_a_reservation_for_an_unexpected_large_request(shedder):
+    shedder.overloaded = False
+    async with Served(make_engine(), shedder=shedder) as served:
+        await served.topics.CreateTopic(topics_pb2.CreateTopicRequest(name="t", partitions=1))
+        call = served.bus.PublishStream()
+        served.admission.streams += 47
+        assert not (await ask(call, value=b"v")).reserve_first
+        served.admission.streams += 1
+        assert (await ask(call, value=b"v")).reserve_first
+        assert not (await ask(call, reserve_bytes=2 * LARGE_BYTES)).reserve_first
+        assert not (await ask(call, value=bytes(LARGE_BYTES))).reserve_first
+        asked = [(await ask(call, value=b"v")).reserve_first for _ in range(reservation.SMALL_IN_A_ROW)]
+        assert asked == [False] * (reservation.SMALL_IN_A_ROW - 1) + [True]
+        call.cancel()
+
+
 async def test_a_client_that_always_has_a_reservation_pending_stops_when_the_overload_ends(call, shedder):
     client = Reservations()
     client.wanted = True
