@@ -108,13 +108,11 @@ class QueueTimes:
         waited_s: waiting times of the oldest operation of each entry, before it was appended, added up.
         entries: how many those are.
         flush_s: the fastest write to the disk lately. Operations wait that long on a broker without load.
-        commit_s: the fastest commit of an operation lately, which shows the speed of the disks and links.
     """
 
     waited_s: float = 0.0
     entries: int = 0
     flush_s: float = 0.0
-    commit_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

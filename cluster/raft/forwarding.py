@@ -86,7 +86,6 @@ class Forwarding:
         proposal = item[0]
         if not reply.HasField("error"):
             self._queue_clock.passed_on(now - proposal.queued_at - reply.stored_us / 1_000_000, now)
-            self._queue_clock.committed(now - proposal.queued_at, now)
             try:
                 result = log_pb2.OpResult.FromString(reply.result)
             except DecodeError:

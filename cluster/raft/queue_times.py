@@ -1,4 +1,4 @@
-"""How long operations wait before they are appended to the log, and how fast the disk and commits are."""
+"""How long operations wait before they are appended to the log, and how fast the disk is."""
 
 from __future__ import annotations
 
@@ -33,14 +33,13 @@ class Fastest:
 class QueueClock:
     """Adds up waiting times; written by the engine's thread, read by any."""
 
-    __slots__ = ("_answer", "_commit", "_entries", "_flush", "_waited_s")
+    __slots__ = ("_answer", "_entries", "_flush", "_waited_s")
 
     def __init__(self) -> None:
         self._waited_s = 0.0
         self._entries = 0
         self._flush = Fastest()
         self._answer = Fastest()
-        self._commit = Fastest()
 
     def appended(self, waited_s: float) -> None:
         """An entry was appended, whose oldest operation had waited so long."""
@@ -57,13 +56,9 @@ class QueueClock:
         self._answer.add(took_s, now)
         self.appended(took_s - self._answer.read())
 
-    def committed(self, took_s: float, now: float) -> None:
-        """Note the time from an operation's append, or from its forwarding, to its result."""
-        self._commit.add(took_s, now)
-
     def flushed(self, took_s: float, now: float) -> None:
         """The log was written to the disk."""
         self._flush.add(took_s, now)
 
     def read(self) -> QueueTimes:
-        return QueueTimes(self._waited_s, self._entries, self._flush.read(), self._commit.read())
+        return QueueTimes(self._waited_s, self._entries, self._flush.read())

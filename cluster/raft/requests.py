@@ -275,9 +275,7 @@ class Requests:
             return
         if len(results) != len(waiting.proposals):
             raise InternalError(f"entry {index} gave {len(results)} results for its operations")
-        now = self._clock.monotonic()
-        stored_s = max(0.0, now - waiting.appended_at)
-        self.queue_clock.committed(stored_s, now)
+        stored_s = max(0.0, self._clock.monotonic() - waiting.appended_at)
         for at, proposal in enumerate(waiting.proposals):
             if proposal is not None:
                 self._answers.answer(proposal, results[at], None, index, stored_s)
@@ -289,7 +287,7 @@ class Requests:
                     len(waiting.proposals),
                     waiting.size,
                     waiting.appended_at - waiting.queued_at,
-                    now - apply_s - waiting.appended_at,
+                    self._clock.monotonic() - apply_s - waiting.appended_at,
                     apply_s,
                 )
             )

@@ -42,6 +42,7 @@ _SAMPLES = 5
 #: How fast the room changes, each 100 ms. Once nobody waits for room any more, the overload is over.
 _MOST_CUT = 0.5
 _GROWTH = 1.1
+_CAREFUL_GROWTH = 1.01
 _RECOVERY = 2.0
 #: Once there is less room than usual, requests are to wait less than it takes to call a broker
 #: overloaded: at the bound itself, those that are let in would take several times as long as usual.
@@ -51,8 +52,8 @@ _FORGOTTEN = 0.9
 #: Normal publishes may always have in flight what the log stores in 70 ms. With less, each turn of the log
 #: stores so little that its fixed cost lowers the throughput.
 _BUSY_S = 0.07 / SHARES[Priority.NORMAL]
-#: With slow disks or links, the log is busy only with what it stores in the time of so many commits.
-_BUSY_COMMITS = 3 / SHARES[Priority.NORMAL]
+#: A broker whose requests wait for less than this part of the allowed time has capacity to spare.
+_IDLE = 0.25
 #: At most they have under way what the log stores in this time, or ``UNPROVEN_ROOM`` where that is more.
 _PROVEN_S = 0.5
 #: How long refused callers are told to stay away, in seconds.
@@ -423,7 +424,7 @@ class LoadShedder:
         if not slow:
             # That nobody waits says little while many stay away: they come back together.
             contended = self._lacked or now < self._all_back
-            room = self._grown(queue.commit_s) if contended else room * _RECOVERY
+            room *= self._growth(waited - queue.flush_s) if contended else _RECOVERY
         elif was_slow and used > LEAST_ROOM:
             # A single slow moment is a pause of the disk or of the machine. And with little under way, it is
             # not what was let in that makes others wait: less room would refuse some, and help nobody.
@@ -436,16 +437,15 @@ class LoadShedder:
             self._next_pause = now + 1.0
             self._adjust_pauses()
 
-    def _grown(self, commit_s: float) -> float:
-        """Return the next room of a broker whose queue is short, but whose callers still want more.
+    def _growth(self, waited_s: float) -> float:
+        """Return how much the room grows while the queue is short enough, and callers want more.
 
-        Large requests pass the queue quickly and then wait for the followers, which the queue does not show.
-        They therefore get no more room than keeps the log busy.
+        Large requests pass the queue quickly and then wait for the followers. Once they keep the log busy,
+        more of them add to that wait long before the queue shows an overload.
         """
-        room = self.room * _GROWTH
-        if self.room == 1.0 or self.bytes / self._max_bytes <= self.calls / self._max_calls:
-            return room
-        return min(room, self._bytes_per_s * max(_BUSY_S, _BUSY_COMMITS * commit_s) / self._max_bytes)
+        large = self.bytes / self._max_bytes > self.calls / self._max_calls
+        enough = self._max_bytes * self.room >= self._bytes_per_s * _BUSY_S
+        return _CAREFUL_GROWTH if large and enough and waited_s > self._max_wait_s * _IDLE else _GROWTH
 
     def _resize(self, room: float) -> None:
         self.room = room = min(1.0, max(LEAST_ROOM, room))

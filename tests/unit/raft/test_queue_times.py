@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from holdfast.chaos.sim import SimCluster
 from holdfast.cluster.raft.queue_times import QueueClock
 
 
@@ -24,13 +23,3 @@ def test_the_fastest_write_is_forgotten_in_time() -> None:
     assert clock.read().flush_s == 0.002
     clock.flushed(0.006, 62.0)
     assert clock.read().flush_s == 0.005
-
-
-def test_leader_and_follower_know_how_long_a_commit_takes() -> None:
-    sim = SimCluster(3, seed=1)
-    leader, follower = sim.elect(), sim.followers()[0]
-    assert follower.engine.status().queue.commit_s == 0
-    began = sim.world.now
-    sim.publish(b"x", follower.node_id)
-    direct, forwarded = (node.engine.status().queue.commit_s for node in (leader, follower))
-    assert 0 < direct < forwarded <= sim.world.now - began

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections import Counter, defaultdict
 
 import pytest
@@ -62,18 +63,20 @@ class Log:
 
 
 class ReplicatedLog(Log):
-    """Appends at once. Its followers store 60 MB a second, and their answers take ``trip`` seconds."""
+    """Reports a fixed wait in its queue. Its followers store 60 MB a second, and answer after a trip."""
 
-    trip = 0.002
+    wait = 0.0
+    trips = (0.002, 0.002)
     followers_free = 0.0
 
     async def run(self) -> None:
+        rng = random.Random(1)
         while True:
             batch, self.waiting = self.waiting, []
-            self.times = QueueTimes(0.0, 0, 0.002, self.trip)
+            self.times = QueueTimes(self.times.waited_s + self.wait, self.times.entries + 1)
             for _, size, done in batch:
                 self.followers_free = max(self.followers_free, self.loop.time()) + size / 60e6
-                self.loop.call_at(self.followers_free + self.trip, done.set_result, None)
+                self.loop.call_at(self.followers_free + rng.uniform(*self.trips), done.set_result, None)
             await asyncio.sleep(0.002)
 
 
@@ -183,16 +186,34 @@ def test_critical_records_pass_large_requests_of_others() -> None:
     assert slowest(load.took[CRITICAL]) < 0.4, "two turns of the log, with 16 MB at 100 MB/s each"
 
 
-@pytest.mark.parametrize(("trip", "longest"), [(0.002, 0.15), (0.1, 0.45)])
-def test_large_requests_keep_the_followers_busy_and_do_not_pile_up_there(trip: float, longest: float) -> None:
+def test_large_requests_keep_the_followers_busy_and_do_not_pile_up_there() -> None:
     load = Load(ReplicatedLog)
-    load.log.trip = trip
     load.add(100, NORMAL, size=800_000)
-    load.run(1)
-    load.log.shedder.room = 0.1  # The broker has just found that it is overloaded.
-    load.measure(5)
-    assert load.served[True] * 800_000 / 5 > 0.95 * 60e6
-    assert slowest(load.took[NORMAL]) < longest
+    load.log.wait = 0.06
+    load.run(3)
+    load.log.wait = 0.01
+    load.took.clear()
+    load.run(3)
+    assert len(load.took[NORMAL]) * 800_000 / 3 > 0.95 * 60e6
+    assert slowest(load.took[NORMAL]) < 0.17
+
+
+@pytest.mark.parametrize(("wait", "seconds"), [(0.002, 4), (0.01, 30)])
+@pytest.mark.parametrize(("priority", "trips"), [(BULK, (0.02, 0.06)), (NORMAL, (0.1, 0.13))])
+def test_a_load_that_fits_recovers_from_an_overload_over_slow_links(priority, trips, wait, seconds) -> None:
+    load = Load(ReplicatedLog)
+    load.log.trips = trips
+    load.add(12, priority, size=200_000)
+    load.run(2)
+    load.log.wait = 0.06
+    load.run(2)
+    assert load.refused[priority]
+    load.log.wait = wait
+    load.run(seconds)
+    load.refused.clear()
+    load.run(2)
+    assert not load.refused[priority]
+    assert load.log.shedder.room == 1.0
 
 
 def test_a_single_slow_moment_is_no_overload() -> None:
