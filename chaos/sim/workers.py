@@ -231,7 +231,7 @@ class Worker(Actor):
             if self.stopping:
                 return False
             await self.pause(0.1, 0.5)
-        # The first life may end before this point, and the checker judges only groups that are defined.
+        # The first life may end before this point, and the checker needs the definition of every group.
         if not self._defined:
             self._defined = True
             self.history.add(self.work.defined(self.now))

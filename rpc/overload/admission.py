@@ -13,7 +13,8 @@ from collections import deque
 
 from holdfast.errors import OverloadedError, UnavailableError
 
-_LARGE_REQUEST_BYTES = 1 << 20
+#: What a client with a backlog typically sends in one request.
+_BURST_BYTES = 1 << 20
 
 
 class Admission:
@@ -55,8 +56,8 @@ class Admission:
 
     @property
     def oversubscribed(self) -> bool:
-        """Tell whether one large request from each open stream would exceed the bound."""
-        return self.streams * _LARGE_REQUEST_BYTES > self._max_bytes
+        """Tell whether a burst from all open streams would exceed the bound."""
+        return self.streams * _BURST_BYTES > self._max_bytes
 
     @property
     def share(self) -> int:

@@ -173,8 +173,7 @@ class PublishService(Service):
                     _fill(result, entry)
                     if self._emit is not None:
                         self._emit(_handled_entry(entry, result))
-                reservation = stream.reservation
-                if reservation.wanted or (self._admission.oversubscribed and reservation.expects_small):
+                if self._wants_reservations(incoming, stream):
                     response.reserve_first = True
                 yield response.SerializeToString()
             if stream.closing:
@@ -190,6 +189,12 @@ class PublishService(Service):
             for entry in stream.take_all():
                 # The operations go on to commit; only their answers are dropped.
                 self._admission.leave(entry.size)
+
+    def _wants_reservations(self, incoming: Incoming, stream: Flow) -> bool:
+        """Tell whether a stream is asked to reserve. Critical records wait for that only after a refusal."""
+        return stream.reservation.wanted or (
+            self._admission.oversubscribed and stream.reservation.expects_small and not incoming.urgent
+        )
 
     def _check_size(self, size: int) -> None:
         # Beyond this it could never be admitted, and "try again" would be a lie.

@@ -4,8 +4,8 @@ gRPC delivers only whole messages, so a refused request has already cost its tra
 refusal, the broker therefore asks the client to send the size of each large request first. That reservation
 passes the guards in place of the request, and the request then uses the reservation's ticket.
 
-A broker with many streams also asks those that send small requests. They have a backlog at the same moment,
-for example after a failover, and their first large requests would otherwise all arrive at once.
+A broker with many streams also asks those that send small requests. They may all have a backlog at the same
+moment, for example after a failover, and their first large requests would otherwise arrive together.
 """
 
 from __future__ import annotations

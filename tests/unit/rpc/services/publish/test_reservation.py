@@ -9,12 +9,15 @@ from rpc_fakes import Served, make_engine
 
 import holdfast
 from holdfast.client.publishing.reservations import LARGE_BYTES, Reservations
+from holdfast.cluster.configuration import Configuration, Member
+from holdfast.cluster.levels import LATEST
 from holdfast.errors import OverloadedError
 from holdfast.priorities import Priority
 from holdfast.rpc.node.events import ReservationEnded
 from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.services.common.intake import Intake, Ticket
 from holdfast.rpc.services.publish import bus_publish, reservation
+from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
 
@@ -82,6 +85,9 @@ async def test_reservations_are_wanted_from_a_refusal_until_the_overload_ends(ca
 async def test_a_broker_with_many_streams_wants_a_reservation_for_an_unexpected_large_request(shedder):
     shedder.overloaded = False
     async with Served(make_engine(), shedder=shedder) as served:
+        level = Configuration((Member("n1"),), LATEST)
+        write_applied(served.engine.store.writer(), StoredConfiguration(1, level.encode()))
+        served.engine.store.commit()
         await served.topics.CreateTopic(topics_pb2.CreateTopicRequest(name="t", partitions=1))
         call = served.bus.PublishStream()
         served.admission.streams += 47
@@ -92,6 +98,11 @@ async def test_a_broker_with_many_streams_wants_a_reservation_for_an_unexpected_
         assert not (await ask(call, value=bytes(LARGE_BYTES))).reserve_first
         asked = [(await ask(call, value=b"v")).reserve_first for _ in range(reservation.SMALL_IN_A_ROW)]
         assert asked == [False] * (reservation.SMALL_IN_A_ROW - 1) + [True]
+        limits = topics_pb2.TopicLimits(priority=records_pb2.PRIORITY_CRITICAL)
+        await served.topics.CreateTopic(
+            topics_pb2.CreateTopicRequest(name="urgent", partitions=1, limits=limits)
+        )
+        assert not (await ask(call, "urgent", value=b"v")).reserve_first
         call.cancel()
 
 
