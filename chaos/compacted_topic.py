@@ -52,8 +52,9 @@ class CompactedTopic:
     ) -> None:
         self._bus, self._history, self._rng = bus, history, rng
         self._now_us, self._stopping, self._pause_s = now_us, stopping, pause_s
-        #: The start of the latest pass that has ended.
-        self._compacted_us = 0
+        self._acknowledged_end = 0
+        #: The start of the latest pass that has ended, and the end of the acknowledged records at that start.
+        self._compacted = 0, 0
 
     async def run(self) -> None:
         """Work until the program is to stop. Then compact, read once more, and let the group finish."""
@@ -98,6 +99,7 @@ class CompactedTopic:
                     for topic in TOPIC, TWIN:
                         for key, value in records:
                             transaction.publish(topic, value.encode(), key or None)
+                self._acknowledged_end = transaction.result.acks[-1].offset + 1
                 self._history.events.extend(ValueWritten(value) for _, value in records if value)
             await asyncio.sleep(rng.uniform(0, 2 * self._pause_s))
 
@@ -109,17 +111,17 @@ class CompactedTopic:
             await self._replay()
 
     async def _compact(self) -> None:
-        began_us = self._now_us()
+        began = self._now_us(), self._acknowledged_end
         with suppress(HoldfastError):
             await self._bus.compact_topic(TOPIC, timeout=5)
-            self._compacted_us = began_us
+            self._compacted = began
 
     async def _replay(self) -> None:
         with suppress(HoldfastError):
             began_us, end = self._now_us(), await self._end()
             records = [keyed(each) async for each in self._bus.replay(TOPIC, end=end, linearizable=True)]
             self._history.add(
-                CompactedRead("a replay", records, end, began_us, self._now_us(), self._compacted_us)
+                CompactedRead("a replay", records, end, began_us, self._now_us(), *self._compacted)
             )
 
     async def _end(self) -> int:

@@ -81,5 +81,8 @@ def _check_left(
         return
     for record in read.records:
         successor = successors.get(record.offset)
-        if successor and successor.appended_us + twin.compact_after_us + twin.skew_us < read.compacted_us:
+        # A record that waits for its commit already has an append time, but a pass cannot see it yet.
+        if successor is None or successor.offset >= read.compacted_end:
+            continue
+        if successor.appended_us + twin.compact_after_us + twin.skew_us < read.compacted_us:
             findings.add("compact-revived", f"{read.reader} got {record} after a pass that removes it")

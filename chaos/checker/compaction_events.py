@@ -30,6 +30,7 @@ class CompactedRead(msgspec.Struct, tag=True, gc=False):
     Attributes:
         end: it has read up to this offset; 0: it did not come to an end.
         compacted_us: a pass that was begun at this time had ended before the read; 0: none had.
+        compacted_end: the records below this offset were acknowledged before that pass began.
     """
 
     reader: str
@@ -38,6 +39,7 @@ class CompactedRead(msgspec.Struct, tag=True, gc=False):
     began_us: int
     ended_us: int
     compacted_us: int = 0
+    compacted_end: int = 0
 
 
 class CompactedLag(msgspec.Struct, tag=True, gc=False):

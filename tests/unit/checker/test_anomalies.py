@@ -64,7 +64,7 @@ TWIN = TwinAtRest(
 
 
 def left(*offsets: int, at: int = 200, compacted: int = 0) -> list[Event]:
-    return [TWIN, CompactedRead("r", [TWIN.records[each] for each in offsets], 4, at, at, compacted)]
+    return [TWIN, CompactedRead("r", [TWIN.records[each] for each in offsets], 4, at, at, compacted, 4)]
 
 
 def given(what: str, outcome: Outcome = Outcome.OK) -> AccessChange:
@@ -616,3 +616,9 @@ def test_floods_are_cut_short() -> None:
 def test_a_value_published_twice_is_no_history() -> None:
     with pytest.raises(HistoryError, match="'a'"):
         check(History([ok("a", 0), ok("a", 1)]))
+
+
+@pytest.mark.parametrize(("acknowledged_end", "broken"), [(2, []), (3, ["compact-revived"])])
+def test_a_pass_must_see_a_successor_only_if_it_was_acknowledged_before(acknowledged_end, broken) -> None:
+    read = CompactedRead("r", [TWIN.records[0], TWIN.records[2]], 4, 200, 200, 11, acknowledged_end)
+    assert [found.promise for found in check(History([TWIN, read]))] == broken
