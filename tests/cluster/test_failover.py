@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import time
 from pathlib import Path
 
 import pytest
@@ -34,6 +35,13 @@ async def publish_through(
     return {(ack.partition, ack.offset): b"%d" % number for number, ack in enumerate(acks)}
 
 
+def wait_until_all_may_vote(cluster: LocalCluster) -> None:
+    """Wait for a founder that started late: it may not vote before it has caught up with the leader."""
+    deadline = time.monotonic() + 60
+    while any(cluster.status(node, timeout=20).joining for node in cluster.brokers):
+        assert time.monotonic() < deadline, "a broker has not caught up"
+
+
 async def check_everywhere(cluster: LocalCluster, acked: dict[Place, bytes]) -> None:
     for broker in cluster.brokers.values():
         async with holdfast.connect([broker.endpoint]) as reader:
@@ -48,6 +56,8 @@ async def test_leader_and_follower_are_killed_under_load(tmp_path: Path) -> None
     with LocalCluster(tmp_path) as cluster:
         async with holdfast.connect(cluster.endpoints) as bus:
             await bus.create_topic("orders", partitions=4)
+            await check_everywhere(cluster, {})
+            await asyncio.to_thread(wait_until_all_may_vote, cluster)
             kills = {3000: "leader", 8000: "follower", 13000: "leader"}
             acked = await publish_through(cluster, bus, 18000, kills)
             assert len(acked) == 18000
