@@ -41,8 +41,16 @@ class Consensus:
         """The highest index any leader has committed; 0: none yet."""
         return max(self._committed_in.values(), default=0)
 
-    def elected(self, node: str, term: int, at: float, term_at: Callable[[int], int | None]) -> None:
-        """A node became leader. ``term_at``: term of an index in its log; None: no such row (any more)."""
+    def elected(
+        self, node: str, term: int, at: float, term_at: Callable[[int], int | None], base_index: int = 0
+    ) -> None:
+        """Note that a node became leader.
+
+        Args:
+            term_at: gives the term of an index in its log; None: no such row (any more).
+            base_index: its log is trimmed up to this index. That may be above the last commit that was noted,
+                because a node can commit, apply and trim in the turn in which its power fails.
+        """
         first = self._leaders.setdefault(term, node)
         if first != node:
             self._findings.add("election-safety", f"{first} and {node} both lead in term {term}", at)
@@ -53,7 +61,7 @@ class Consensus:
             held = term_at(index)
             if held is None:
                 # Below the log's base there is nothing to compare; a log without `last` is short of it.
-                if index == last:
+                if index == last >= base_index:
                     self._findings.add(
                         "leader-completeness",
                         f"{node} leads in term {term} without the committed index {index} (term {committed})",

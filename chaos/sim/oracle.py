@@ -184,7 +184,7 @@ class Oracle:
         log = node.engine.core.journal
         now = self._cluster.world.now
         self._history.add(Leader(node.node_id, term, now))
-        self.consensus.elected(node.node_id, term, now, log.term)
+        self.consensus.elected(node.node_id, term, now, log.term, log.base_index)
         votes, needed = self.census.votes(node, term)
         # One voter has nobody to promise anything.
         if needed > 1 and votes < needed:

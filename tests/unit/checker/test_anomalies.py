@@ -622,3 +622,12 @@ def test_a_value_published_twice_is_no_history() -> None:
 def test_a_pass_must_see_a_successor_only_if_it_was_acknowledged_before(acknowledged_end, broken) -> None:
     read = CompactedRead("r", [TWIN.records[0], TWIN.records[2]], 4, 200, 200, 11, acknowledged_end)
     assert [found.promise for found in check(History([TWIN, read]))] == broken
+
+
+@pytest.mark.parametrize(("base_index", "broken"), [(4, ["leader-completeness"]), (6, [])])
+def test_a_leader_may_lack_a_committed_entry_only_below_the_base_of_its_log(base_index, broken) -> None:
+    judge = Consensus()
+    judge.elected("n1", 1, 1.0, lambda index: None)
+    judge.committed("n1", 5, 1, 2.0, ["n1"], 1)
+    judge.elected("n1", 2, 3.0, {base_index: 1}.get, base_index)
+    assert [found.promise for found in judge.violations] == broken
