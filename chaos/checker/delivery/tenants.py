@@ -26,15 +26,25 @@ def check(view: View, group: Group, findings: Findings) -> None:
             continue
         tenant = _tenant(view, each)
         has = out[tenant] = [it for it in out[tenant] if it[0] > came]
-        if len(has) >= group.tenant_concurrency and each.attempt == 1:
+        beside = [it for _, it in has if not _may_follow(it, each)]
+        if len(beside) >= group.tenant_concurrency and each.attempt == 1:
             findings.add(
                 "tenant-limit",
                 f"{flow.where}: offset {offset} of tenant {tenant!r} came to session {each.session} at "
-                f"{came:.3f}, beside {', '.join(f'{it.topic}/{it.partition}@{it.offset}' for _, it in has)}; "
+                f"{came:.3f}, beside {', '.join(f'{it.topic}/{it.partition}@{it.offset}' for it in beside)}; "
                 f"{group.tenant_concurrency} at once are allowed",
                 each.at,
             )
         has.append((_until(group, flow, each), each))
+
+
+def _may_follow(other: Handed, handed: Handed) -> bool:
+    """Tell whether ``other`` is a retry that the leader may have handed out after ``handed``.
+
+    A record that died with its member does not wait for its tenant's limit, so the order matters. The history
+    does not show the order of records that came at the same moment on different streams.
+    """
+    return other.attempt > 1 and other.came == handed.came and other.session != handed.session
 
 
 def _until(group: Group, flow: Flow, handed: Handed) -> float:

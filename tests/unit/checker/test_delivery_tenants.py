@@ -10,6 +10,8 @@ from .delivery_kit import Broken, assert_broken, found, group, handed, joined, l
 
 TWO = group("none", fair_by="key", tenant_concurrency=2)
 A, B = joined("a1"), joined("b1")
+#: Offset 0 has died with its member, and offset 1 takes one of the tenant's two places.
+RETRY_DUE = [TWO, *log("abc", "xxx"), A, B, joined("c1"), handed(0, 2), over("a1", 3), handed(1, 4, "c1")]
 
 BROKEN: dict[str, Broken] = {
     "each member has as many as all may together": (
@@ -30,6 +32,21 @@ BROKEN: dict[str, Broken] = {
         "of tenant None",
         [TWO, *log("abc"), A, handed(0, 2), handed(1, 3), handed(2, 4)],
     ),
+    "a retry that came earlier counts": (
+        "tenant-limit",
+        "beside t/0@1, t/0@0",
+        [*RETRY_DUE, handed(0, 5, "b1", attempt=2), handed(2, 5.001, "c1")],
+    ),
+    "a retry that came at the same moment on the same stream counts": (
+        "tenant-limit",
+        "beside t/0@1, t/0@0",
+        [*RETRY_DUE, handed(0, 5, "b1", attempt=2), handed(2, 5, "b1")],
+    ),
+    "a first attempt that came at the same moment on another stream counts": (
+        "tenant-limit",
+        "beside t/0@0, t/0@1",
+        [TWO, *log("abc", "xxx"), A, B, handed(0, 2), handed(1, 3), handed(2, 3, "b1")],
+    ),
 }
 
 CLEAN: dict[str, list[Event]] = {
@@ -47,6 +64,10 @@ CLEAN: dict[str, list[Event]] = {
     "it died with its member, and comes at once": [
         *(TWO, *log("abc", "xxx"), A, B, handed(0, 2), over("a1", 3), handed(1, 5, "b1"), handed(2, 5, "b1")),
         handed(0, 5.1, "b1", attempt=2),
+    ],
+    "it died with its member, and comes at the same moment as a later record on another stream": [
+        *RETRY_DUE,
+        *(handed(0, 5, "b1", attempt=2), handed(2, 5, "c1")),
     ],
 }
 
