@@ -181,6 +181,20 @@ class Roster:
         self.pair = ()
         return core.journal.last_index
 
+    def send_limit(self) -> int:
+        """Return the last index that a leader may send to others.
+
+        When one of two voters is removed, the leader has to store that first. If it lost the entry in a crash
+        and the other one kept it, nobody could be elected: the other one would not stand, and would refuse
+        its vote to the shorter log.
+        """
+        journal = self._core.journal
+        if self.alone and journal.configuration_index > journal.durable_index:
+            former = list(journal.configurations())[-2:-1]
+            if former and len(former[0].voters) == 2:
+                return journal.configuration_index - 1
+        return journal.last_index
+
     def out_of_reach(self, wanted: Configuration) -> list[str]:
         """The voters that a leader does not reach, if a configuration could not be committed without them.
 

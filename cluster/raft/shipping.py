@@ -39,7 +39,7 @@ class Shipper:
         self._commit_since: float | None = None
         self._pacer = Pacer(core)
         self._batch_due: float | None = None
-        #: The last index of the log at the previous ``ship``.
+        #: The last index that could be sent at the previous ``ship``.
         self._last = 0
 
     def start_round(self) -> int:
@@ -57,7 +57,7 @@ class Shipper:
     def ship(self, now: float) -> None:
         """Send to every connected follower. Called once a tick, after the append."""
         core = self._core
-        last = core.journal.last_index
+        last = core.roster.send_limit()
         commit = core.commit_index
         beat, self.beat = self.beat, False
         since = self._commit_since

@@ -218,6 +218,27 @@ def test_a_removal_that_was_not_committed_lets_nobody_lead_alone() -> None:
     _outlives(cluster, old, lost, knows)
 
 
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("power", ["cut_before", "cut_after"])
+def test_a_leader_of_two_loses_power_while_it_removes_the_other(power, seed: int) -> None:
+    # The seed decides whether the leader's last frames still arrive.
+    cluster = born(2, seed=seed)
+    assert cluster.publish(b"kept").ok
+    cluster.settle()
+    leader = cluster.elect()
+    other = next(node_id for node_id in cluster.ids if node_id != leader.node_id)
+    leader.store.power = power
+    cluster.reconfigure(lambda old: old.without(other), leader.node_id, 0.3)
+    assert not leader.up
+    cluster.run_for(0.1)
+    leader.store.power = "on"
+    cluster.start(leader.node_id)
+    assert cluster.run_until(lambda: cluster.leader() is not None)
+    remove(cluster, other)
+    assert cluster.publish(b"later").ok
+    assert leader.values() == [b"kept", b"later"]
+
+
 def test_a_voter_of_two_that_has_not_heard_of_a_third_does_not_lead_alone() -> None:
     cluster = born(2, spares=1)
     leader = cluster.elect().node_id
