@@ -309,7 +309,7 @@ class Run:
             self._violate("clients-hang", f"{_FINISH_S:.0f} s after the last fault: {workloads}")
             return
         if workloads.works:
-            if not cluster.run_until(lambda: workloads.staffed, _RETURN_S):
+            if not self._members_return():
                 self._violate(
                     "worker-stuck",
                     f"members are not back {_RETURN_S:.0f} s after the last fault: {workloads}",
@@ -329,6 +329,17 @@ class Run:
                 return
             if not self._arrive(progress):
                 return
+
+    def _members_return(self) -> bool:
+        """Wait for the members of defined groups, and replace a damaged disk if only that keeps them away."""
+        cluster, workloads, rotten = self.cluster, self.workloads, self.nemesis.rotten
+        if cluster.run_until(lambda: workloads.staffed, _RETURN_S):
+            return True
+        if rotten is None or not workloads.kept_out_by_damage:
+            return False
+        # Only an operator can end this refusal, and the scrub that would call one comes later.
+        self.nemesis.replace_disk(cluster.nodes[rotten])
+        return cluster.run_until(lambda: self._healthy() and workloads.staffed, _RETURN_S)
 
     def _await_timers(self) -> None:
         """Wait until all delayed records and due ticks are appended, if the clocks of the brokers allow."""

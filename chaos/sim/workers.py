@@ -19,6 +19,7 @@ from holdfast.client.model.groups import GroupDefinition, Ordering, Semantics
 from holdfast.client.model.retry import Retry
 from holdfast.client.transport.failures import is_uncertain
 from holdfast.errors import HoldfastError
+from holdfast.storage.damage import START_OVER
 
 #: What the group reads, and where its dead letters go: name -> partitions.
 TOPIC, DEAD = "work", "work.dead"
@@ -136,6 +137,8 @@ class Worker(Actor):
         self.settling = False
         #: The history has the group's definition.
         self._defined = False
+        #: Its last try to create a topic failed, because the broker asks for a new disk.
+        self.met_damage = False
         self._bus: Client | None = None
         self._member: Membership | None = None
         self._notes: MemberNotes | None = None
@@ -248,8 +251,10 @@ class Worker(Actor):
             except HoldfastError as error:
                 note.outcome = Outcome.UNKNOWN if is_uncertain(error) or error.retriable else Outcome.FAIL
                 note.error = f"{type(error).__name__}: {error}"[:200]
+                self.met_damage = START_OVER in str(error)
             else:
                 note.outcome = Outcome.OK
+                self.met_damage = False
             note.ended = self.now
             if note.outcome is not Outcome.OK:
                 return False

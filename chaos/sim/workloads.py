@@ -145,6 +145,12 @@ class Workloads:
         """Every member of the defined group is there, and the brokers know it."""
         return all(actor.at_work for actor in self.actors if isinstance(actor, Worker))
 
+    @property
+    def kept_out_by_damage(self) -> bool:
+        """Return whether members are away, and a broker that asks for a new disk has refused each of them."""
+        away = [actor for actor in self.actors if isinstance(actor, Worker) and not actor.at_work]
+        return bool(away) and all(actor.met_damage for actor in away)
+
     def straggler(self) -> Straggler:
         """One more client, which publishes now and then what everybody has to come to the end of."""
         straggler = Straggler(self._front, self._history, "s1", {"main": 1.0}, 1.0)
