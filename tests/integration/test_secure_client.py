@@ -159,6 +159,10 @@ async def test_a_token_finds_all_brokers_and_ends(cluster: LocalCluster) -> None
 
             with pytest.raises((UnauthenticatedError, OutcomeUnknownError), match="token"):
                 await publish_on()
+        # A follower hears of the revocation a moment after the leader.
+        index = max(cluster.status(node).commit_index for node in cluster.brokers)
+        for node in cluster.brokers:
+            await asyncio.to_thread(cluster.digest, node, index)
         with pytest.raises(UnauthenticatedError):
             await holdfast.connect(ports, ca=files["ca"], token=token).start()
     with pytest.raises(TlsError, match="wants a client's certificate"):
