@@ -61,7 +61,7 @@ class Consensus:
             held = term_at(index)
             if held is None:
                 # Below the log's base there is nothing to compare; a log without `last` is short of it.
-                if index == last >= base_index:
+                if index == last and last >= base_index:
                     self._findings.add(
                         "leader-completeness",
                         f"{node} leads in term {term} without the committed index {index} (term {committed})",

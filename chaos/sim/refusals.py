@@ -21,7 +21,7 @@ _PERIOD_S, _OVERLOADED_S = 2.0, 1.4
 #: The share of a stream's requests and reservations that an overloaded broker refuses.
 _REFUSED = 0.2
 _PAUSES_MS = (1, 20, 150)
-#: About half of the simulated requests are larger than this, and need a reservation.
+#: Simulated requests are small, so those of this size already need a reservation.
 _LARGE_BYTES = 120
 
 

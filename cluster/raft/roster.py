@@ -184,9 +184,9 @@ class Roster:
     def send_limit(self) -> int:
         """Return the last index that a leader may send to others.
 
-        When one of two voters is removed, the leader has to store that first. If it lost the entry in a crash
-        and the other one kept it, nobody could be elected: the other one would not stand, and would refuse
-        its vote to the shorter log.
+        A leader that removes the only other voter must store that entry before sending it. If the leader lost
+        the entry in a crash and the removed voter kept it, nobody could be elected. The removed voter would
+        not be a candidate, and would refuse its vote because the leader's log is shorter.
         """
         journal = self._core.journal
         if self.alone and journal.configuration_index > journal.durable_index:

@@ -53,7 +53,7 @@ _FORGOTTEN = 0.9
 #: stores so little that its fixed cost lowers the throughput.
 _BUSY_S = 0.07 / SHARES[Priority.NORMAL]
 #: A broker whose requests wait for less than this part of the allowed time has capacity to spare.
-_IDLE = 0.25
+_IDLE_WAIT_SHARE = 0.25
 #: At most they have under way what the log stores in this time, or ``UNPROVEN_ROOM`` where that is more.
 _PROVEN_S = 0.5
 #: How long refused callers are told to stay away, in seconds.
@@ -443,9 +443,10 @@ class LoadShedder:
         Large requests pass the queue quickly and then wait for the followers. Once they keep the log busy,
         more of them add to that wait long before the queue shows an overload.
         """
-        large = self.bytes / self._max_bytes > self.calls / self._max_calls
-        enough = self._max_bytes * self.room >= self._bytes_per_s * _BUSY_S
-        return _CAREFUL_GROWTH if large and enough and waited_s > self._max_wait_s * _IDLE else _GROWTH
+        requests_are_large = self.bytes / self._max_bytes > self.calls / self._max_calls
+        log_is_busy = self._max_bytes * self.room >= self._bytes_per_s * _BUSY_S
+        requests_wait = waited_s > self._max_wait_s * _IDLE_WAIT_SHARE
+        return _CAREFUL_GROWTH if requests_are_large and log_is_busy and requests_wait else _GROWTH
 
     def _resize(self, room: float) -> None:
         self.room = room = min(1.0, max(LEAST_ROOM, room))

@@ -191,7 +191,7 @@ class PublishService(Service):
                 self._admission.leave(entry.size)
 
     def _wants_reservations(self, incoming: Incoming, stream: Flow) -> bool:
-        """Tell whether a stream is asked to reserve. Critical records wait for that only after a refusal."""
+        """Tell whether to ask a stream for reservations. A critical stream is asked only after a refusal."""
         return stream.reservation.wanted or (
             self._admission.oversubscribed and stream.reservation.expects_small and not incoming.urgent
         )
