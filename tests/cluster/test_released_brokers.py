@@ -5,8 +5,9 @@ import pytest
 import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
-from holdfast.client.publishing.reservations import LARGE_BYTES, Reservations
+from holdfast.client.publishing.reservations import Reservations
 from holdfast.errors import FailedPreconditionError
+from holdfast.reservations import LARGE_BYTES
 
 pytestmark = [
     pytest.mark.slow,

@@ -10,10 +10,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from holdfast.errors import UnavailableError
+from holdfast.reservations import LARGE_BYTES
 from holdfast.v1 import bus_pb2
-
-#: A smaller request costs a broker little more to receive than a reservation does.
-LARGE_BYTES = 128 << 10
 
 
 class Reservations:

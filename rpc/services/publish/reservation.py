@@ -14,6 +14,7 @@ import asyncio
 from typing import Literal
 
 from holdfast.cluster.ports import EventSink
+from holdfast.reservations import LARGE_BYTES
 from holdfast.rpc.node.events import ReservationEnded
 from holdfast.rpc.services.common.intake import Ticket
 from holdfast.v1 import bus_pb2
@@ -23,8 +24,6 @@ from holdfast.v1 import bus_pb2
 HELD_S = 0.1
 #: A stream is no longer expected to send large requests after so many small ones in a row.
 SMALL_IN_A_ROW = 16
-#: The least size for which the Python client makes a reservation.
-_LARGE_BYTES = 128 << 10
 
 
 class Reservation:
@@ -51,7 +50,7 @@ class Reservation:
 
     def note_size(self, size: int) -> None:
         """Note the size of a request, or the size that a reservation announces."""
-        self._small = self._small + 1 if size < _LARGE_BYTES else 0
+        self._small = self._small + 1 if size < LARGE_BYTES else 0
 
     def hold(self, reservation: bus_pb2.PublishRequest, ticket: Ticket) -> None:
         """Keep the ticket of an admitted reservation for its request; the capacity lasts ``HELD_S``."""

@@ -11,6 +11,8 @@ from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
 from holdfast.cluster import commands
+from holdfast.cluster.configuration import Configuration, Member
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.results import Completed, EngineStatus, Progress, Role
 from holdfast.cluster.state.machine import StateMachine
@@ -23,6 +25,7 @@ from holdfast.rpc.process.node_services import NodeServices
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.settings import Address, Limits, Settings
 from holdfast.storage import journal
+from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.v1 import bus_pb2_grpc, cluster_pb2_grpc, groups_pb2_grpc, topics_pb2_grpc
@@ -120,6 +123,13 @@ def make_engine() -> FakeEngine:
     engine = FakeEngine(bridge)
     bridge.attach(engine)
     return engine
+
+
+def raise_level(engine: FakeEngine) -> None:
+    """Store the latest feature level."""
+    content = Configuration((Member("n1"),), LATEST, "0.3.0").encode()
+    write_applied(engine.store.writer(), StoredConfiguration(1, content))
+    engine.store.commit()
 
 
 def make_node(engine: FakeEngine, clock: Any = None, emit: Any = None, **settings: Any) -> Node:

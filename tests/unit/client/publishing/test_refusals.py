@@ -7,9 +7,10 @@ import asyncio
 import pytest
 
 import holdfast
-from holdfast.client.publishing.reservations import LARGE_BYTES, Reservations
+from holdfast.client.publishing.reservations import Reservations
 from holdfast.client.transport.backoff import Backoff
 from holdfast.errors import OverloadedError, PermissionDeniedError, QuotaExceededError, StorageFullError
+from holdfast.reservations import LARGE_BYTES
 
 from ..fake_bus import FakeCluster
 

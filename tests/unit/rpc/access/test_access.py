@@ -10,12 +10,11 @@ from typing import Any
 
 import pytest
 import rpc_fakes
-from rpc_fakes import FakeEngine
+from rpc_fakes import FakeEngine, raise_level
 
 from holdfast import tokens
 from holdfast.certificates import Authority
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import LevelStatus, Progress, Role
 from holdfast.errors import (
@@ -34,8 +33,6 @@ from holdfast.rpc.node.caller import CALLER, NOBODY, Caller, Port, as_told, at_p
 from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.services.admin.access import AccessService
 from holdfast.rpc.settings import Auth, Tls
-from holdfast.storage import configuration
-from holdfast.storage.configuration import StoredConfiguration
 from holdfast.v1 import access_pb2, log_pb2
 
 AUTHORITY = Authority.create()
@@ -66,12 +63,6 @@ def make_engine() -> FakeEngine:
     engine = rpc_fakes.make_engine()
     raise_level(engine)
     return engine
-
-
-def raise_level(engine: FakeEngine) -> None:
-    content = Configuration((Member("n1"),), LATEST, "0.3.0").encode()
-    configuration.write_applied(engine.store.writer(), StoredConfiguration(1, content))
-    engine.store.commit()
 
 
 def level_of(engine: FakeEngine, status: Callable[[], LevelStatus]) -> FeatureLevel:

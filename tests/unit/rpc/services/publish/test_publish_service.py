@@ -8,10 +8,8 @@ from contextlib import nullcontext
 
 import grpc
 import pytest
-from rpc_fakes import Served, error_of, make_engine
+from rpc_fakes import Served, error_of, make_engine, raise_level
 
-from holdfast.cluster.configuration import Configuration, Member
-from holdfast.cluster.levels import LATEST
 from holdfast.errors import NoLeaderError, OverloadedError
 from holdfast.priorities import Priority
 from holdfast.records import decode_batch, encode_batch, partition_for
@@ -19,7 +17,6 @@ from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.settings import Limits
 from holdfast.storage import partitions, topics
 from holdfast.storage import quotas as quota_rows
-from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.v1 import bus_pb2, quotas_pb2, records_pb2, topics_pb2
 
 PUBLISH = "/holdfast.v1.EventBus/Publish"
@@ -331,9 +328,7 @@ async def test_after_an_early_refusal_a_stream_refuses_until_its_client_resumes(
 
 async def test_critical_records_find_room_on_a_full_node() -> None:
     async with Served(make_engine(), Limits(max_inflight_calls=8)) as served:
-        level = Configuration((Member("n1"),), LATEST)
-        write_applied(served.engine.store.writer(), StoredConfiguration(1, level.encode()))
-        served.engine.store.commit()
+        raise_level(served.engine)
         limits = topics_pb2.TopicLimits(priority=records_pb2.PRIORITY_CRITICAL)
         await served.topics.CreateTopic(topics_pb2.CreateTopicRequest(name="t", partitions=4, limits=limits))
         served.engine.hold = True

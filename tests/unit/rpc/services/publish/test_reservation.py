@@ -5,19 +5,17 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from rpc_fakes import Served, make_engine
+from rpc_fakes import Served, make_engine, raise_level
 
 import holdfast
-from holdfast.client.publishing.reservations import LARGE_BYTES, Reservations
-from holdfast.cluster.configuration import Configuration, Member
-from holdfast.cluster.levels import LATEST
+from holdfast.client.publishing.reservations import Reservations
 from holdfast.errors import OverloadedError
 from holdfast.priorities import Priority
+from holdfast.reservations import LARGE_BYTES
 from holdfast.rpc.node.events import ReservationEnded
 from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.services.common.intake import Intake, Ticket
 from holdfast.rpc.services.publish import bus_publish, reservation
-from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
 
@@ -85,9 +83,7 @@ async def test_reservations_are_wanted_from_a_refusal_until_the_overload_ends(ca
 async def test_a_broker_with_many_streams_wants_a_reservation_for_an_unexpected_large_request(shedder):
     shedder.overloaded = False
     async with Served(make_engine(), shedder=shedder) as served:
-        level = Configuration((Member("n1"),), LATEST)
-        write_applied(served.engine.store.writer(), StoredConfiguration(1, level.encode()))
-        served.engine.store.commit()
+        raise_level(served.engine)
         await served.topics.CreateTopic(topics_pb2.CreateTopicRequest(name="t", partitions=1))
         call = served.bus.PublishStream()
         served.admission.streams += 47
