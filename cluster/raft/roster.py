@@ -93,10 +93,10 @@ class Roster:
         for follower in core.followers.values():
             self._identify(follower)
         self.find_voters()
-        former = list(core.journal.configurations())[-2:-1]
+        former = self._former_voters()
         self.pair = ()
-        if former and len(former[0].voters) == 2 and len(configuration.voters) == 3:
-            self.pair = tuple(f for f in core.followers.values() if f.node_id in former[0].voters)
+        if len(former) == 2 and len(configuration.voters) == 3:
+            self.pair = tuple(f for f in core.followers.values() if f.node_id in former)
 
     def accepts_directory(self, expected: bytes, directory: bytes) -> bool:
         """Tell whether a node's data directory passes for the one that the configuration expects."""
@@ -189,10 +189,9 @@ class Roster:
         not be a candidate, and would refuse its vote because the leader's log is shorter.
         """
         journal = self._core.journal
-        if self.alone and journal.configuration_index > journal.durable_index:
-            former = list(journal.configurations())[-2:-1]
-            if former and len(former[0].voters) == 2:
-                return journal.configuration_index - 1
+        unstored = journal.configuration_index > journal.durable_index
+        if self.alone and unstored and len(self._former_voters()) == 2:
+            return journal.configuration_index - 1
         return journal.last_index
 
     def out_of_reach(self, wanted: Configuration) -> list[str]:
@@ -207,6 +206,11 @@ class Roster:
             if (peer := core.followers.get(node_id)) is None or not peer.connected or not peer.trusted
         ]
         return away if len(away) * 2 >= len(wanted.voters) else []
+
+    def _former_voters(self) -> frozenset[str]:
+        """Return the voters of the configuration before the newest one, if the log still has it."""
+        former = list(self._core.journal.configurations())[-2:-1]
+        return former[0].voters if former else frozenset()
 
     def _identify(self, follower: Follower) -> None:
         member = follower.member
