@@ -12,9 +12,11 @@ from holdfast.chaos.sim.planting import replaced, together
 from holdfast.chaos.sim.world import World
 from holdfast.client.publishing import reservations
 from holdfast.errors import OverloadedError
+from holdfast.rpc.overload.admission import Admission
 from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.overload.quotas import Parts
 from holdfast.rpc.services.common.intake import Intake, Ticket
+from holdfast.rpc.services.publish import reservation
 
 #: Brokers are overloaded for the first part of each period, in seconds.
 _PERIOD_S, _OVERLOADED_S = 2.0, 1.4
@@ -28,6 +30,9 @@ _LARGE_BYTES = 120
 def random_refusals(world: World) -> AbstractContextManager[None]:
     """Overload all brokers periodically while the context is open."""
     rng = world.stream("refusals")
+    # A run has few streams, so half of the runs pretend to have many. Their brokers ask for reservations
+    # even when they are not overloaded.
+    many_streams = world.stream("many streams").random() < 0.5
     stock = Intake.admit
 
     def overloaded() -> bool:
@@ -44,5 +49,7 @@ def random_refusals(world: World) -> AbstractContextManager[None]:
     return together(
         replaced(Intake, "admit", admit),
         replaced(LoadShedder, "overloaded", property(lambda _: overloaded())),
+        replaced(Admission, "oversubscribed", property(lambda _: many_streams)),
         replaced(reservations, "LARGE_BYTES", _LARGE_BYTES),
+        replaced(reservation, "LARGE_BYTES", _LARGE_BYTES),
     )
