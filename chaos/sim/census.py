@@ -61,6 +61,10 @@ class Census:
 
     # -- majorities -----------------------------------------------------------------------
 
+    def electorate(self, candidate: SimNode) -> set[str]:
+        """Return the voters of which a candidate needs a majority."""
+        return {member.node_id for member in self._voters(self.counts(candidate))}
+
     def votes(self, candidate: SimNode, term: int) -> tuple[int, int]:
         """How many votes for a candidate are on disks, and how many it needs."""
         voters = self._voters(self.counts(candidate))

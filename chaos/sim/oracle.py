@@ -222,7 +222,7 @@ class Oracle:
         cluster = self._cluster
         if cluster.world.now - self._disturbed < _ALONE_FOR or cluster.network.troubled:
             return
-        voters = self.census.counts(node).voters
+        voters = self.census.electorate(node)
         reached = 1 + sum(
             cluster.network.passes(node.node_id, other) and cluster.network.passes(other, node.node_id)
             for other in sorted(voters - {node.node_id})
