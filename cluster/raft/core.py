@@ -267,8 +267,10 @@ class RaftCore(Following, Leading, Voting, Applying):
     def _connected(self, event: PeerConnected, now: float) -> None:
         follower = self.followers.get(event.node_id)
         if follower is None:
-            if self.greeting.is_stranger(event.node_id):
+            if self.greeting.is_stranger(event.node_id, event.hello):
                 self._drop(event.node_id, "stranger")
+                # Only a new link can admit this peer later, so the present link must not stay up.
+                self.transport.disconnect(event.node_id, "it is not a member of the cluster")
                 return
             follower = self.followers[event.node_id] = Follower(PeerNode(event.node_id))
         follower.connected = True
@@ -372,7 +374,7 @@ class RaftCore(Following, Leading, Voting, Applying):
     def _checkCommandsToApply(self) -> None:
         """After the commit and apply of this tick: append what waits, and send at once."""
         now = self.clock.monotonic()
-        self.histories.tick()
+        self.histories.tick(now)
         self.founding.tick(now)
         self.changes.tick(now)
         self.hand_over.tick(now)

@@ -112,7 +112,8 @@ class Greeting:
             and hello.node_id not in configuration
         ):
             return Refusal(REMOVED, f"{hello.node_id} was removed from the cluster")
-        if self.is_stranger(hello.node_id):
+        if self.is_stranger(hello.node_id, hello):
+            core.histories.note_stranger(hello)
             return Refusal(STRANGER, f"{hello.node_id} is not a member of the cluster of {core.node_id}")
         if self._is_old_copy(hello, boot_id):
             return Refusal(
@@ -122,16 +123,16 @@ class Greeting:
             )
         return None
 
-    def is_stranger(self, node_id: str) -> bool:
-        """Whether a peer has no business here.
+    def is_stranger(self, node_id: str, hello: peer_pb2.Hello) -> bool:
+        """Tell whether a peer has no business here.
 
         Once members are in the log, others may know newer ones than this node does. So may whoever calls a
-        node that has no data yet.
+        node that has no data yet. A node that has missed the first configuration relies on its members.
         """
         core = self._core
-        return (
-            node_id not in core.followers and core.journal.configuration is None and not core.rejoin.joining
-        )
+        if node_id in core.followers or core.journal.configuration is not None or core.rejoin.joining:
+            return False
+        return not core.histories.is_shared_by_member(hello)
 
     def met(self, hello: peer_pb2.Hello, boot_id: int) -> None:
         """Remember the data directory of a peer that a link is up to."""

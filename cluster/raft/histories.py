@@ -12,6 +12,9 @@ A link can be older than an id, because a broker learns the id only from the log
 
 A broker that is catching up has entries, but no committed configuration names its data directory yet. It
 stores the id of the leader that sends it the log, and shows that id to its peers meanwhile.
+
+A broker that has missed the first configuration knows only the members of its settings, but the leader may
+have been added later. The broker admits such a peer if one of those members shows the same history.
 """
 
 from __future__ import annotations
@@ -44,6 +47,8 @@ class Histories:
     def __init__(self, core: RaftCore) -> None:
         self._core = core
         self._checked_with = b""
+        #: A peer with a configuration was refused as a stranger since the last tick.
+        self._stranger_called = False
         self.foreign: frozenset[str] = frozenset()
         with core.store.read() as reader:
             self._source = incarnation.read_source(reader)
@@ -93,6 +98,17 @@ class Histories:
         last = self._core.journal.last_index
         return any(peer.hello.history or peer.hello.commit_index > last for peer in self._core.roster.voters)
 
+    def is_shared_by_member(self, hello: peer_pb2.Hello) -> bool:
+        """Tell whether a peer and a member have both shown configurations of the same history."""
+        return bool(hello.configuration_index) and any(
+            peer.hello.configuration_index and peer.hello.history == hello.history
+            for peer in self._core.roster.voters
+        )
+
+    def note_stranger(self, hello: peer_pb2.Hello) -> None:
+        """Note that a peer was refused because no member has shown its history."""
+        self._stranger_called |= bool(hello.configuration_index)
+
     def may_follow(self, leader: Follower, now: float) -> bool:
         """Tell whether a leader is known to be of this node's history; if not, ask for its id again."""
         own, hello = self.shown, leader.hello
@@ -119,7 +135,23 @@ class Histories:
             self._source = history
             incarnation.write_source(self._core.store.writer(), history)
 
-    def tick(self) -> None:
+    def tick(self, now: float) -> None:
+        """End the links whose handshakes are out of date."""
+        if self._stranger_called:
+            self._stranger_called = False
+            self._ask_members_again(now)
+        self._end_foreign_links()
+
+    def _ask_members_again(self, now: float) -> None:
+        """Make the links anew on which members have shown no history, in case the stranger is the leader."""
+        core = self._core
+        if core.leader_id is not None:
+            return
+        for peer in core.roster.voters:
+            if peer.connected and not peer.hello.history and now - peer.connected_at >= _ASK_AGAIN_AFTER:
+                core.transport.disconnect(peer.node_id, "it may have a history that it has not shown")
+
+    def _end_foreign_links(self) -> None:
         """End the links to brokers of other histories, once this node has learnt its own id."""
         core = self._core
         shown = self.shown

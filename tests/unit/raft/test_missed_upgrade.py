@@ -1,0 +1,65 @@
+"""A broker misses the rise from the first feature level, and a member that was added later becomes leader."""
+
+from __future__ import annotations
+
+import pytest
+
+from holdfast.chaos.sim.cluster import SimCall, SimCluster
+from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.cluster.raft.greeting import STRANGER
+from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.v1 import peer_pb2
+
+from .test_members import add, configuration
+
+
+def upgraded(level):
+    """Return a cluster at the first level whose brokers all support `level`."""
+    cluster = SimCluster(3, settings=EngineSettings(max_level=FIRST), spares=2)
+    cluster.elect()
+    assert cluster.publish(b"old").ok
+    cluster.settle()
+    cluster.nodes["n4"].max_level = cluster.nodes["n5"].max_level = level
+    for node_id in ("n1", "n2", "n3"):
+        cluster.crash(node_id)
+        cluster.nodes[node_id].max_level = level
+        cluster.start(node_id)
+        cluster.run_for(3)
+    assert configuration(cluster.elect()).level == FIRST
+    return cluster
+
+
+@pytest.mark.parametrize("level", [2, LATEST])
+@pytest.mark.parametrize("old_links", [False, True])
+def test_a_broker_that_missed_the_rise_follows_a_leader_that_was_added_later(level, old_links):
+    cluster = upgraded(level)
+    late = next(node for node in cluster.members if node is not cluster.leader())
+    for other in cluster.nodes.values():
+        if other is not late:
+            cluster.network.cut(other.node_id, late.node_id, notice_after=None)
+    rise = SimCall(b"", cluster.leader().node_id, cluster.world.now)
+    cluster.leader().engine.raise_level((), rise, cluster.world.now + 1)
+    assert cluster.run_until(lambda: rise.ok)
+    add(cluster, "n4", "n5")
+    assert cluster.run_until(lambda: "n4" in configuration(cluster.nodes["n4"]).voters)
+    cluster.leader().engine.hand_over("n4", 1)
+    assert cluster.run_until(lambda: cluster.leader() is cluster.nodes["n4"])
+    cluster.run_for(1)
+    assert configuration(late).level == FIRST
+
+    cluster.network.heal_all()
+    if not old_links:
+        cluster.restart(late.node_id)
+    call = cluster.publish(b"new")
+    assert cluster.run_until(lambda: late.engine.core.applied_index >= call.done.index)
+    assert cluster.leader() is cluster.nodes["n4"]
+
+
+def test_a_broker_of_another_cluster_is_refused_and_ends_no_link():
+    cluster = upgraded(LATEST)
+    foreign = peer_pb2.Hello(node_id="x", max_level=LATEST, history=b"h" * 16, configuration_index=1000)
+    links = [cluster.network.connection("n1", other) for other in ("n2", "n3")]
+    for _ in range(6):
+        assert cluster.nodes["n1"].engine.core.greeting.refusal(foreign, 1).reason == STRANGER
+        cluster.run_for(0.5)
+    assert [cluster.network.connection("n1", other) for other in ("n2", "n3")] == links
