@@ -86,7 +86,7 @@ class ReceiveService(Service):
         await self._catch_up(request.group)
         wanted = request.definition if request.HasField("definition") else None
         access = MemberAccess(self._policy, self._store, request.group, (), wanted)
-        await access.demand()
+        await access.demand(self._bridge, timeout)
         check_member_start(self._store, request.group, (), request.definition)
         # Nothing may be awaited between these lines, because any other call drops receivers that are unused.
         receivers = await self._receivers(request.group)

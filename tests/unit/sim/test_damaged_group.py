@@ -1,0 +1,42 @@
+"""A group's row is damaged on the leader before a member joins."""
+
+from __future__ import annotations
+
+import pytest
+
+from holdfast.client.model.groups import GroupDefinition
+from holdfast.cluster.levels import LATEST
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.port import Table
+
+from .test_services import OPTIONS, Stage
+
+
+async def by_stream(bus):
+    async with bus.join("g") as member:
+        return await member.take(1)
+
+
+async def by_call(bus):
+    return [received.record for received in await bus.receive("g", wait=5)]
+
+
+@pytest.mark.parametrize("take", [by_stream, by_call])
+def test_the_leader_stops_and_another_broker_serves_the_group(take):
+    stage = Stage(level=LATEST)
+    process = stage.program()
+    damaged = stage.sim.leader()
+
+    async def story():
+        async with process.client(OPTIONS) as bus:
+            await bus.create_topic("t", partitions=1)
+            await bus.create_group("g", GroupDefinition(topics=["t"], ordering="none"))
+            await bus.publish("t", b"a")
+            assert damaged.store.damage(Table.GROUPS, b"g", 1)
+            return [record.value for record in await take(bus)]
+
+    try:
+        assert stage.run(story(), process) == [b"a"]
+        assert isinstance(damaged.failure, DamagedRowError)
+    finally:
+        stage.front.close()
