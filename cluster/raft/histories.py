@@ -47,7 +47,7 @@ class Histories:
     def __init__(self, core: RaftCore) -> None:
         self._core = core
         self._checked_with = b""
-        #: A peer with a configuration was refused as a stranger since the last tick.
+        #: A peer with a history was refused as a stranger since the last tick.
         self._stranger_called = False
         self.foreign: frozenset[str] = frozenset()
         with core.store.read() as reader:
@@ -99,15 +99,13 @@ class Histories:
         return any(peer.hello.history or peer.hello.commit_index > last for peer in self._core.roster.voters)
 
     def is_shared_by_member(self, hello: peer_pb2.Hello) -> bool:
-        """Tell whether a peer and a member have both shown configurations of the same history."""
-        return bool(hello.configuration_index) and any(
-            peer.hello.configuration_index and peer.hello.history == hello.history
-            for peer in self._core.roster.voters
-        )
+        """Tell whether a peer and a member have shown the same id."""
+        voters = self._core.roster.voters
+        return bool(hello.history) and any(peer.hello.history == hello.history for peer in voters)
 
     def note_stranger(self, hello: peer_pb2.Hello) -> None:
         """Note that a peer was refused because no member has shown its history."""
-        self._stranger_called |= bool(hello.configuration_index)
+        self._stranger_called |= bool(hello.history)
 
     def may_follow(self, leader: Follower, now: float) -> bool:
         """Tell whether a leader is known to be of this node's history; if not, ask for its id again."""

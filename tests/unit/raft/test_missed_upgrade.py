@@ -10,7 +10,7 @@ from holdfast.cluster.raft.greeting import STRANGER
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.v1 import peer_pb2
 
-from .test_members import add, configuration
+from .test_members import add, configuration, remove, votes
 
 
 def upgraded(level):
@@ -29,10 +29,8 @@ def upgraded(level):
     return cluster
 
 
-@pytest.mark.parametrize("level", [2, LATEST])
-@pytest.mark.parametrize("old_links", [False, True])
-def test_a_broker_that_missed_the_rise_follows_a_leader_that_was_added_later(level, old_links):
-    cluster = upgraded(level)
+def grow_without_one(cluster, level):
+    """Raise the level, add n4 and n5, and let n4 lead; return the broker that heard nothing of this."""
     late = next(node for node in cluster.members if node is not cluster.leader())
     for other in cluster.nodes.values():
         if other is not late:
@@ -46,7 +44,14 @@ def test_a_broker_that_missed_the_rise_follows_a_leader_that_was_added_later(lev
     assert cluster.run_until(lambda: cluster.leader() is cluster.nodes["n4"])
     cluster.run_for(1)
     assert configuration(late).level == FIRST
+    return late
 
+
+@pytest.mark.parametrize("level", [2, LATEST])
+@pytest.mark.parametrize("old_links", [False, True])
+def test_a_broker_that_missed_the_rise_follows_a_leader_that_was_added_later(level, old_links):
+    cluster = upgraded(level)
+    late = grow_without_one(cluster, level)
     cluster.network.heal_all()
     if not old_links:
         cluster.restart(late.node_id)
@@ -55,9 +60,30 @@ def test_a_broker_that_missed_the_rise_follows_a_leader_that_was_added_later(lev
     assert cluster.leader() is cluster.nodes["n4"]
 
 
-def test_a_broker_of_another_cluster_is_refused_and_ends_no_link():
+def test_a_late_broker_needs_an_empty_directory_if_all_its_members_were_removed():
     cluster = upgraded(LATEST)
-    foreign = peer_pb2.Hello(node_id="x", max_level=LATEST, history=b"h" * 16, configuration_index=1000)
+    late = grow_without_one(cluster, LATEST)
+    for node_id in cluster.founders:
+        if node_id != late.node_id:
+            remove(cluster, node_id)
+            cluster.crash(node_id)
+    cluster.network.heal_all()
+    cluster.restart(late.node_id)
+    cluster.run_for(5)
+    assert configuration(late).level == FIRST
+
+    cluster.wipe(late.node_id)
+    cluster.start(late.node_id)
+    assert cluster.run_until(lambda: configuration(late).level == LATEST)
+    assert votes(cluster, late.node_id, "n4", "n5")
+
+
+@pytest.mark.parametrize("history", [b"h" * 16, b""])
+def test_a_broker_of_another_cluster_is_refused_and_ends_no_link(history):
+    cluster = upgraded(LATEST)
+    # This member's first configuration is not committed, so it shows no id yet.
+    cluster.nodes["n1"].engine.core.followers["n2"].hello.configuration_index = 6
+    foreign = peer_pb2.Hello(node_id="x", max_level=LATEST, history=history, configuration_index=1000)
     links = [cluster.network.connection("n1", other) for other in ("n2", "n3")]
     for _ in range(6):
         assert cluster.nodes["n1"].engine.core.greeting.refusal(foreign, 1).reason == STRANGER
