@@ -248,6 +248,56 @@ async def test_an_old_broker_that_comes_back_too_late_does_no_harm(
         assert len({cluster.digest(node, index) for node in cluster.brokers}) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(180)
+async def test_a_broker_that_missed_the_rise_follows_a_leader_that_was_added_later(
+    tmp_path: Path, released_tree: Path
+) -> None:
+    cluster = of_the_first_release(tmp_path, released_tree)
+    with cluster:
+        async with holdfast.connect(cluster.endpoints) as bus:
+            await bus.create_topic("t", partitions=1)
+            await bus.publish("t", b"before")
+        late = cluster.brokers["n3"]
+        index = max(cluster.status(node).commit_index for node in cluster.brokers)
+        cluster.digest("n3", index)  # with an empty log it would admit every peer
+        late.kill()
+        for node_id in ("n1", "n2"):
+            await asyncio.to_thread(restart, cluster, node_id, None)
+        raise_level(cluster.endpoints[0], without=["n3"])
+        await asyncio.to_thread(add_two_and_hand_over, cluster)
+        term = cluster.status("n4").term
+
+        await asyncio.to_thread(run, cluster, "n3", None)
+        await asyncio.to_thread(wait_level, cluster, LATEST)
+        async with holdfast.connect(late.client_address, discover=False) as bus:
+            await bus.publish("t", b"forwarded")
+            assert [r.value async for r in bus.replay("t", linearizable=True)] == [b"before", b"forwarded"]
+        status = cluster.status("n3")
+        assert (status.leader_id, status.term) == ("n4", term)
+        assert len({cluster.digest(node, status.commit_index) for node in cluster.brokers}) == 1
+
+
+def add_two_and_hand_over(cluster: LocalCluster) -> None:
+    """Add two brokers, and make the first of them the leader."""
+    added = [cluster.start_waiting() for _ in range(2)]
+    first = added[0].node_id
+    brokers = [
+        cluster_pb2.NewBroker(node_id=b.node_id, client_address=b.client_address, peer_address=b.peer_address)
+        for b in added
+    ]
+    with cluster.channel(cluster.brokers[cluster.wait_leader()]) as channel:
+        stub = cluster_pb2_grpc.ClusterStub(channel)
+        stub.AddBrokers(cluster_pb2.AddBrokersRequest(brokers=brokers), timeout=30)
+        for broker in added:
+            cluster.admit(broker.node_id)
+        wait_until(
+            cluster, lambda: first in {m.node_id for m in cluster.status(first).members if not m.learner}
+        )
+        stub.TransferLeadership(cluster_pb2.TransferLeadershipRequest(node_id=first), timeout=20)
+    wait_until(cluster, lambda: cluster.status(first).leader_id == first)
+
+
 def raise_level(endpoint: str, without: Sequence[str]) -> None:
     with grpc.insecure_channel(endpoint) as channel:
         cluster_pb2_grpc.ClusterStub(channel).RaiseLevel(
