@@ -56,6 +56,7 @@ from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import Semantics
 from holdfast.errors import HoldfastError, InvalidArgumentError, LimitExceededError
+from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
 
@@ -150,7 +151,13 @@ class LiveGroup:
     def topics_changed(self, index: int, now: float) -> None:
         """Schedule a reload if the topic change at this index, which is visible, may concern the group."""
         known = self.state.defined and self.state.broken is None and not self.proposing.blocked
-        if not known or self.loading.concerned():
+        try:
+            concerned = not known or self.loading.concerned()
+        except DamagedRowError as damage:
+            # The next leader loads the group anew. A reload here would end the members with the damage.
+            self.state.context.damaged(damage)
+            return
+        if concerned:
             self.changed(index, now)
 
     # -- streams ------------------------------------------------------------

@@ -1,6 +1,8 @@
-"""A group's row is damaged on the leader before a member joins."""
+"""A row that a group needs is damaged on the leader."""
 
 from __future__ import annotations
+
+import asyncio
 
 import pytest
 
@@ -38,5 +40,34 @@ def test_the_leader_stops_and_another_broker_serves_the_group(take):
     try:
         assert stage.run(story(), process) == [b"a"]
         assert isinstance(damaged.failure, DamagedRowError)
+    finally:
+        stage.front.close()
+
+
+def test_a_leader_stops_if_a_topic_change_makes_it_read_a_damaged_topic_of_a_group():
+    stage = Stage(level=LATEST)
+    process = stage.program()
+    damaged = stage.sim.leader()
+
+    async def story():
+        async with process.client(OPTIONS) as bus:
+            await bus.create_topic("t", partitions=1)
+            await bus.publish("t", b"a")
+            async with bus.join("g", GroupDefinition(topics=["t"], ordering="none")) as member:
+                (first,) = await member.take(1)
+                first.ack()
+                await asyncio.sleep(3)
+                assert damaged.store.damage(Table.TOPICS, b"nt", 1)
+                # An error from this call would keep the bridge's other listeners from being told.
+                groups = stage.front.processes[damaged.node_id].services.node.groups
+                groups.current.live.topics_changed(0)
+                await asyncio.sleep(0.1)
+                assert isinstance(damaged.failure, DamagedRowError)
+                await bus.publish("t", b"b")
+                return [record.value for record in await member.take(1)]
+
+    try:
+        assert stage.run(story(), process) == [b"b"]
+        assert stage.front.loops.errors == []
     finally:
         stage.front.close()
