@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 _INTERVAL = 0.1
 #: Two brokers under one name, an operator's mistake, end each other's links sooner than this. Seconds.
 _SURE_AFTER = 1.0
+#: A wall clock that falls behind the monotonic one by more than this was set back. Microseconds.
+_SET_BACK_US = 1_000_000
 
 
 class AutomaticChanges:
@@ -43,6 +45,8 @@ class AutomaticChanges:
         with core.store.read() as reader:
             #: Wall time since when all members can follow the next level; 0: not yet.
             self._able_since_us = incarnation.read_able_since(reader)
+        #: Monotonic time at which this process read or noted ``_able_since_us``.
+        self._able_known_at = core.clock.monotonic()
 
     def tick(self, now: float) -> None:
         """Take the next step, if one is due."""
@@ -82,7 +86,7 @@ class AutomaticChanges:
             return LevelStatus(present, highest)
         blockers = tuple(self._blockers(highest))
         waits = not blockers and not self._is_new(highest)
-        ends = self._able_since_us + int(core.settings.upgrade_wait * 1_000_000)
+        ends = self._wait_began_us() + int(core.settings.upgrade_wait * 1_000_000)
         return LevelStatus(present, highest, blockers, ends if waits and self._able_since_us else 0)
 
     def raised(self, old: Configuration, without: Collection[str] = ()) -> Configuration:
@@ -145,14 +149,23 @@ class AutomaticChanges:
 
     def _has_waited(self) -> bool:
         core = self._core
-        waited_us = core.clock.wall_us() - self._able_since_us
+        waited_us = core.clock.wall_us() - self._wait_began_us()
         return self._able_since_us > 0 and waited_us >= core.settings.upgrade_wait * 1_000_000
+
+    def _wait_began_us(self) -> int:
+        """Return when the waiting time began, by the wall clock as it is set now."""
+        clock = self._core.clock
+        latest = clock.wall_us() - int((clock.monotonic() - self._able_known_at) * 1_000_000)
+        # The noted time may come from a clock that was ahead. It is not overwritten, because the clock may
+        # be behind now instead, and its correction would then cut short the time for a rollback.
+        return latest if self._able_since_us - latest > _SET_BACK_US else self._able_since_us
 
     def _note_ability(self, blocked: list[tuple[str, str]]) -> None:
         """Note since when all members can follow; a member that is away changes nothing."""
         core = self._core
         if not blocked and not self._able_since_us:
             self._able_since_us = core.clock.wall_us()
+            self._able_known_at = core.clock.monotonic()
         elif self._able_since_us and any(why == "runs an older release" for _, why in blocked):
             self._able_since_us = 0
         else:

@@ -15,6 +15,7 @@ from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, LimitExceededError, NoLeaderError
 
 NEWEST = EngineSettings(max_level=2)
+HOUR_US = 3_600_000_000
 
 
 def born(nodes: int, spares: int = 0, seed: int = 1, settings: EngineSettings = NEWEST) -> SimCluster:
@@ -318,6 +319,35 @@ def test_members_change_while_an_upgrade_waits() -> None:
     assert level(cluster) == 2
     assert cluster.run_until(lambda: level(cluster) == 3, 90.0)
     assert votes(cluster, *cluster.ids)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_an_upgrade_under_a_clock_that_was_ahead_waits_no_longer(restarts: bool) -> None:
+    cluster = SimCluster(1, settings=replace(NEWEST, upgrade_wait=3.0), start=False)
+    clock = cluster.install("n1", 1).clock
+    cluster.elect()
+    clock.wall_skew_us += HOUR_US
+    cluster.install("n1", 2)
+    cluster.run_for(0.5)
+    clock.wall_skew_us -= HOUR_US
+    if restarts:
+        cluster.restart("n1")
+    cluster.run_for(2.0)
+    assert 0 < cluster.elect().engine.status().level.rises_at_us - clock.wall_us() < 1_500_000
+    assert cluster.run_until(lambda: level(cluster) == 2, 1.5)
+
+
+def test_a_clock_that_is_behind_for_a_moment_does_not_shorten_the_wait() -> None:
+    cluster = SimCluster(1, settings=replace(NEWEST, upgrade_wait=3.0), start=False)
+    clock = cluster.install("n1", 1).clock
+    cluster.elect()
+    cluster.install("n1", 2)
+    for jump_us in (-HOUR_US, HOUR_US):
+        cluster.run_for(0.5)
+        clock.wall_skew_us += jump_us
+    cluster.run_for(1.5)
+    assert level(cluster) == 1
+    assert cluster.run_until(lambda: level(cluster) == 2, 1.0)
 
 
 def test_a_lost_disk_of_two_is_made_good_before_the_level_rises() -> None:
