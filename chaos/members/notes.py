@@ -163,7 +163,9 @@ class MemberNotes:
 
     def _hears(self, response: bus_pb2.SubscribeResponse) -> str | None:
         now = self._clock()
-        if self.open and now - self._word > _GAP and now > self._quiet:
+        # The leases of a member that is leaving can expire until the broker has heard its last acks.
+        leaving = self._left is not None and self._left.session == self.session
+        if (self.open or leaving) and now - self._word > _GAP and now > self._quiet:
             # A cut that breaks no stream: what was said meanwhile was not heard, either.
             since, until = self._word - _BEAT, now + _BEAT
             self._history.add(Silent(self._client, self._member.group, self.session, since, until))

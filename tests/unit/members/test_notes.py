@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.chaos.checker.delivery_events import SessionOver, Told
+from holdfast.chaos.checker.delivery_events import SessionOver, Silent, Told
 from holdfast.chaos.checker.history import Event, History
 from holdfast.chaos.members.notes import MemberNotes
 from holdfast.client.model.events import Disconnected, Welcomed
 from holdfast.errors import UnavailableError
+from holdfast.v1 import bus_pb2
 
 from ..client.member_kit import Member
 
@@ -71,3 +72,16 @@ async def test_a_member_that_leaves_over_a_broken_stream_has_not_left_in_order(h
     notes.on_event(Disconnected(UnavailableError("connection reset")))
     (end,) = [event for event in history.events if isinstance(event, SessionOver)]
     assert (end.at, end.orderly) == (pytest.approx(ended, abs=0.001), orderly)
+
+
+@pytest.mark.parametrize(("answered", "silences"), [(11.0, 0), (16.0, 1)])
+async def test_a_silence_is_noted_while_a_member_leaves(answered, silences) -> None:
+    history, member, now = History(), Member(), 10.0
+    notes = MemberNotes(history, "worker", 1, member, lambda: now, lambda spot: None)
+    member._hear(bus_pb2.SubscribeResponse())
+    notes.on_event(Welcomed("worker", ""))
+    notes.over(known=True, orderly=True)
+    now = answered
+    member._hear(bus_pb2.SubscribeResponse())
+    noted = [event for event in history.events if isinstance(event, Silent)]
+    assert [event.at <= 10.0 and answered <= event.until for event in noted] == [True] * silences
