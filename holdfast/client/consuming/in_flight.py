@@ -298,6 +298,19 @@ class InFlightRecords:
                     self._nack(slot, 0, offset, outcome)
                 else:
                     slot.acked.setdefault(0, []).append(offset)
+            if slot is not None and self.in_order:
+                self._release_dropped(slot, offsets, mine)
+
+    def _release_dropped(self, slot: Slot, claimed: Mapping[int, Outcome | bool], kept: set[int]) -> None:
+        """Release the kept records that were dropped behind a nack which the broker will not get."""
+        nacked = [offset for offset, outcome in claimed.items() if isinstance(outcome, Nack)]
+        if not nacked or not kept.isdisjoint(nacked):
+            return
+        first = min(nacked)
+        dropped = [offset for offset in kept if offset > first and offset not in claimed]
+        if dropped:
+            # Otherwise the broker takes them for being in work, and delivers the records after them.
+            self._nack(slot, 0, min(dropped), _RELEASE)
 
     def _close(self, slot: Slot) -> None:
         for offset, value in slot.open.items():
