@@ -98,6 +98,8 @@ class InFlightRecords:
         self._told: dict[int, list[tuple[Slot, Sequence[int], Outcome]]] = {}
         self._held: dict[Place, dict[int, Outcome | bool]] = {}
         self._kept: dict[Place, set[int]] | None = None
+        #: In order: claimed offsets that a nack before them dropped while the claim was not answered.
+        self._dropped: dict[Place, set[int]] = {}
         #: Offsets handled whose acks did not count: their lease had ended, as when the event loop was
         #: blocked, or their connection. When they come again they are acknowledged at once.
         self._late: dict[Place, set[int]] = {}
@@ -251,6 +253,7 @@ class InFlightRecords:
         self._extensions.clear()
         self._told.clear()
         self._kept = None
+        self._dropped.clear()
         if not self.settled_before:
             self.open = 0
         claims = []
@@ -298,19 +301,15 @@ class InFlightRecords:
                     self._nack(slot, 0, offset, outcome)
                 else:
                     slot.acked.setdefault(0, []).append(offset)
-            if slot is not None and self.in_order:
-                self._release_dropped(slot, offsets, mine)
+            dropped = self._dropped.pop(place, set()) & mine
+            if slot is not None and dropped:
+                self._release_dropped(slot, min(dropped))
 
-    def _release_dropped(self, slot: Slot, claimed: Mapping[int, Outcome | bool], kept: set[int]) -> None:
-        """Release the kept records that were dropped behind a nack which the broker will not get."""
-        nacked = [offset for offset, outcome in claimed.items() if isinstance(outcome, Nack)]
-        if not nacked or not kept.isdisjoint(nacked):
-            return
-        first = min(nacked)
-        dropped = [offset for offset in kept if offset > first and offset not in claimed]
-        if dropped:
-            # Otherwise the broker takes them for being in work, and delivers the records after them.
-            self._nack(slot, 0, min(dropped), _RELEASE)
+    def _release_dropped(self, slot: Slot, first: int) -> None:
+        """Release the dropped records from ``first`` on, unless the broker gets a nack before them."""
+        if not slot.failed or min(slot.failed) > first:
+            # Otherwise the broker treats them as in flight, and delivers the records after them.
+            self._nack(slot, 0, first, _RELEASE)
 
     def _close(self, slot: Slot) -> None:
         for offset, value in slot.open.items():
@@ -425,6 +424,7 @@ class InFlightRecords:
         if outcome is not None and self.in_order:
             for behind in [at for at, what in claimed.items() if at > offset and what is True]:
                 del claimed[behind]
+                self._dropped.setdefault(place, set()).add(behind)
                 self.lost.append((*place, behind))
         return True
 

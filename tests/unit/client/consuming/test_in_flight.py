@@ -235,10 +235,15 @@ def claiming(*, in_order: bool = False) -> InFlightRecords:
     return handed
 
 
+def grant(handed: InFlightRecords, *offsets: int) -> None:
+    base, runs = runs_of(offsets)
+    handed.welcome([bus_pb2.Holding(topic="t", partition=0, base=base, runs=runs)])
+    assign(handed, 1, first_slot=8)
+
+
 def answered(handed: InFlightRecords) -> bus_pb2.Settle:
     """All claims are granted: what is said then."""
-    handed.welcome([bus_pb2.Holding(topic="t", partition=0, base=0, runs=[0, 5])])
-    assign(handed, 1, first_slot=8)
+    grant(handed, 0, 1, 2, 3, 4)
     (settle,) = handed.collect()
     return settle
 
@@ -271,6 +276,27 @@ def test_behind_a_failure_nothing_is_valid_while_claims_are_under_way() -> None:
     settle = answered(handed)
     assert [(n.slot, n.offset) for n in settle.nacks] == [(8, 2)]
     assert handed.open == 2, "0 and 1 are still worked on"
+
+
+@pytest.mark.parametrize(
+    ("nacked", "granted", "sent"),
+    [
+        pytest.param([1], [2, 3, 4], {2: RELEASE}, id="the nacked record was settled"),
+        pytest.param([1], [3, 4], {3: RELEASE}, id="a dropped record was settled too"),
+        pytest.param([3, 0], [1, 2, 3, 4], {3: RETRY, 1: RELEASE}, id="only a later nack is sent"),
+        pytest.param([3, 0], [0, 1, 2, 3, 4], {0: RETRY, 3: RETRY}, id="the first nack is sent"),
+        pytest.param([1], [0], {}, id="no dropped record was granted"),
+    ],
+)
+def test_records_that_were_dropped_during_a_claim_do_not_stay_leased(nacked, granted, sent) -> None:
+    handed = claiming(in_order=True)
+    for offset in nacked:
+        assert handed.nack("t", 0, offset, RETRY)
+    grant(handed, *granted)
+    assert {n.offset: Nack(n.kind) for settle in handed.collect() for n in settle.nacks} == sent
+    if sent:
+        assert handed.deliver(8, 1, [5]) is None, "a later record would overtake the dropped ones"
+        assert handed.deliver(8, 2, [min(sent)]) is not None
 
 
 def test_partitions_that_go_take_their_records_with_them() -> None:
