@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.group_view import stored
 from holdfast.rpc.access.policy import HELD, WRITE_TRAIL, Need, Policy
-from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.bridge import Repaired
 from holdfast.storage import groups
 from holdfast.storage.port import Reader, Store
 from holdfast.v1 import bus_pb2
@@ -29,7 +29,7 @@ class MemberAccess:
         self._asked = group, topics, wanted
         self._checked: Definition | None = None
 
-    async def demand(self, bridge: EngineBridge, timeout: float) -> None:
+    async def demand(self, repaired: Repaired, timeout: float) -> None:
         """Require the grants for joining. Even without ``auth.required`` this protects the audit topic.
 
         A leader on which the group's row is damaged stops, so that another broker can serve the group.
@@ -37,7 +37,7 @@ class MemberAccess:
         Raises:
             PermissionDeniedError, UnauthenticatedError: the caller lacks a grant.
         """
-        await self._policy.demand(await bridge.read_repaired(self._needs, timeout, needed=True))
+        await self._policy.demand(await repaired(self._needs, timeout))
         if (held := HELD.get()) is not None:
             held.again = self._needs  # The group may be redefined while the call lasts.
 

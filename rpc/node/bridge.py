@@ -52,6 +52,12 @@ _MAX_REPAIRS = 16
 MAX_PENDING = 32_768
 
 
+class Repaired(Protocol):
+    """Runs a read, and repeats it after repairing damaged rows, as ``EngineBridge.read_repaired`` does."""
+
+    async def __call__(self, read: Callable[[], _T], timeout: float) -> _T: ...
+
+
 class EnginePort(Protocol):
     """What the bridge needs of the engine; all thread-safe."""
 

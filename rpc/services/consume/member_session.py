@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from typing import Protocol, TypeVar
+from collections.abc import AsyncGenerator, AsyncIterator
 
 from holdfast.alarm import Alarm
 from holdfast.cluster.delivery.events import AcksRefused, RecordsDelivered
@@ -15,6 +14,7 @@ from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.ports import EventSink
 from holdfast.errors import HoldfastError, InternalError, UnavailableError
 from holdfast.rpc.access.consuming import MemberAccess
+from holdfast.rpc.node.bridge import Repaired
 from holdfast.rpc.node.handlers import parse
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.overload.egress import EgressStream
@@ -29,20 +29,12 @@ from holdfast.rpc.services.consume.plain_dialect import PlainDialect
 from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2
 
-_T = TypeVar("_T")
-
 logger = logging.getLogger("holdfast.rpc.services.member_session")
 
 #: What clients of protocol 0 may say.
 _FIRST_KINDS = ("start", "ack", "credit")
 #: How often a member is looked at that is waited for.
 _CLOGGED_S = 0.01
-
-
-class Repaired(Protocol):
-    """Runs a read, and repeats it after repairing damaged rows, as ``EngineBridge.read_repaired`` does."""
-
-    async def __call__(self, read: Callable[[], _T], timeout: float) -> _T: ...
 
 
 class MemberSession:

@@ -39,6 +39,7 @@ class ReceiveService(Service):
         super().__init__(node)
         self._settings = node.delivery
         self._default_timeout = MAX_WAIT_MS / 1000 + node.delivery.call_timeout
+        self._repaired = partial(node.bridge.read_repaired, needed=True)
         self._host: GroupHost | None = None
         self._groups: dict[str, Receivers] = {}
         self._calls = Counter[str]()
@@ -86,7 +87,7 @@ class ReceiveService(Service):
         await self._catch_up(request.group)
         wanted = request.definition if request.HasField("definition") else None
         access = MemberAccess(self._policy, self._store, request.group, (), wanted)
-        await access.demand(self._bridge, timeout)
+        await access.demand(self._repaired, timeout)
         check_member_start(self._store, request.group, (), request.definition)
         # Nothing may be awaited between these lines, because any other call drops receivers that are unused.
         receivers = await self._receivers(request.group)
@@ -143,8 +144,7 @@ class ReceiveService(Service):
             del self._groups[name]
         found = self._groups.get(group)
         if found is None:
-            repaired = partial(self._bridge.read_repaired, needed=True)
-            found = self._groups[group] = Receivers(group, host, self._store, self._settings, repaired)
+            found = self._groups[group] = Receivers(group, host, self._store, self._settings, self._repaired)
         return found
 
 

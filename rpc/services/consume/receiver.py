@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -13,24 +13,17 @@ from holdfast.cluster.delivery.group.partitions import GroupPartitions
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.errors import HoldfastError, UnavailableError, from_reason
+from holdfast.rpc.node.bridge import Repaired
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.services.common.group_host import GroupHost
 from holdfast.rpc.services.consume.receive_tokens import Token, decode
 from holdfast.storage.damage import DamagedRowError
 from holdfast.v1 import bus_pb2
 
-_T = TypeVar("_T")
-
 #: Items in one message to the group, half of what it takes: an ack counts as two.
 _ITEMS = 8_000
 #: How long a damaged batch is waited for, in seconds.
 _REPAIR_S = 1.0
-
-
-class Repaired(Protocol):
-    """Runs a read, and repeats it after repairing damaged rows, as ``EngineBridge.read_repaired`` does."""
-
-    async def __call__(self, read: Callable[[], _T], timeout: float) -> _T: ...
 
 
 class Item(NamedTuple):

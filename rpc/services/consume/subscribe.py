@@ -141,7 +141,7 @@ class SubscribeService(Service):
         # Everything the leaders before this one committed must be visible.
         await self._bridge.barrier(settings.call_timeout)
         access = MemberAccess(self._policy, self._store, start.group, start.topics, hello.definition)
-        await access.demand(self._bridge, settings.call_timeout)
+        await access.demand(self._repaired, settings.call_timeout)
         asked = hello.definition or bus_pb2.GroupDefinition(start=hello.start)
         check_member_start(self._store, start.group, start.topics, asked)
         host = self._node.groups.host()
