@@ -382,8 +382,15 @@ class EngineBridge:
         standing = _standing(latest)
         if standing != self._told:
             self._told = standing
-            for listener in tuple(self._listeners):
-                listener(latest)
+            self._tell_listeners(latest)
+
+    def _tell_listeners(self, progress: Progress) -> None:
+        for listener in tuple(self._listeners):
+            try:
+                listener(progress)
+            except Exception as error:  # noqa: BLE001  (reported to the event loop)
+                # A listener that missed the end of a term would go on serving as if this node led.
+                self._loop.call_exception_handler({"message": "a listener failed", "exception": error})
 
     def _release_visible(self) -> None:
         visible = self._progress.visible_index
@@ -418,8 +425,7 @@ class EngineBridge:
         self._watches.close(self._closed)
         # Whoever follows the leadership learns that this node has no part in it any more.
         self._last = last = replace(self._progress, role=Role.FOLLOWER, leader_id=None, touched=frozenset())
-        for listener in tuple(self._listeners):
-            listener(last)
+        self._tell_listeners(last)
 
     def _sweep(self) -> None:
         now = self._clock.monotonic()

@@ -237,6 +237,20 @@ async def test_listeners_never_hear_of_an_older_standing_than_progress_shows() -
     assert heard == [2]
 
 
+async def test_a_listener_that_fails_is_reported_and_the_others_are_told() -> None:
+    loop = asyncio.get_running_loop()
+    errors, heard = [], []
+    loop.set_exception_handler(lambda _, context: errors.append(type(context["exception"])))
+    bridge = EngineBridge(loop, SystemClock(), START)
+    bridge.attach(FakeEngine(bridge))
+    bridge.listen(lambda _: 1 / 0)
+    bridge.listen(heard.append)
+    bridge.report((), _report(2, term=2))
+    bridge.close()
+    assert len(heard) == 2
+    assert errors == [ZeroDivisionError] * 2
+
+
 async def test_close_fails_every_waiter() -> None:
     engine = make_engine()
     engine.hold = True
