@@ -71,3 +71,27 @@ def test_a_leader_stops_if_a_topic_change_makes_it_read_a_damaged_topic_of_a_gro
         assert stage.front.loops.errors == []
     finally:
         stage.front.close()
+
+
+def test_the_only_broker_logs_a_damaged_topic_of_a_group_and_keeps_running(caplog):
+    stage = Stage(nodes=1, level=LATEST)
+    process = stage.program()
+    broker = stage.sim.leader()
+
+    async def story():
+        async with process.client(OPTIONS) as bus:
+            await bus.create_topic("t", partitions=1)
+            await bus.publish("t", b"a")
+            async with bus.join("g", GroupDefinition(topics=["t"], ordering="none")) as member:
+                await member.take(1)
+                assert broker.store.damage(Table.TOPICS, b"nt", 1)
+                stage.front.processes[broker.node_id].services.node.groups.current.live.topics_changed(0)
+                await asyncio.sleep(0.1)
+                assert "damage found" in caplog.text
+
+    try:
+        stage.run(story(), process)
+        assert broker.failure is None
+        assert stage.front.loops.errors == []
+    finally:
+        stage.front.close()

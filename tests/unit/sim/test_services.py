@@ -30,8 +30,10 @@ OPTIONS = ClientOptions(trace_context=False, delivery_timeout=5.0, timeout=3.0, 
 class Stage:
     """A cluster with services; ``run`` runs a client program to its end."""
 
-    def __init__(self, seed: int = 1, level: int = FIRST, **front: Any) -> None:
-        self.sim = SimCluster(3, seed=seed, machine=StateMachine, settings=EngineSettings(max_level=level))
+    def __init__(self, seed: int = 1, level: int = FIRST, nodes: int = 3, **front: Any) -> None:
+        self.sim = SimCluster(
+            nodes, seed=seed, machine=StateMachine, settings=EngineSettings(max_level=level)
+        )
         self.front = Front(self.sim, **front)
         self.sim.elect()
 
