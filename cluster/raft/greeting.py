@@ -114,7 +114,7 @@ class Greeting:
             return Refusal(REMOVED, f"{hello.node_id} was removed from the cluster")
         if self.is_stranger(hello.node_id, hello):
             core.histories.note_stranger(hello)
-            return Refusal(STRANGER, f"{hello.node_id} is not a member of the cluster of {core.node_id}")
+            return Refusal(STRANGER, _explain_stranger(core.node_id, hello))
         if self._is_old_copy(hello, boot_id):
             return Refusal(
                 OLD_COPY,
@@ -168,3 +168,14 @@ class Greeting:
             and follower.confirmed_directory == hello.directory
             and hello.last_index < follower.confirmed_index
         )
+
+
+def _explain_stranger(own_id: str, hello: peer_pb2.Hello) -> str:
+    """Return the text that both brokers log when this one does not know its peer."""
+    text = f"{hello.node_id} is not a member of the cluster of {own_id}"
+    if not hello.history:
+        return text
+    return (
+        f"{text}. If it was added while {own_id} was away, {own_id} must first reach a broker of its "
+        f"`members`. If those were all removed, treat {own_id} as a broker with a lost disk"
+    )

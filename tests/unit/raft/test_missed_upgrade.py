@@ -71,6 +71,8 @@ def test_a_late_broker_needs_an_empty_directory_if_all_its_members_were_removed(
     cluster.restart(late.node_id)
     cluster.run_for(5)
     assert configuration(late).level == FIRST
+    refusal = late.engine.core.greeting.refusal(cluster.nodes["n4"].engine.core.greeting.hello(), 1)
+    assert f"treat {late.node_id} as a broker with a lost disk" in refusal.message
 
     cluster.wipe(late.node_id)
     cluster.start(late.node_id)
