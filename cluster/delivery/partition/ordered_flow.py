@@ -111,8 +111,12 @@ class OrderedFlow(Flow):
         """Lease claimed records to a reconnected member, but none behind a record that has to wait.
 
         They would be handled out of order. The previous leader may have thought that record due, by a clock
-        that was ahead of this one's.
+        that was ahead of this one's. Records behind an undecided transaction are left out too: if it fails,
+        the member no longer has its records, and would not know to drop the later ones.
         """
+        stop = min((it.first for to in self._transactions for it in self.leases.of(to)), default=_LAST)
+        ranges = [(first, min(end, stop)) for first, end in ranges if first < stop]
+        new = {offset: queue_id for offset, queue_id in new.items() if offset < stop}
         self._held_below = self.cursor
         return super().hold(holder, ranges, new, stamp_us, before)
 

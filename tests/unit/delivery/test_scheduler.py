@@ -609,6 +609,26 @@ def test_what_a_member_still_works_on_stays_its_own_under_a_new_leader() -> None
     assert w.offsets(b) == [4]
 
 
+@pytest.mark.parametrize("commits", [False, True])
+def test_in_order_no_claim_behind_an_undecided_transaction_is_kept(commits: bool) -> None:
+    w = in_order()
+    before = w.group.owners[0] = w.member("a")
+    w.append(b"k", b"k", b"k", b"k")
+    assert w.offsets(before) == [0, 1, 2, 3]
+    to = Holder("transaction", lender=before)
+    assert w.flow.lend(before, 1, [(1, 2)], to) == []
+    after = w.group.owners[0] = w.member("a")
+    with w.log.store.read() as reader:
+        assert take_up(reader, w.flow, after, [(0, 4)], w.cache, w.stamp_us, before) == [(0, 1)]
+    w.flow.drop_member(before)
+    assert w.offsets(after) == []
+    if commits:
+        w.flow.settle_lent(to)
+    else:
+        w.flow.take_back(to, None, refused=True)
+    assert w.offsets(after) == ([2, 3] if commits else [1, 2, 3])
+
+
 def test_claims_beyond_what_may_be_unacked_are_kept() -> None:
     """The leader before heard acks that never became durable, and handed out what they made room for."""
     for make in (keyed, pooled, in_order):
