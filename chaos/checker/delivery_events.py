@@ -137,6 +137,7 @@ class Joined(msgspec.Struct, tag=True, gc=False):
         at: when the broker's welcome was here.
         held: what the client still works on, from its session before, and said so.
         node: the leader that serves it, where known.
+        refused: the records of ``held`` that the leader did not let it keep.
     """
 
     client: str
@@ -147,6 +148,22 @@ class Joined(msgspec.Struct, tag=True, gc=False):
     at: float
     held: list[Spot] = []
     node: str = ""
+    refused: list[Spot] = []
+
+
+class Unanswered(msgspec.Struct, tag=True, gc=False):
+    """A stream that claimed records ended before its welcome; a leader may have granted the claims.
+
+    Attributes:
+        started: when the client began it.
+        at: when it was over, at the latest.
+    """
+
+    client: str
+    group: str
+    started: float
+    at: float
+    held: list[Spot]
 
 
 class SessionOver(msgspec.Struct, tag=True, gc=False):
@@ -420,6 +437,7 @@ DeliveryEvent = (
     | Sought
     | Restored
     | Joined
+    | Unanswered
     | SessionOver
     | Silent
     | Handed

@@ -13,6 +13,7 @@ from holdfast.chaos.checker.delivery_events import (
     Silent,
     Spot,
     Told,
+    Unanswered,
     Verdict,
 )
 from holdfast.chaos.checker.history import Event
@@ -70,6 +71,7 @@ class MemberNotes:
         self._lost = lost
         self._streams = 0
         self._began = clock()
+        #: What the stream claims, until it is answered.
         self._held: list[Spot] = []
         #: The present or last session; whether the brokers know it, and it is not over.
         self.session = ""
@@ -131,6 +133,7 @@ class MemberNotes:
 
     def over(self, *, known: bool, orderly: bool = False) -> None:
         """The session has ended; if it was not orderly, perhaps when the broker was heard last."""
+        self._note_unanswered()
         if self.open:
             self.open = False
             # What it was sent last was still said by somebody who knew it.
@@ -151,9 +154,20 @@ class MemberNotes:
             end.at, end.known, end.orderly = min(end.at, self._member._heard + _AFTER), known, False
             self._history.amend(end)
 
+    def _note_unanswered(self) -> None:
+        held, self._held = self._held, []
+        if held:
+            self._history.add(Unanswered(self._client, self._member.group, self._began, self._clock(), held))
+
+    def _claims(self) -> list[Spot]:
+        held = self._member._handed._held
+        return [(*place, offset) for place, offsets in held.items() for offset in offsets]
+
     # -- what the membership does ------------------------------------------------------------
 
     async def _begin(self, call: Stream) -> None:
+        self._note_unanswered()
+        self._held = self._claims()
         self._streams += 1
         self.session = f"{self._client}.{self._life}.{self._streams}"
         self._began = self._clock()
@@ -207,7 +221,7 @@ class MemberNotes:
     def on_event(self, event: events.SubscriptionEvent) -> None:
         """What the membership tells."""
         if isinstance(event, events.Welcomed):
-            held = self._member._handed._held
+            held, kept = self._claims(), self._member._handed._kept or {}
             self._history.add(
                 Joined(
                     client=self._client,
@@ -216,10 +230,11 @@ class MemberNotes:
                     member=event.member_id,
                     started=self._began,
                     at=self._clock(),
-                    held=[(*place, offset) for place, offsets in held.items() for offset in offsets],
+                    held=held,
+                    refused=[spot for spot in held if spot[2] not in kept.get(spot[:2], ())],
                 )
             )
-            self.open, self._joining = True, False
+            self.open, self._joining, self._held = True, False, []
         elif isinstance(event, events.Assigned):
             self._say_again()
         elif isinstance(event, events.Disconnected):

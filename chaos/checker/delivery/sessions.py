@@ -21,6 +21,7 @@ from holdfast.chaos.checker.delivery_events import (
     Silent,
     Spot,
     Told,
+    Unanswered,
 )
 from holdfast.chaos.checker.view import View
 
@@ -72,13 +73,16 @@ class Session:
         orderly: it was ended by its member, with nothing left.
         lost: it is over, or a leader or a newer session has replaced it, from then on.
         silences: (from, until) in which its leases may have ended.
-        held: what it took over from the client's session before.
+        deposed: when its leader may have been deposed; infinite: never.
+        held: what it claimed from the client's session before.
+        refused: the claims that the leader did not grant.
         following: the client's next session.
     """
 
     __slots__ = (
         "at",
         "client",
+        "deposed",
         "following",
         "held",
         "lost",
@@ -86,6 +90,7 @@ class Session:
         "name",
         "orderly",
         "over",
+        "refused",
         "reign",
         "silences",
         "started",
@@ -98,7 +103,8 @@ class Session:
         self.member = ""
         self.started = self.at = started
         self.held: frozenset[Spot] = frozenset()
-        self.over = self.lost = math.inf
+        self.refused: frozenset[Spot] = frozenset()
+        self.over = self.lost = self.deposed = math.inf
         self.orderly = False
         self.reign = 0
         self.term = 0
@@ -131,12 +137,20 @@ class Sessions:
         self._ack_timeout = ack_timeout
         self._handover = handover
         self._max_lease = max_lease
+        self._claims: list[Joined | Unanswered] = []
         self.by_name: dict[str, Session] = {}
         self.losses: list[float] = []
 
     def joined(self, event: Joined) -> None:
         one = self.by_name[event.session] = Session(event.client, event.session, event.started)
         one.at, one.member, one.held = event.at, event.member, frozenset(event.held)
+        one.refused = frozenset(event.refused)
+        self.claimed(event)
+
+    def claimed(self, event: Joined | Unanswered) -> None:
+        """Note the records that a stream claimed."""
+        if event.held:
+            self._claims.append(event)
 
     def seen(self, event: Handed | Told) -> Session:
         """The session of an event; one whose beginning was not noted begins with its first."""
@@ -169,8 +183,8 @@ class Sessions:
         self.losses.sort()
         for one in self.by_name.values():
             one.reign = reigns.number(one.started)
-            reign_over = min(reigns.over(one.started, nodes.get(one.name, "")), reigns.deposed(one.term))
-            one.lost = min(one.lost, one.over, reign_over)
+            one.deposed = min(reigns.over(one.started, nodes.get(one.name, "")), reigns.deposed(one.term))
+            one.lost = min(one.lost, one.over, one.deposed)
 
     def _follow(self) -> None:
         """Of one client the next session takes over; of one member the newer stream stays."""
@@ -229,9 +243,23 @@ class Sessions:
             following = one.following
             if done <= end or bound <= one.lost or following is None or trimmed or spot not in following.held:
                 return min(done, end)
-            if following.at > end + self._rejoin - SLACK:
+            if following.at > end + self._rejoin - SLACK or self._lost_to_rival(spot, one, following):
                 return end
             one = following
+
+    def _lost_to_rival(self, spot: Spot, one: Session, following: Session) -> bool:
+        """Tell whether a new leader refused the claim of a record that another client had claimed too.
+
+        Leases are not in the log, so a new leader cannot tell an outdated claim from a valid one, and grants
+        the first. No other refusal ends a lease here, because the broker may be wrong to refuse.
+        """
+        if spot not in following.refused or following.at < one.deposed:
+            return False
+        return any(
+            spot in claim.held
+            for claim in self._claims
+            if claim.client != one.client and claim.started <= following.at and claim.at >= one.deposed
+        )
 
 
 def conditions(view: View) -> Conditions | None:

@@ -31,6 +31,7 @@ from holdfast.chaos.checker.delivery_events import (
     Silent,
     Sought,
     Told,
+    Unanswered,
 )
 from holdfast.chaos.checker.history import Acked, Outcome
 from holdfast.chaos.checker.outcome import HistoryError
@@ -213,6 +214,9 @@ def groups(view: View, late: float) -> list[Group]:
     for name, group in found.items():
         for joined in joins.get(name, ()):
             group.sessions.joined(joined)
+    for claim in view.of(Unanswered):
+        if claim.group in found:
+            found[claim.group].sessions.claimed(claim)
     _Sorter(view, found).sort()
     ends, silent = _by_group(view.of(SessionOver)), _by_group(view.of(Silent))
     for name, group in found.items():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from holdfast.chaos.checker.delivery_events import Unanswered
 from holdfast.chaos.checker.history import Event
 
 from .delivery_kit import (
@@ -428,3 +429,43 @@ def test_it_is_found(name: str) -> None:
 @pytest.mark.parametrize("name", ALLOWED)
 def test_what_only_looks_like_it_is_allowed(name: str) -> None:
     assert found(ALLOWED[name]) == []
+
+
+def after_a_claim(*rival: Event, refused: bool = True, new_leader: bool = True) -> set[str]:
+    """Return what breaks if a claims offset 1, which is then handed to c while a has not answered."""
+    events = [
+        *(group("key", fair_by="key", tenant_concurrency=1), *log("abc", "xxx"), leader("n1", 1, 0.5), A, B),
+        *(handed(0, 1.5, "b1", key="x"), told(0, 1.6, session="b1", lost=True)),
+        *(handed(1, 2, key="x"), over("a1", 2.9), over("b1", 1.7), *rival),
+        *([leader("n2", 2, 3)] if new_leader else []),
+        joined("a2", 4, held=[1], refused=[("t", 0, 1)] if refused else []),
+        *(joined("c1", 4), handed(1, 6, "c1", key="x")),
+    ]
+    return {each.promise for each in found(events)}
+
+
+@pytest.mark.parametrize(
+    "rival",
+    [
+        pytest.param(joined("b2", 4, held=[1]), id="the same record"),
+        pytest.param(Unanswered("b", "g", 3.4, 4.5, [("t", 0, 1)]), id="the welcome was lost"),
+    ],
+)
+def test_a_lease_ends_if_a_new_leader_prefers_a_rival_claim(rival: Event) -> None:
+    assert after_a_claim(rival) == set()
+    assert after_a_claim(rival, refused=False) == {"key-overlap", "tenant-limit"}
+    assert after_a_claim(rival, new_leader=False) == {"key-overlap", "tenant-limit"}
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        pytest.param(joined("b2", 3.5), id="no claim"),
+        pytest.param(joined("b2", 3.5, held=[0]), id="another record"),
+        pytest.param(joined("b2", 5, held=[1]), id="after the refusal"),
+        pytest.param(Unanswered("b", "g", 2, 2.5, [("t", 0, 1)]), id="of the earlier leader"),
+        pytest.param(Unanswered("a", "g", 3.1, 3.5, [("t", 0, 1)]), id="its own claim"),
+    ],
+)
+def test_a_refusal_without_a_rival_claim_excuses_nothing(other: Event) -> None:
+    assert after_a_claim(other) == {"key-overlap", "tenant-limit"}

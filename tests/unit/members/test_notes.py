@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.chaos.checker.delivery_events import SessionOver, Silent, Told
+from holdfast.chaos.checker.delivery_events import Joined, SessionOver, Silent, Told, Unanswered
 from holdfast.chaos.checker.history import Event, History
 from holdfast.chaos.members.notes import MemberNotes
 from holdfast.client.model.events import Disconnected, Welcomed
@@ -85,3 +85,24 @@ async def test_a_silence_is_noted_while_a_member_leaves(answered, silences) -> N
     member._hear(bus_pb2.SubscribeResponse())
     noted = [event for event in history.events if isinstance(event, Silent)]
     assert [event.at <= 10.0 and answered <= event.until for event in noted] == [True] * silences
+
+
+async def test_claims_that_are_unanswered_or_refused_are_noted() -> None:
+    history, member = History(), Member()
+    notes = MemberNotes(history, "worker", 1, member, lambda: 10.0, lambda spot: None)
+    member.connect(0)
+    member.hand(0, 4, 5)
+    spots = [(record.topic, 0, record.offset) for record in await member.take(2)]
+    member._handed.disconnect()
+
+    async def write(call: object) -> None:
+        pass
+
+    notes._write = write
+    await notes._begin(None)
+    await notes._begin(None)
+    member._handed.welcome([bus_pb2.Holding(topic=spots[0][0], partition=0, base=5, runs=[0, 1])])
+    notes.on_event(Welcomed("worker", ""))
+    notes.over(known=True)
+    assert [event.held for event in history.events if isinstance(event, Unanswered)] == [spots]
+    assert [event.refused for event in history.events if isinstance(event, Joined)] == [spots[:1]]
