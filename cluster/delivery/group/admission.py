@@ -89,6 +89,9 @@ class Admission:
     def _welcome(self, session: Session, now: float) -> None:
         """Welcome a member: it keeps the records that it still works on, and its others are redelivered."""
         state = self.state
+        if state.gathering and session.hello.holding and not state.members.seats[session.member].inherited:
+            # An earlier leader removed this member, and may have given its records to one that is still away.
+            return
         try:
             # While a new leader waits for returning members, none of their records may go to others.
             kept = lease_recovery.resume(state.context, state.partitions, session, insists=state.gathering)
@@ -108,13 +111,14 @@ class Admission:
                 self.take_back(earlier, now)
         session.welcomed = session.assignment_due = True
         session.tell(welcome=messages.welcome(session, state.definition, kept))
-        self.end_gathering()
+        self._end_gathering(now)
 
-    def end_gathering(self) -> None:
+    def _end_gathering(self, now: float) -> None:
         """Start delivery once no member is missing that may hold records from an earlier leader."""
         state = self.state
         if state.gathering and state.members.all_back(self._since):
             state.gathering = False
+            self.seat(opened=False, now=now)
             self._notifications.wake()
 
     def refuse(self, member: str, error: HoldfastError) -> None:
@@ -196,7 +200,7 @@ class Admission:
         for session in lost:
             self.lose(session, now)
         state.rebalance_due |= some
-        self.end_gathering()
+        self._end_gathering(now)
         self.end_leases(now)
 
     def end_leases(self, now: float) -> None:

@@ -27,6 +27,7 @@ class Seat:
         away_since: when the stream ended, or this leader began.
         waited: it has been away so long that nothing is kept for it but its seat.
         over: it left and is not static, or its grace is over: the seat goes with the next change.
+        inherited: an earlier leader stored it, so the member may have valid leases of that leader.
     """
 
     member: str
@@ -38,6 +39,7 @@ class Seat:
     away_since: float = 0.0
     waited: bool = False
     over: bool = False
+    inherited: bool = False
 
 
 class Members:
@@ -53,8 +55,13 @@ class Members:
         self._rejoin = rejoin
         self._away: dict[str, Seat] = {}
 
-    def load(self, rows: Iterable[tuple[str, MemberRow]], since: float) -> list[Session]:
+    def load(
+        self, rows: Iterable[tuple[str, MemberRow]], since: float, *, first: bool = True
+    ) -> list[Session]:
         """Load the stored member rows; new seats without a stream count as away since ``since``.
+
+        Args:
+            first: this leader has not loaded them before, so an earlier leader stored them.
 
         Returns:
             Streams that ended and whose seats are gone.
@@ -63,6 +70,7 @@ class Members:
         for member, row in rows:
             seat = before.get(member) or Seat(member, row.name, row.fixed, row.grace_ms, away_since=since)
             seat.name, seat.fixed, seat.grace_ms = row.name, row.fixed, row.grace_ms
+            seat.inherited |= first
             self._seat(seat)
         gone = (seat for member, seat in before.items() if member not in self.seats)
         return [seat.ghost for seat in gone if seat.ghost is not None]
@@ -140,13 +148,14 @@ class Members:
         return seat is not None and not seat.waited
 
     def all_back(self, since: float) -> bool:
-        """Tell whether every member that was away at ``since`` is back, or too late to reclaim records.
+        """Tell whether every member of an earlier leader is back, or too late to reclaim records.
 
         A member that has a stream but was not welcomed is not back: it will send its claims again.
         """
         return all(
             seat.waited or seat.away_since > since or (seat.session is not None and seat.session.welcomed)
             for seat in self.seats.values()
+            if seat.inherited
         )
 
     @property

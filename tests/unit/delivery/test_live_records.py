@@ -745,6 +745,29 @@ def test_nothing_a_member_works_on_is_given_away_while_its_batch_is_repaired(
     assert b.seen == []
 
 
+@pytest.mark.parametrize("ordering", [KEY, NONE])
+@pytest.mark.parametrize("holder_returns", [True, False])
+def test_a_removed_member_claims_its_old_records_only_after_the_others(ordering, holder_returns) -> None:
+    world, a = one(ordering)
+    world.publish("t", 0, b"1")
+    world.run()
+    b = Client(world, "b")
+    world.settle_down()
+    a.disconnect()
+    world.advance(5)
+    assert list(b.handed) == [A]
+    world.lead()
+    a.connect(holding=[A])
+    world.advance(0.5)
+    if holder_returns:
+        b.connect(holding=[A])
+        world.run()
+        assert len(b.welcome.kept) == 1
+    else:
+        world.advance(2)
+    assert len(a.welcome.kept) == (0 if holder_returns else 1)
+
+
 def test_a_static_member_that_comes_back_with_empty_hands_may_have_died() -> None:
     world, a = one(KEY, start={"concurrency": 1, "static_grace_ms": 60_000})
     world.publish("t", 0, b"1", b"2")
