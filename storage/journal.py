@@ -42,6 +42,7 @@ class EntryKind(IntEnum):
 ROW_LAYOUT = struct.Struct(">IQB")
 _SEAL = struct.Struct(">QQB")
 _U64 = struct.Struct(">Q")
+_STAMP = struct.Struct(">Qq")
 _BASE = struct.Struct(">QQ")
 
 #: Bytes before the command in a row's value.
@@ -54,8 +55,9 @@ _BASE_KEY = b"raft.base"
 _RUNS = b"raft.runs"  # of the live log: first index and term of each run of equal terms
 _SWEPT = b"raft.swept"  # up to here rows nobody refers to have been deleted
 _VACUUMED = b"raft.vacuumed"  # the files hold no byte of what was removed up to here
+_STAMP_KEY = b"raft.stamp"  # an applied index, then the time of the newest command up to it
 #: What META holds about the log; with another log it means nothing.
-META_KEYS = frozenset((_VOTE, _COMMIT, _APPLIED, _BASE_KEY, _RUNS, _SWEPT, _VACUUMED))
+META_KEYS = frozenset((_VOTE, _COMMIT, _APPLIED, _BASE_KEY, _RUNS, _SWEPT, _VACUUMED, _STAMP_KEY))
 
 #: The log of a fresh store ends here: the entry before the first row.
 FIRST_BASE_INDEX = 1
@@ -81,6 +83,13 @@ class RaftMeta(msgspec.Struct, frozen=True, gc=False):
     base_index: int
     base_term: int
     last_index: int
+
+
+class Stamp(msgspec.Struct, frozen=True, gc=False):
+    """Holds the stamped time of the newest command up to an applied index; both are 0 if it is not known."""
+
+    index: int = 0
+    time_us: int = 0
 
 
 def row_key(index: int) -> bytes:
@@ -374,6 +383,17 @@ def set_commit(w: Writer, index: int) -> None:
 def set_applied(w: Writer, index: int) -> None:
     """Remember the applied index, in the same transaction as its effects."""
     w.put(Table.META, _APPLIED, _U64.pack(index))
+
+
+def read_stamp(r: Reader) -> Stamp:
+    """Return the noted stamp. Releases before 0.4 note none, so the log may hold newer applied commands."""
+    value = r.get(Table.META, _STAMP_KEY)
+    return Stamp() if value is None else Stamp(*_STAMP.unpack(value))
+
+
+def set_stamp(w: Writer, stamp: Stamp) -> None:
+    """Note the time of the newest applied command, because the log may let go of its entry."""
+    w.put(Table.META, _STAMP_KEY, _STAMP.pack(stamp.index, stamp.time_us))
 
 
 def read_vacuumed(r: Reader) -> int:

@@ -228,11 +228,14 @@ class Importer:
                 return journal.index_of(key)
         return None
 
-    def install(self) -> SnapshotPoint:
+    def install(self, stamp_us: int = 0) -> SnapshotPoint:
         """Replace the store's content in one atomic step; durable on return.
 
         Term, vote, membership and identity stay the store's own. Any cache of the store's
         content has to be dropped afterwards.
+
+        Args:
+            stamp_us: the time of the newest command that the snapshot covers; 0 keeps the store's own.
 
         Raises:
             StorageError: the stream is not complete, or older than the store's
@@ -244,7 +247,7 @@ class Importer:
         try:
             if not self._complete or covers is None:
                 raise StorageError("the snapshot is not complete")
-            self._adopt(staged, covers)
+            self._adopt(staged, covers, stamp_us)
             staged.install()
         except BaseException:
             self.discard()
@@ -259,11 +262,12 @@ class Importer:
         if staged is not None:
             staged.discard()
 
-    def _adopt(self, staged: Staged, covers: SnapshotPoint) -> None:
+    def _adopt(self, staged: Staged, covers: SnapshotPoint, stamp_us: int) -> None:
         """Carry over what is the receiver's own."""
         with self._store.read() as r:
             own = identity.read_identity(r)
             meta = journal.read_meta(r)
+            stamp_us = stamp_us or journal.read_stamp(r).time_us
             _carry_own(r, staged.writer())
         if covers.last_index < meta.applied_index:
             raise StorageError(
@@ -276,6 +280,8 @@ class Importer:
         _follow_configuration(w, identified=own is not None)
         journal.set_term_and_vote(w, meta.term, meta.voted_for)
         journal.set_base(w, covers.last_index, covers.last_term)
+        if stamp_us:
+            journal.set_stamp(w, journal.Stamp(covers.last_index, stamp_us))
 
     def _take(self, staged: Staged, payload: bytes) -> None:
         kind = payload[0]

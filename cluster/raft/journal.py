@@ -15,8 +15,10 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import overload
 
+from holdfast.cluster.commands import entry_time_us
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.levels import FIRST, mark_store
 from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION, NO_OP, STOCK_NO_OP, Command, Entry
@@ -90,6 +92,7 @@ class StoreJournal:
             else:
                 self._take_terms(reader, runs)
             self._notes = configuration.read_notes(reader)
+            self._stamp = self._stored_stamp = rows.read_stamp(reader)
         self._take_configuration()
         self._current_term = meta.term
         self._voted_for = meta.voted_for
@@ -388,6 +391,14 @@ class StoreJournal:
             if command.kind == COMMAND:
                 yield command
 
+    def last_stamp_us(self) -> int:
+        """Return the time of the newest command, even if the log has let go of it; 0 if none is known."""
+        for command in self.last_commands(self.last_index - self._stamp.index):
+            # The state machine answers an entry without a readable stamp with an error.
+            with suppress(StorageError):
+                return entry_time_us(command.data)
+        return self._stamp.time_us
+
     def verified(self, index: int) -> Entry | None:
         """The entry at ``index``, also below the base, its row checked; None when it is not here.
 
@@ -426,8 +437,16 @@ class StoreJournal:
         """``index`` is applied by the effects in the open transaction."""
         self.applied_index = index
 
+    def keep_stamp(self, entry: bytes) -> None:
+        """Keep the time of the newest applied command; it is stored along with the applied index."""
+        with suppress(StorageError):
+            self._stamp = rows.Stamp(self.applied_index, entry_time_us(entry))
+
     def before_show(self) -> None:
         """Add what is applied to the transaction that readers are about to see."""
+        if self._stored_stamp is not self._stamp:
+            rows.set_stamp(self._store.writer(), self._stamp)
+            self._stored_stamp = self._stamp
         if self.stored_applied != self.applied_index:
             rows.set_applied(self._store.writer(), self.applied_index)
             self.stored_applied = self.applied_index

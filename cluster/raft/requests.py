@@ -221,9 +221,8 @@ class Requests:
             self._emit(events.ClockJumped(jump))
 
     def _meet_last_entry(self, now: float) -> None:
-        for command in self._core.journal.last_commands(32):
-            self._meet(command.data, now)
-            break
+        if stamp_us := self._core.journal.last_stamp_us():
+            self.log_clock.met(stamp_us, now)
 
     def _meet(self, entry: bytes, now: float) -> None:
         # An entry without a readable stamp is answered with an error by the state machine.
@@ -317,9 +316,9 @@ class Requests:
             self.waiters.give_up_at = now + self._settings.outcome_wait
             return
         self.waiters.give_up_at = None
-        # Time never goes back along the log, whoever stamps it. Were the newest entries damaged, and this
-        # clock behind them, it could by so much; append times do not, for each partition keeps its own
-        # maximum.
+        # Time never goes back along the log, whoever stamps it. Were the newest entries damaged before they
+        # are applied, and this clock behind them, it could by so much; append times do not, for each
+        # partition keeps its own maximum.
         self._meet_last_entry(now)
 
     def caught_up(self, entry: bytes) -> None:
@@ -335,6 +334,7 @@ class Requests:
 
     def jumped(self, index: int) -> None:
         """22: a snapshot replaced the log up to ``index``; what waited there is not known."""
+        self._meet_last_entry(self._clock.monotonic())
         for waiting in self.waiters.pop_until(index):
             self._answers.unknown(waiting, "a snapshot replaced the log here")
 

@@ -26,7 +26,7 @@ from holdfast.cluster import events
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.messages import PeerFrame
 from holdfast.errors import InternalError, StorageError, StorageFullError
-from holdfast.storage import erasures, snapshot
+from holdfast.storage import erasures, journal, snapshot
 from holdfast.storage.damage import REPAIRABLE, DamagedRowError
 from holdfast.storage.port import Reader, Store
 from holdfast.v1 import peer_pb2
@@ -68,6 +68,7 @@ class _Sending:
         self.exhausted = False
         try:
             self.covers = snapshot.point(reader)
+            self.stamp_us = journal.read_stamp(reader).time_us
             self._pieces = _cut(snapshot.export(reader, chunk_bytes=chunk_bytes), chunk_bytes)
             self._ahead = next(self._pieces)
         except BaseException:
@@ -210,6 +211,7 @@ class Snapshots:
             last_term=sending.covers.last_term,
             round=core.shipper.round,
             store_bytes=0 if offset else core.store.usage().used,
+            stamp_us=sending.stamp_us if last else 0,
         )
         if not core.outbox.send(follower.node_id, core.envelope.snapshot_chunk(core.term, chunk)):
             return False
@@ -392,7 +394,7 @@ class Snapshots:
         # The present transaction (a new term, perhaps) goes first: install
         # carries term and vote over from what is committed.
         core.commit_store()
-        receiving.importer.install()
+        receiving.importer.install(chunk.stamp_us)
         self._receiving = None
         core.replaced()
         if erasures.needs_vacuum(core.store.writer()):

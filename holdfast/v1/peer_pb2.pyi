@@ -170,7 +170,7 @@ class VoteReply(_message.Message):
     def __init__(self, pre_vote: _Optional[bool] = ..., term: _Optional[int] = ..., granted: _Optional[bool] = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
-    __slots__ = ("snapshot_id", "offset", "crc32c", "data", "last", "last_index", "last_term", "round", "store_bytes")
+    __slots__ = ("snapshot_id", "offset", "crc32c", "data", "last", "last_index", "last_term", "round", "store_bytes", "stamp_us")
     SNAPSHOT_ID_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     CRC32C_FIELD_NUMBER: _ClassVar[int]
@@ -180,6 +180,7 @@ class SnapshotChunk(_message.Message):
     LAST_TERM_FIELD_NUMBER: _ClassVar[int]
     ROUND_FIELD_NUMBER: _ClassVar[int]
     STORE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    STAMP_US_FIELD_NUMBER: _ClassVar[int]
     snapshot_id: int
     offset: int
     crc32c: int
@@ -189,7 +190,8 @@ class SnapshotChunk(_message.Message):
     last_term: int
     round: int
     store_bytes: int
-    def __init__(self, snapshot_id: _Optional[int] = ..., offset: _Optional[int] = ..., crc32c: _Optional[int] = ..., data: _Optional[bytes] = ..., last: _Optional[bool] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., round: _Optional[int] = ..., store_bytes: _Optional[int] = ...) -> None: ...
+    stamp_us: int
+    def __init__(self, snapshot_id: _Optional[int] = ..., offset: _Optional[int] = ..., crc32c: _Optional[int] = ..., data: _Optional[bytes] = ..., last: _Optional[bool] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., round: _Optional[int] = ..., store_bytes: _Optional[int] = ..., stamp_us: _Optional[int] = ...) -> None: ...
 
 class SnapshotReply(_message.Message):
     __slots__ = ("snapshot_id", "next_offset", "installed", "refused", "round", "uncounted")
