@@ -26,9 +26,9 @@ FreshStore = Callable[[], AbstractContextManager[Store]]
 
 PARTITIONS = 3
 TIMES = st.integers(-20, 20)
-BATCH = st.tuples(
-    st.integers(0, PARTITIONS - 1), st.integers(1, 4), st.binary(max_size=8), TIMES, TIMES, TIMES
-)
+# A stored batch always has bytes; a row without any stands for removed records.
+DATA = st.binary(min_size=1, max_size=8)
+BATCH = st.tuples(st.integers(0, PARTITIONS - 1), st.integers(1, 4), DATA, TIMES, TIMES, TIMES)
 
 
 @dataclass
@@ -227,5 +227,5 @@ def same_batch(r: Reader, row: IndexRow, b: Batch) -> None:
 def test_logs_match_the_model(fresh_store: FreshStore) -> None:
     machine = type("Machine", (LogMachine,), {"fresh_store": staticmethod(fresh_store)})
     run_state_machine_as_test(
-        machine, settings=settings(max_examples=40, stateful_step_count=25, deadline=None)
+        machine, settings=settings(max_examples=200, stateful_step_count=25, deadline=None)
     )
