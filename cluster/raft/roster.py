@@ -153,16 +153,24 @@ class Roster:
     def find_voters(self) -> None:
         """Work out ``voters``: the other nodes whose votes count."""
         voters = tuple(follower for follower in self._core.followers.values() if follower.votes)
-        if len(voters) == 1 and self.votes and voters[0].forgot and self._is_committed:
+        if len(voters) == 1 and self.votes and voters[0].forgot and self._was_always_needed():
             # Of two voters one has lost its data. Every commit needed both, so this one has everything, also
             # if there was a third by then: see ``commit_limit``.
             voters = ()
         self.voters = voters
 
-    @property
-    def _is_committed(self) -> bool:
-        journal = self._core.journal
-        return journal.configuration_index <= journal.getRaftCommitIndex()
+    def _was_always_needed(self) -> bool:
+        """Tell whether nothing can have been committed without this node, which is one of two voters.
+
+        Until the newest configuration is known to be committed, others may have gone on under the one before
+        it. They cannot have done so if every majority of that one included this node, too.
+        """
+        core = self._core
+        if core.journal.configuration_index <= core.journal.getRaftCommitIndex():
+            return True
+        # The first configuration of a log follows the members of the settings.
+        former = self._former_voters() or self._founding.voters
+        return core.node_id in former and len(former) <= 2
 
     def commit_limit(self, committed: int) -> int:
         """Up to where a leader may commit, whatever has been counted.

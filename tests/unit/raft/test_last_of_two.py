@@ -1,0 +1,99 @@
+"""One of two voters loses its disk, and the other one does not know whether its members are committed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from holdfast.chaos.sim.cluster import SimCall, SimCluster
+from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.cluster.raft.settings import EngineSettings
+
+from .test_members import add, born, configuration, votes
+
+
+def is_undecided(node):
+    """Tell whether a node has a configuration that it does not know to be committed."""
+    core = node.engine.core
+    return core.journal.configuration_index > core.commit_index
+
+
+def lose_disk(cluster, lost, survivor):
+    """Replace one node's disk while the survivor's newest configuration, of two voters, is undecided."""
+    assert cluster.run_until(lambda: len(configuration(survivor).voters) == 2 and is_undecided(survivor))
+    # Neither an answer nor the news of a commit may arrive any more.
+    cluster.network.taps.append(lambda *_: None)
+    cluster.network.cut(lost.node_id, survivor.node_id, notice_after=0.0)
+    cluster.wipe(lost.node_id)
+    cluster.run_for(0.05)
+    cluster.network.taps.pop()
+    cluster.network.heal_all()
+    assert is_undecided(survivor)
+    cluster.start(lost.node_id)
+
+
+def check_recovery(cluster):
+    """Check that the cluster takes records again, and that both nodes get all of them."""
+    cluster.run_for(3.0)
+    assert cluster.leader() is not None
+    assert cluster.publish(b"later").ok
+    assert votes(cluster, "n1", "n2")
+    cluster.settle()
+    assert [node.values() for node in cluster.nodes.values()] == [[b"kept", b"later"]] * 2
+
+
+def roles(cluster):
+    """Return the leader and the other node."""
+    leader = cluster.elect()
+    return leader, next(node for node in cluster.nodes.values() if node is not leader)
+
+
+@pytest.mark.parametrize("leader_survives", [False, True])
+def test_a_disk_is_lost_during_the_rise_from_the_first_level(leader_survives):
+    cluster = SimCluster(2, settings=EngineSettings(max_level=FIRST))
+    cluster.elect()
+    assert cluster.publish(b"kept").ok
+    for node_id in cluster.founders:
+        cluster.install(node_id, LATEST)
+    cluster.run_for(2.0)
+    leader, other = roles(cluster)
+    leader.engine.raise_level((), SimCall(b"", leader.node_id, cluster.world.now), cluster.world.now + 1)
+    lose_disk(cluster, *((other, leader) if leader_survives else (leader, other)))
+    check_recovery(cluster)
+
+
+@pytest.mark.parametrize("leader_survives", [False, True])
+def test_a_disk_is_lost_during_a_change_that_keeps_the_voters(leader_survives):
+    cluster = born(2)
+    assert cluster.publish(b"kept").ok
+    leader, other = roles(cluster)
+    call = SimCall(b"", leader.node_id, cluster.world.now)
+    leader.engine.reconfigure(
+        lambda old: old.with_member(replace(old.members[0], zone="a")), call, cluster.world.now + 1
+    )
+    lose_disk(cluster, *((other, leader) if leader_survives else (leader, other)))
+    check_recovery(cluster)
+
+
+def promote_second():
+    """Return a cluster whose only voter, n1, is about to give n2 its vote back."""
+    cluster = born(1, spares=1)
+    assert cluster.publish(b"kept").ok
+    add(cluster, "n2", replaces="n2")
+    return cluster
+
+
+def test_the_second_voter_loses_its_disk_as_it_gets_its_vote():
+    cluster = promote_second()
+    lose_disk(cluster, cluster.nodes["n2"], cluster.nodes["n1"])
+    check_recovery(cluster)
+
+
+def test_a_voter_whose_vote_is_undecided_does_not_lead_alone():
+    # For all that n2 knows, n1 lost the entry in a crash and went on to commit records alone.
+    cluster = promote_second()
+    lose_disk(cluster, cluster.nodes["n1"], cluster.nodes["n2"])
+    cluster.run_for(3.0)
+    assert cluster.nodes["n2"].engine.core.followers["n1"].forgot
+    assert cluster.leader() is None
