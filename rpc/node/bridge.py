@@ -17,7 +17,8 @@ from __future__ import annotations
 import asyncio
 import heapq
 import itertools
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import Protocol, TypeVar
 
 from msgspec.structs import replace
@@ -34,7 +35,7 @@ from holdfast.errors import (
     from_reason,
 )
 from holdfast.rpc.node.watches import Audience, PartitionKey, Watch, Watches
-from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.damage import REPAIRABLE, DamagedRowError
 from holdfast.v1 import log_pb2
 
 _T = TypeVar("_T")
@@ -230,6 +231,26 @@ class EngineBridge:
                 if not await self.repair(damage, timeout, needed=needed):
                     raise
         return read()
+
+    def report_needed(self, damage: DamagedRowError) -> None:
+        """Report a damaged row that a leader cannot do without, and do not wait; see ``Engine.repair``."""
+        # A report that is refused is made again when the row is next read.
+        with suppress(HoldfastError):
+            self.check_open().repair(damage, needed=True)
+
+    @asynccontextmanager
+    async def needing_rows(self, timeout: float) -> AsyncIterator[None]:
+        """Let another node lead if the block fails at a damaged row that cannot be repaired.
+
+        Raises:
+            UnavailableError: the broker is stopping.
+        """
+        try:
+            yield
+        except DamagedRowError as damage:
+            if damage.table not in REPAIRABLE:
+                await self.repair(damage, timeout, needed=True)
+            raise
 
     @property
     def progress(self) -> Progress:

@@ -11,6 +11,7 @@ from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import LevelStatus
 from holdfast.cluster.state.later_fields import missing_feature
+from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Store
 
 #: How long a new cluster may take to reach its feature level, and between two looks, seconds. No upgrade is
@@ -25,14 +26,20 @@ class FeatureLevel:
     Args:
         status: how the level stands, as this node sees it.
         confirm: returns when the store shows all that was acknowledged before.
+        damaged: is told when the row that holds the level is damaged.
     """
 
     def __init__(
-        self, store: Store, status: Callable[[], LevelStatus], confirm: Callable[[], Awaitable[object]]
+        self,
+        store: Store,
+        status: Callable[[], LevelStatus],
+        confirm: Callable[[], Awaitable[object]],
+        damaged: Callable[[DamagedRowError], None] = lambda _: None,
     ) -> None:
         self._store = store
         self._status = status
         self._confirm = confirm
+        self._damaged = damaged
         #: Until when it is waited for, by the event loop's clock; the first caller sets it. Whoever calls
         #: again because of its own deadline does not begin anew.
         self._end: float | None = None
@@ -41,9 +48,18 @@ class FeatureLevel:
 
     @property
     def present(self) -> int:
-        """Return the level that this node has applied."""
-        with self._store.read() as reader:
-            return applied_level(reader)
+        """Return the level that this node has applied.
+
+        Raises:
+            DamagedRowError: the row that holds it is damaged.
+        """
+        try:
+            with self._store.read() as reader:
+                return applied_level(reader)
+        except DamagedRowError as damage:
+            # The engine keeps the level in memory, so it would go on leading while these calls fail.
+            self._damaged(damage)
+            raise
 
     async def require(self, message: Message) -> None:
         """Return when the cluster knows all of an operation, or of a part of one such as a group definition.

@@ -101,7 +101,9 @@ class Node:
         self.default_timeout = timeout = limits.default_deadline_ms / 1000
 
         self.topics = TopicCache(store, bridge)
-        self.level = FeatureLevel(store, lambda: engine.status().level, lambda: bridge.barrier(timeout))
+        self.level = FeatureLevel(
+            store, lambda: engine.status().level, lambda: bridge.barrier(timeout), bridge.report_needed
+        )
         self.leader = LeaderCall(bridge, topology, connect)
         self.leader_waits = LeaderWaits(bridge, bounds.max_sessions)
         self.groups = Coordinator(bridge, topology, self._make_host)

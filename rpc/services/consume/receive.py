@@ -72,7 +72,8 @@ class ReceiveService(Service):
             HoldfastError: the group cannot be joined, or serves no such calls.
         """
         with self._counted("Receive"):
-            return await self._receive(request, timeout)
+            async with self._bridge.needing_rows(timeout):
+                return await self._receive(request, timeout)
 
     async def _receive(self, request: bus_pb2.ReceiveRequest, timeout: float) -> bus_pb2.ReceiveResponse:
         for field, most in (("max_records", MAX_RECORDS), ("wait_ms", MAX_WAIT_MS)):

@@ -134,18 +134,19 @@ class SubscribeService(Service):
             start, max_credits=settings.max_credits, max_topics=settings.max_topics_per_member
         )
         hello = replace(hello, caller=CALLER.get())
-        if start.HasField("definition"):
-            await self._node.level.require(start.definition)
-        if start.initial.HasField("cut"):
-            await self._node.level.require(start.initial)
-        # Everything the leaders before this one committed must be visible.
-        await self._bridge.barrier(settings.call_timeout)
-        access = MemberAccess(self._policy, self._store, start.group, start.topics, hello.definition)
-        await access.demand(self._repaired, settings.call_timeout)
-        asked = hello.definition or bus_pb2.GroupDefinition(start=hello.start)
-        check_member_start(self._store, start.group, start.topics, asked)
-        host = self._node.groups.host()
-        self._returning.check(start, self._bridge.progress)
+        async with self._bridge.needing_rows(settings.call_timeout):
+            if start.HasField("definition"):
+                await self._node.level.require(start.definition)
+            if start.initial.HasField("cut"):
+                await self._node.level.require(start.initial)
+            # Everything the leaders before this one committed must be visible.
+            await self._bridge.barrier(settings.call_timeout)
+            access = MemberAccess(self._policy, self._store, start.group, start.topics, hello.definition)
+            await access.demand(self._repaired, settings.call_timeout)
+            asked = hello.definition or bus_pb2.GroupDefinition(start=hello.start)
+            check_member_start(self._store, start.group, start.topics, asked)
+            host = self._node.groups.host()
+            self._returning.check(start, self._bridge.progress)
         host.look()
         wake = asyncio.Event()
         session = host.live.join(hello, wake.set, in_turn=True)
