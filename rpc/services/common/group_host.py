@@ -26,7 +26,6 @@ from holdfast.errors import HoldfastError
 from holdfast.rpc.access.audit import AuditEvent, Auditor
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import Caller
-from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2, log_pb2
 
@@ -78,7 +77,7 @@ class GroupHost:
                 emit=emit,
                 visible=bridge.progress.visible_index,
                 level=level,
-                damaged=self._damaged,
+                damaged=bridge.report_needed,
             ),
             self._loop.time,
             self._tick_by,
@@ -197,13 +196,6 @@ class GroupHost:
             return
         if self.ended is None:
             self.look()
-
-    def _damaged(self, damage: DamagedRowError) -> None:
-        """Request the repair of a group's damaged row; a leader that has peers lets another node lead."""
-        try:
-            self._bridge.check_open().repair(damage, needed=True)
-        except HoldfastError as error:
-            logger.debug("a damaged row of a group: %s", error)  # it is met again
 
     # -- times --------------------------------------------------------------------
 

@@ -30,6 +30,9 @@ class Bridge:
     def follow_groups(self, told: object) -> None:
         pass
 
+    def report_needed(self, damage: object) -> None:
+        pass
+
 
 def host() -> GroupHost:
     return GroupHost(1, MemoryStore(), Bridge(), DeliverySettings(), StateLimits(), None)  # type: ignore[arg-type]
