@@ -40,6 +40,7 @@ from holdfast.errors import (
     OverloadedError,
     PermissionDeniedError,
     StaleGroupError,
+    StorageError,
     StorageFullError,
     TlsError,
     UnauthenticatedError,
@@ -358,7 +359,8 @@ class Connection:
         hint = error.metadata.get("leader_address") or error.metadata.get("leader", "")
         if isinstance(error, NoLeaderError) and hint in self._endpoints:
             self._preferred = self._endpoints[hint]
-        elif self._preferred is endpoint and _blames_broker(error):
+        elif self._preferred is endpoint and (_blames_broker(error) or isinstance(error, StorageError)):
+            # A call that met damage is not retried, but the next one may find an intact copy elsewhere.
             self._preferred = self.after(endpoint)
 
     def after(self, endpoint: Endpoint) -> Endpoint:

@@ -28,6 +28,7 @@ from holdfast.errors import (
     NoLeaderError,
     OutcomeUnknownError,
     OverloadedError,
+    StorageError,
     StorageFullError,
     TopicExistsError,
     UnavailableError,
@@ -150,6 +151,17 @@ async def test_created_by_an_earlier_try() -> None:
         cluster.call_faults.extend([OutcomeUnknownError("?"), TopicExistsError("exists")])
         with pytest.raises(TopicExistsError):
             await bus.create_topic("t", partitions=3)
+
+
+async def test_the_call_after_one_that_met_damage_goes_to_another_broker() -> None:
+    async with FakeCluster(2) as cluster, holdfast.connect(cluster.endpoints) as bus:
+        await bus.create_topic("t")
+        damaged = bus._connected.address
+        cluster.call_faults.append(StorageError("a row is damaged"))
+        with pytest.raises(StorageError):
+            await bus.create_topic("u")
+        await bus.create_topic("u")
+        assert bus._connected.address != damaged
 
 
 async def test_no_leader() -> None:
