@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import grpc
@@ -21,7 +21,7 @@ from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.v1 import bus_pb2
 
 _SERVICE = bus_pb2.DESCRIPTOR.services_by_name["EventBus"].full_name
-#: Calls of a kind that are made before a program gives up.
+#: Calls of a kind that are made before a program gives up; in the calm it does not give up a Settle.
 _TRIES = 6
 #: Answers that are lost on the way into the program, though they came: a function that was cut off.
 _LOST = 0.15
@@ -245,7 +245,7 @@ class Caller(Worker):
                 elif verdict == "nack" and delay is not None:
                     failed.delay_ms = delay
         delays = {failed.token: failed.delay_ms for failed in request.nacks if failed.HasField("delay_ms")}
-        for attempt in range(_TRIES):
+        for attempt in self._attempts():
             if attempt:
                 await self._rest(1.0)
             started = self.now
@@ -297,6 +297,17 @@ class Caller(Worker):
                 item.extend(started + by_ms / 1000)
 
     # -- calls -------------------------------------------------------------------------------
+
+    def _attempts(self) -> Iterator[int]:
+        """Count the attempts of a Settle; in the calm, go on until the program is stopped.
+
+        Most addresses may be those of removed brokers. A program that gave up there would leave its records
+        until their leases end, and the group would be taken for stuck.
+        """
+        attempt = 0
+        while attempt < _TRIES or (self.settling and not self.stopping):
+            yield attempt
+            attempt += 1
 
     async def _rest(self, longest: float) -> None:
         """Wait before a call is repeated; not for long when all is to come to its end."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
@@ -12,6 +13,8 @@ import msgspec
 import pytest
 
 from holdfast.chaos.checker.delivery_events import Handed, Received, Told
+from holdfast.chaos.checker.history import History
+from holdfast.chaos.sim.callers import Caller, Calls
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.plan import make_plan
 from holdfast.chaos.sim.run import Run, run
@@ -195,3 +198,23 @@ def test_a_leader_that_is_deposed_gives_nothing_to_calls_that_wait(scene: Scene)
         assert await scene.settle(*given.values()) == []
 
     scene.play(work())
+
+
+@pytest.mark.parametrize(
+    ("calm", "stopping", "calls"), [(False, False, 6), (True, False, 20), (True, True, 6)]
+)
+def test_only_in_the_calm_a_caller_repeats_a_settle_until_it_is_answered(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, calm: bool, stopping: bool, calls: int
+) -> None:
+    """Let 19 calls fail, as they do at the addresses of removed brokers."""
+    caller = Caller(scene.front, History(), "f", Calls(random.Random(1)))
+    caller.settling, caller.stopping = calm, stopping
+    made: list[str] = []
+
+    async def call(name: str, *_: Any) -> bus_pb2.SettleResponse | None:
+        made.append(name)
+        return bus_pb2.SettleResponse() if len(made) == 20 else None
+
+    monkeypatch.setattr(caller, "_call", call)
+    scene.play(caller._say([], []))
+    assert made == ["Settle"] * calls
