@@ -20,6 +20,7 @@ _SEEN = b"incarnations"
 _FIRST_TERM = b"history.first_term"
 _SOURCE = b"history.source"
 _ABLE = b"levels.able"
+_REMOVED = b"incarnation.removed"
 _ROW = struct.Struct(">16sQI")
 
 
@@ -85,6 +86,16 @@ def read_source(r: Reader) -> bytes:
 def write_source(w: Writer, history: bytes) -> None:
     """Note the id of the history that this directory's log comes from."""
     w.put(Table.META, _SOURCE, history)
+
+
+def read_removed(r: Reader) -> bytes:
+    """Return the name that this directory had when it was last removed from its cluster; empty: never."""
+    return bytes(r.get(Table.META, _REMOVED) or b"")
+
+
+def write_removed(w: Writer, directory: bytes) -> None:
+    """Note that this directory, under this name, was removed from its cluster."""
+    w.put(Table.META, _REMOVED, directory)
 
 
 def read_able_since(r: Reader) -> int:

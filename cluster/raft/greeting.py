@@ -40,6 +40,7 @@ class Greeting:
             found = incarnation.read(reader)
             blank = journal.is_blank(reader)
             self._seen = incarnation.read_seen(reader)
+            self._removed = incarnation.read_removed(reader)
         #: Runs of the peers' processes, as long as this one lasts.
         self._boots: dict[str, int] = {}
         if found is None:
@@ -55,6 +56,11 @@ class Greeting:
         """Name the data directory anew: it has forgotten what it promised under the old name."""
         self.own = Incarnation(self._new_name(), 1, self.own.made_at_level)
         incarnation.write(self._core.store.writer(), self.own)
+
+    def note_removal(self) -> None:
+        """Remember that this directory was a member, because the log forgets the configurations before."""
+        self._removed = self.own.directory
+        incarnation.write_removed(self._core.store.writer(), self._removed)
 
     def _new_name(self) -> bytes:
         # The id of this run is drawn at random.
@@ -84,7 +90,7 @@ class Greeting:
         that was removed by members that do not know it yet.
         """
         own = (self._core.node_id, self.own.directory)
-        return any(
+        return self._removed == self.own.directory or any(
             (member.node_id, member.directory) == own
             for configuration in self._core.journal.configurations()
             for member in configuration.members

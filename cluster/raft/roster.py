@@ -131,6 +131,7 @@ class Roster:
         former = before.member(core.node_id) if before else None
         if not former or former.directory != core.greeting.own.directory or core.node_id in applied:
             return True
+        core.greeting.note_removal()
         if core.heard_commit == 0:
             self.holds_at = index
             return False

@@ -12,7 +12,13 @@ from holdfast.chaos.sim.cluster import SimCluster, SimNode
 from holdfast.cluster.configuration import Configuration, Member, check_step
 from holdfast.cluster.raft.messages import CONFIGURATION
 from holdfast.cluster.raft.settings import EngineSettings
-from holdfast.errors import FailedPreconditionError, InvalidArgumentError, LimitExceededError, NoLeaderError
+from holdfast.errors import (
+    FailedPreconditionError,
+    InvalidArgumentError,
+    LimitExceededError,
+    NoLeaderError,
+    RemovedError,
+)
 
 NEWEST = EngineSettings(max_level=2)
 HOUR_US = 3_600_000_000
@@ -206,6 +212,29 @@ def test_nobody_is_removed_who_is_needed_for_a_majority() -> None:
     refused = change(cluster, lambda old: old.without(other))
     assert "n3 cannot be reached or lost its data" in str(refused.error)
     assert votes(cluster, "n1", "n2", "n3")
+
+
+def test_a_broker_that_crashes_after_it_applied_its_removal_cannot_start_again() -> None:
+    cluster = born(3, settings=replace(NEWEST, message_entries=1))
+    leader = cluster.elect().node_id
+    node = next(node for node in cluster.members if node.node_id != leader)
+    cluster.network.cut(leader, node.node_id, notice_after=None)
+    remove(cluster, node.node_id)
+    removal = cluster.leader().engine.core.journal.configuration_index
+    for _ in range(3):
+        assert cluster.publish(b"later").ok
+
+    def up_to_removal(_, receiver, frame):
+        later = receiver == node.node_id and frame.append.entries and frame.append.prev_index >= removal
+        return None if later else frame
+
+    cluster.network.taps.append(up_to_removal)
+    cluster.network.heal_all()
+    assert cluster.run_until(lambda: node.engine.core.applied_index == removal)
+    node.engine.core.persist_store()
+    cluster.restart(node.node_id)
+    assert cluster.run_until(lambda: not node.up)
+    assert isinstance(node.failure, RemovedError)
 
 
 def test_a_removal_that_was_not_committed_lets_nobody_lead_alone() -> None:
