@@ -85,6 +85,8 @@ class Admission:
             session.assignment_due |= opened and not state.owned
             if session.assignment_due:
                 session.notify()
+        # The last awaited seat may have been deleted, and then no timer would end the wait.
+        self._end_gathering(now)
 
     def _welcome(self, session: Session, now: float) -> None:
         """Welcome a member: it keeps the records that it still works on, and its others are redelivered."""

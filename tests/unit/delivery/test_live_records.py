@@ -768,6 +768,23 @@ def test_a_removed_member_claims_its_old_records_only_after_the_others(ordering,
     assert len(a.welcome.kept) == (0 if holder_returns else 1)
 
 
+def test_a_new_leader_stops_waiting_when_the_last_awaited_seat_is_deleted() -> None:
+    world, a = one(KEY)
+    world.publish("t", 0, b"1")
+    world.run()
+    b = Client(world, "b")
+    world.settle_down()
+    world.lead()
+    a.connect(holding=[A])
+    world.run()
+    a.disconnect(orderly=True)
+    world.leader.tick()
+    a.connect(holding=[A])
+    b.connect()
+    world.run()
+    assert a.welcome is not None
+
+
 def test_a_static_member_that_comes_back_with_empty_hands_may_have_died() -> None:
     world, a = one(KEY, start={"concurrency": 1, "static_grace_ms": 60_000})
     world.publish("t", 0, b"1", b"2")
