@@ -512,8 +512,8 @@ class GroupModel(RuleBasedStateMachine):
                 self.hand[place] = holder
                 if place in extended:
                     self.extended[place] = extended[place]
-        if not applied and not holder.gone and places & self.renounced:
-            self._void_behind(min(places & self.renounced))
+        if not applied and not holder.gone and (not_resumed := places - self.hand.keys()):
+            self._void_behind(min(not_resumed))
         for place in [place for place, who in self.ghosts.items() if who is to]:
             self._end_ghost(place)
             if not applied and not holder.gone and place not in self.renounced:
@@ -695,7 +695,8 @@ class GroupModel(RuleBasedStateMachine):
             ranges = [(place[1], place[1] + 1) for place in sorted(held) if place[0] == number]
             with self.log.store.read() as reader:
                 kept = take_up(reader, flow, after, ranges, self.cache, self.stamp_us, before)
-            assert kept == ranges
+            held -= self._behind_transactions(number)
+            assert kept == [(first, end) for first, end in ranges if (number, first) in held]
             assert flow.drop_member(before) == []
         for place in self._of(before):
             if place in held:
@@ -704,6 +705,14 @@ class GroupModel(RuleBasedStateMachine):
                 self._end(place)
         for place in [place for place, who in self.ghosts.items() if who is before]:
             self._end_ghost(place)
+
+    def _behind_transactions(self, number: int) -> set[Place]:
+        """Of a partition in order, the records that an undecided transaction keeps from being claimed."""
+        if self.ordering != Ordering.PARTITION:
+            return set()
+        here = {place: who for place, who in (self.hand | self.ghosts).items() if place[0] == number}
+        lent = [place for place, who in here.items() if who.lender is not None]
+        return {place for place in here if lent and place > min(lent)}
 
     # -- what always holds --------------------------------------------------
 
