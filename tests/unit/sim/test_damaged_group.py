@@ -58,7 +58,6 @@ def test_a_leader_stops_if_a_topic_change_makes_it_read_a_damaged_topic_of_a_gro
                 first.ack()
                 await asyncio.sleep(3)
                 assert damaged.store.damage(Table.TOPICS, b"nt", 1)
-                # An error from this call would keep the bridge's other listeners from being told.
                 groups = stage.front.processes[damaged.node_id].services.node.groups
                 groups.current.live.topics_changed(0)
                 await asyncio.sleep(0.1)
