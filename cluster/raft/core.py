@@ -341,7 +341,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         now = self.clock.monotonic()
         peers = self.followers.values()
         self._SyncObj__otherNodes = {follower.node for follower in self.roster.voters}
-        self._SyncObj__readonlyNodes = {f.node for f in peers if f.fed and not f.votes}
+        self._SyncObj__readonlyNodes = {f.node for f in peers if f.fed} - self._SyncObj__otherNodes
         for follower in peers:
             self._SyncObj__raftNextIndex.setdefault(follower.node, self.journal.last_index + 1)
             self._SyncObj__raftMatchIndex.setdefault(follower.node, 0)

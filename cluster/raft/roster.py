@@ -33,7 +33,7 @@ class Roster:
 
     Attributes:
         configuration: the newest one; that of the settings as long as none is in the log.
-        voters: the other nodes that vote.
+        voters: the other nodes whose votes count.
         votes: this node votes.
         pair: while a third voter joins two: those of the two that are other nodes.
     """
@@ -93,7 +93,7 @@ class Roster:
         for follower in core.followers.values():
             self._identify(follower)
         self.find_voters()
-        former = self._former_voters()
+        former = self._former().voters
         self.pair = ()
         if len(former) == 2 and len(configuration.voters) == 3:
             self.pair = tuple(f for f in core.followers.values() if f.node_id in former)
@@ -154,11 +154,24 @@ class Roster:
     def find_voters(self) -> None:
         """Work out ``voters``: the other nodes whose votes count."""
         voters = tuple(follower for follower in self._core.followers.values() if follower.votes)
-        if len(voters) == 1 and self.votes and voters[0].forgot and self._was_always_needed():
-            # Of two voters one has lost its data. Every commit needed both, so this one has everything, also
+        if len(voters) == 1 and self.votes and voters[0].forgot:
+            # Of two voters one has lost its data. If every commit needed both, this one has everything, also
             # if there was a third by then: see ``commit_limit``.
-            voters = ()
+            if self._was_always_needed():
+                voters = ()
+            elif (departing := self._departing_voter()) is not None:
+                # These two are a majority of the configuration before, so they can decide the newest one.
+                departing.leaving_at = self._core.journal.configuration_index
+                voters = (departing,)
         self.voters = voters
+
+    def _departing_voter(self) -> Follower | None:
+        """Return the voter that the newest configuration removes, if it is connected and has its data."""
+        for member in self._former().members:
+            peer = self._core.followers.get(member.node_id)
+            if member.votes and peer is not None and peer.connected and peer.member is None:
+                return peer if peer.hello.directory == member.directory else None
+        return None
 
     def _was_always_needed(self) -> bool:
         """Tell whether nothing can have been committed without this node, which is one of two voters.
@@ -169,8 +182,7 @@ class Roster:
         core = self._core
         if core.journal.configuration_index <= core.journal.getRaftCommitIndex():
             return True
-        # The first configuration of a log follows the members of the settings.
-        former = self._former_voters() or self._founding.voters
+        former = self._former().voters
         return core.node_id in former and len(former) <= 2
 
     def commit_limit(self, committed: int) -> int:
@@ -199,7 +211,7 @@ class Roster:
         """
         journal = self._core.journal
         unstored = journal.configuration_index > journal.durable_index
-        if self.alone and unstored and len(self._former_voters()) == 2:
+        if self.alone and unstored and len(self._former().voters) == 2:
             return journal.configuration_index - 1
         return journal.last_index
 
@@ -216,10 +228,10 @@ class Roster:
         ]
         return away if len(away) * 2 >= len(wanted.voters) else []
 
-    def _former_voters(self) -> frozenset[str]:
-        """Return the voters of the configuration before the newest one, if the log still has it."""
-        former = list(self._core.journal.configurations())[-2:-1]
-        return former[0].voters if former else frozenset()
+    def _former(self) -> Configuration:
+        """Return the configuration before the newest one, while the newest one is not applied."""
+        # The first configuration of a log follows the members of the settings.
+        return [self._founding, self._founding, *self._core.journal.configurations()][-2]
 
     def _identify(self, follower: Follower) -> None:
         member = follower.member
@@ -233,6 +245,8 @@ class Roster:
         """Drop what is known of a peer that is neither a member nor connected."""
         if follower.member is None and not follower.connected:
             self._core.forget_peer(follower)
+            if follower in self.voters:
+                self.look_again()
 
     def _count(self) -> None:
         """Have PySyncObj count by the new voters."""

@@ -133,7 +133,7 @@ class Voting(RaftState):
 
     def _on_vote_reply(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         reply = frame.vote_reply
-        if not follower.votes or not follower.trusted:
+        if follower not in self.roster.voters or not follower.trusted:
             return  # its vote counts in another configuration, or was given by the one it replaces
         if reply.pre_vote:
             if reply.granted and self._SyncObj__raftState != LEADER:

@@ -97,3 +97,52 @@ def test_a_voter_whose_vote_is_undecided_does_not_lead_alone():
     cluster.run_for(3.0)
     assert cluster.nodes["n2"].engine.core.followers["n1"].forgot
     assert cluster.leader() is None
+
+
+def begin_removal():
+    """Return a cluster of three, its leader, the follower that stays, and the one that is being removed."""
+    cluster = born(3)
+    assert cluster.publish(b"kept").ok
+    leader = cluster.elect()
+    other, departing = (node for node in cluster.nodes.values() if node is not leader)
+    call = SimCall(b"", leader.node_id, cluster.world.now)
+    leader.engine.reconfigure(lambda old: old.without(departing.node_id), call, cluster.world.now + 1)
+    return cluster, leader, other, departing
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("leader_survives", [False, True])
+def test_a_departing_voter_helps_to_decide_its_removal(leader_survives, restarts):
+    cluster, leader, other, _ = begin_removal()
+    lost, survivor = (other, leader) if leader_survives else (leader, other)
+    lose_disk(cluster, lost, survivor)
+    if restarts:
+        cluster.crash(survivor.node_id)
+        cluster.start(survivor.node_id)
+    cluster.run_for(3.0)
+    assert cluster.publish(b"later").ok
+    assert votes(cluster, lost.node_id, survivor.node_id)
+    assert cluster.run_until(lambda: lost.values() == survivor.values() == [b"kept", b"later"])
+
+
+@pytest.mark.parametrize("departing_loses_disk", [False, True])
+def test_an_undecided_removal_does_not_replace_what_the_others_committed(departing_loses_disk):
+    cluster, leader, other, departing = begin_removal()
+    cluster.network.taps.append(lambda *_: None)
+    assert cluster.run_until(lambda: is_undecided(leader))
+    for node in (other, departing):
+        cluster.network.cut(leader.node_id, node.node_id, notice_after=0.0)
+    cluster.network.taps.pop()
+    cluster.run_for(3.0)
+    assert is_undecided(leader)
+    assert not is_undecided(other)
+    assert cluster.publish(b"without the old leader").ok
+    for node in (other, departing) if departing_loses_disk else (other,):
+        cluster.wipe(node.node_id)
+        cluster.start(node.node_id)
+    cluster.network.heal_all()
+    cluster.run_for(3.0)
+    if departing_loses_disk:
+        assert cluster.leader() is None
+    else:
+        assert leader.values() == [b"kept", b"without the old leader"]
