@@ -55,7 +55,8 @@ class Segment(File, frozen=True, kw_only=True):
     Attributes:
         first, last: log indexes.
         unbroken: no entry is missing from ``first`` to here.
-        first_time_us, last_time_us: when the first and the last of them were appended; 0: none has a time.
+        first_time_us: the earliest time at which an entry was appended; 0: none has a time.
+        last_time_us: when the last entry with a time was appended; 0: none has a time.
         crc32c: of the last entry, as it is stored; 0: a vacuum has stripped that entry.
     """
 

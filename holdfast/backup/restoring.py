@@ -140,6 +140,8 @@ def restore(
         # Released clients ignore lower terms than they have seen, also those of an earlier restore, of which
         # the backup knows nothing. The time in seconds grows faster than terms do.
         last = journal.read_meta(w).last_index
+        # The new cluster continues the log's clock, even if its own wall clock is behind.
+        journal.set_stamp(w, journal.Stamp(last, restored.time_us))
         begin_history(w, own, secrets.token_bytes(16), last, min_term=time_ns() // 1_000_000_000)
         store.commit()
     finally:
@@ -246,7 +248,7 @@ class _Restoring:
                 configuration.write_applied(w, StoredConfiguration(row.index, row.command))
                 self._machine.reset()
             last, term = row.index, row.term
-            self._time_us = max(self._time_us, entry.time_us)
+            self._time_us = entry.time_us or self._time_us
             journal.set_applied(w, last)
             size += len(entry.value)
             point = self._points.get(last)

@@ -136,7 +136,7 @@ class _Facts:
         self.last = index
         self.entries += 1
         if time_us:
-            self.first_time_us = self.first_time_us or time_us
+            self.first_time_us = min(self.first_time_us or time_us, time_us)
             self.last_time_us = time_us
         self.crc32c = 0 if kind == _STRIPPED else crc32c
 

@@ -65,7 +65,8 @@ class Taking:
         self._damaged: list[str] = []
         #: No other backup can run at the same time.
         self._alone = False
-        self._entry_time_us = 0
+        #: The files that earlier points name.
+        self._named: list[Segment] = []
 
     async def run(self) -> Point:
         """Copy what is new and add a point for it.
@@ -87,7 +88,8 @@ class Taking:
 
     def _adopt(self, catalog: Catalog) -> None:
         """Find files of log entries that a run has left that did not end."""
-        named = {segment.name for segment in catalog.log()}
+        self._named = catalog.log()
+        named = {segment.name for segment in self._named}
         # What earlier points name is not known when only the recent ones were read.
         known = 0 if catalog.whole else catalog.points[0].index
         for name in sorted(catalog.names, key=first_of):
@@ -97,9 +99,6 @@ class Taking:
                     self._damaged.append(name)
                 else:
                     self._added.append(segment)
-        self._entry_time_us = max(
-            (segment.last_time_us for segment in (*catalog.log(), *self._added)), default=0
-        )
 
     def _request(self, catalog: Catalog) -> cluster_pb2.BackupRequest:
         segments = ordered([*catalog.log(), *self._added])
@@ -215,12 +214,12 @@ class Taking:
                 elif kind == "end":
                     await asyncio.to_thread(log.flush)
                     await asyncio.to_thread(tables.flush)
-                    self._keep(log)
+                    self._added += log.segments
                     return self._point(begin, part.end, tables)
         except (grpc.aio.AioRpcError, DeadlineExceededError, CorruptBatchError):
             # What has arrived need not be sent again.
             await asyncio.to_thread(log.flush)
-            self._keep(log)
+            self._added += log.segments
             raise
         finally:
             call.cancel()
@@ -254,10 +253,10 @@ class Taking:
         if self._report is not None:
             self._report(self._received)
 
-    def _keep(self, log: LogWriter) -> None:
-        self._added += log.segments
-        for segment in log.segments:
-            self._entry_time_us = max(self._entry_time_us, segment.last_time_us)
+    def _last_entry_time_us(self) -> int:
+        """Return the time of the newest entry, which is not the latest time if the clock was rewound."""
+        timed = [(file.last, file.last_time_us) for file in (*self._named, *self._added) if file.last_time_us]
+        return max(timed, default=(0, 0))[1]
 
     def _point(
         self, begin: cluster_pb2.BackupBegin, end: cluster_pb2.BackupEnd, tables: TableWriter
@@ -268,7 +267,7 @@ class Taking:
             index=end.index,
             term=end.term,
             time_us=end.time_us,
-            entry_time_us=self._entry_time_us,
+            entry_time_us=self._last_entry_time_us(),
             cluster=begin.cluster_id,
             history=begin.history.hex(),
             release=begin.version,

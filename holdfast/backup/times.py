@@ -28,15 +28,17 @@ def index_at(catalog: Catalog, time: datetime | int) -> int:
             break
         index = found.first
         segments = [s for s in catalog.log() if s.last > found.first and s.first_time_us <= wanted]
-        # Times never go back along the log, and few files hold the wanted one.
+        # Few files hold the wanted time, so the others are not read.
         for segment in segments:
             if segment.last_time_us <= wanted and segment.unbroken == segment.last:
                 index = max(index, segment.last)
                 continue
+            # Times go back where an operator rewound the clock, so a later time does not end the search.
+            time_us = 0
             for entry in read_log(catalog.target, [segment], found.first + 1, found.last):
-                if entry.time_us > wanted:
-                    break
-                index = max(index, entry.log_index)
+                time_us = entry.time_us or time_us
+                if time_us <= wanted:
+                    index = max(index, entry.log_index)
         return min(index, found.last)
     spans = " and ".join(f"{shown(r.from_us)} to {shown(r.until_us)}" for r in ranges[-3:])
     raise StorageError(f"the backup at {catalog.target} does not hold {shown(wanted)}; it holds {spans}")
