@@ -93,8 +93,7 @@ class Applying(RaftState):
             before = after
             self.host.applied(index, term or 0, results)
         if newest is not None:
-            journal.keep_stamp(newest)
-            self.host.caught_up(newest)
+            self.host.caught_up(journal.keep_stamp(newest))
         self.apply_s += before - began
         self.roster.check_removal(index)
         return False

@@ -43,8 +43,8 @@ class Host(Protocol):
 
     def applied(self, index: int, term: int, results: list[log_pb2.OpResult]) -> None: ...
 
-    def caught_up(self, entry: bytes) -> None:
-        """Take note of the last command that a turn has applied."""
+    def caught_up(self, stamp_us: int) -> None:
+        """Take note of the time of the last command that a turn has applied."""
 
     def has_readers(self) -> bool:
         """Tell whether a client of this node waits for entries to be applied here."""

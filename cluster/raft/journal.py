@@ -437,10 +437,12 @@ class StoreJournal:
         """``index`` is applied by the effects in the open transaction."""
         self.applied_index = index
 
-    def keep_stamp(self, entry: bytes) -> None:
-        """Keep the time of the newest applied command; it is stored along with the applied index."""
+    def keep_stamp(self, entry: bytes) -> int:
+        """Keep and return the time of the newest applied command; it is stored with the applied index."""
+        # The state machine answers an entry without a readable stamp with an error.
         with suppress(StorageError):
             self._stamp = rows.Stamp(self.applied_index, entry_time_us(entry))
+        return self._stamp.time_us
 
     def before_show(self) -> None:
         """Add what is applied to the transaction that readers are about to see."""

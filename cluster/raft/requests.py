@@ -8,12 +8,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from contextlib import suppress
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
 from holdfast.cluster import events
-from holdfast.cluster.commands import carries_batches, check_op, encode_entry, entry_time_us
+from holdfast.cluster.commands import carries_batches, check_op, encode_entry
 from holdfast.cluster.ports import Clock, EventSink
 from holdfast.cluster.raft.answers import TOO_LATE, UNKNOWN_BY_NOW, Answers
 from holdfast.cluster.raft.forwarding import ASK_AGAIN, Forwarding
@@ -224,11 +223,6 @@ class Requests:
         if stamp_us := self._core.journal.last_stamp_us():
             self.log_clock.met(stamp_us, now)
 
-    def _meet(self, entry: bytes, now: float) -> None:
-        # An entry without a readable stamp is answered with an error by the state machine.
-        with suppress(StorageError):
-            self.log_clock.met(entry_time_us(entry), now)
-
     def _settle_uncommitted(self, commit: int) -> None:
         pending = self._uncommitted
         done = 0
@@ -316,17 +310,17 @@ class Requests:
             self.waiters.give_up_at = now + self._settings.outcome_wait
             return
         self.waiters.give_up_at = None
-        # Time never goes back along the log, whoever stamps it. Were the newest entries damaged before they
-        # are applied, and this clock behind them, it could by so much; append times do not, for each
-        # partition keeps its own maximum.
+        # A new leader continues from the newest stamp, so that time never goes back along the log. If the
+        # newest entries are damaged, the leader continues from an older stamp. Append times do not go back
+        # even then, because each partition keeps its own maximum.
         self._meet_last_entry(now)
 
-    def caught_up(self, entry: bytes) -> None:
+    def caught_up(self, stamp_us: int) -> None:
         if not self._leading:
             # Followers measure ages on the log's clock too.
             now = self._clock.monotonic()
             self._report_jump(self._clock.wall_us(), now)
-            self._meet(entry, now)
+            self.log_clock.met(stamp_us, now)
 
     def link_lost(self, node_id: str) -> None:
         self._forwarding.link_lost(node_id)
