@@ -70,6 +70,7 @@ class Admission:
         state.rebalance_due = True
         if seated and session.member not in state.rebalance.leaving:
             self._welcome(session, now)
+            self._end_gathering(now)
 
     def seat(self, *, opened: bool, now: float) -> None:
         """Welcome the streams whose member rows are stored by now, and wake those with a new assignment.
@@ -77,6 +78,10 @@ class Admission:
         Args:
             opened: the group reads further partitions.
         """
+        self._welcome_seated(now, opened=opened)
+        self._end_gathering(now)
+
+    def _welcome_seated(self, now: float, *, opened: bool) -> None:
         state = self.state
         for member, session in list(state.members.sessions.items()):
             seated = member in state.members.seats and member not in state.rebalance.leaving
@@ -85,8 +90,6 @@ class Admission:
             session.assignment_due |= opened and not state.owned
             if session.assignment_due:
                 session.notify()
-        # The last awaited seat may have been deleted, and then no timer would end the wait.
-        self._end_gathering(now)
 
     def _welcome(self, session: Session, now: float) -> None:
         """Welcome a member: it keeps the records that it still works on, and its others are redelivered."""
@@ -113,14 +116,13 @@ class Admission:
                 self.take_back(earlier, now)
         session.welcomed = session.assignment_due = True
         session.tell(welcome=messages.welcome(session, state.definition, kept))
-        self._end_gathering(now)
 
     def _end_gathering(self, now: float) -> None:
         """Start delivery once no member is missing that may hold records from an earlier leader."""
         state = self.state
         if state.gathering and state.members.all_back(self._since):
             state.gathering = False
-            self.seat(opened=False, now=now)
+            self._welcome_seated(now, opened=False)
             self._notifications.wake()
 
     def refuse(self, member: str, error: HoldfastError) -> None:

@@ -206,7 +206,7 @@ class Loading:
             self._admission.timeouts.redefined(now, rows.definition)
             state.reassign()
         first = not state.members.seats and not state.members.sessions
-        for lost in state.members.load(rows.members, self._since if first else now, first=first):
+        for lost in state.members.load(rows.members, self._since if first else now, inherited=first):
             self._admission.lose(lost, now)
         if first and rows.members and not state.owned:
             state.gathering = True

@@ -55,13 +55,11 @@ class Members:
         self._rejoin = rejoin
         self._away: dict[str, Seat] = {}
 
-    def load(
-        self, rows: Iterable[tuple[str, MemberRow]], since: float, *, first: bool = True
-    ) -> list[Session]:
+    def load(self, rows: Iterable[tuple[str, MemberRow]], since: float, *, inherited: bool) -> list[Session]:
         """Load the stored member rows; new seats without a stream count as away since ``since``.
 
         Args:
-            first: this leader has not loaded them before, so an earlier leader stored them.
+            inherited: an earlier leader stored these rows, and this leader loads them for the first time.
 
         Returns:
             Streams that ended and whose seats are gone.
@@ -70,7 +68,7 @@ class Members:
         for member, row in rows:
             seat = before.get(member) or Seat(member, row.name, row.fixed, row.grace_ms, away_since=since)
             seat.name, seat.fixed, seat.grace_ms = row.name, row.fixed, row.grace_ms
-            seat.inherited |= first
+            seat.inherited |= inherited
             self._seat(seat)
         gone = (seat for member, seat in before.items() if member not in self.seats)
         return [seat.ghost for seat in gone if seat.ghost is not None]

@@ -100,7 +100,9 @@ def test_coming_back_while_the_change_is_in_flight() -> None:
 
 def test_who_came_back_and_could_not_be_greeted_is_still_away() -> None:
     members = Members(REJOIN)
-    members.load([("a", MemberRow("worker", fixed=False, grace_ms=1_500, joined_at_us=0))], 10.0)
+    members.load(
+        [("a", MemberRow("worker", fixed=False, grace_ms=1_500, joined_at_us=0))], 10.0, inherited=True
+    )
     again = session("a")
     members.arrive(again)
     members.depart(again, 10.5, orderly=False)
@@ -176,7 +178,7 @@ def test_a_client_of_protocol_0_has_no_grace() -> None:
 def test_a_new_leader_waits_for_those_it_finds() -> None:
     members = Members(REJOIN)
     rows = [("a", MemberRow("", False, 1_500, 0)), ("b", MemberRow("", True, 60_000, 0))]
-    assert members.load(rows, 100.0) == []
+    assert members.load(rows, 100.0, inherited=True) == []
     assert not members.all_back(100.0)
     assert members.next_time() == 101.5
     back = session("a")
@@ -192,7 +194,7 @@ def test_a_new_leader_waits_for_those_it_finds() -> None:
 
 def test_all_are_back() -> None:
     members = Members(REJOIN)
-    members.load([("a", MemberRow("", False, 1_500, 0))], 100.0)
+    members.load([("a", MemberRow("", False, 1_500, 0))], 100.0, inherited=True)
     back = session("a")
     members.arrive(back)
     assert not members.all_back(100.0)  # nobody knows yet what it works on
@@ -205,7 +207,7 @@ def test_rows_read_anew() -> None:
     members = Members(REJOIN)
     one, two = seated(members, session("a")), seated(members, session("b"))
     members.depart(two, 5.0, orderly=False)
-    assert members.load([], 6.0) == [two]
+    assert members.load([], 6.0, inherited=True) == [two]
     assert [row.id for row in members.wanted()[0]] == ["a"]
     assert members.sessions == {"a": one}
     assert members.next_time() is None
@@ -215,6 +217,6 @@ def test_rows_read_anew_keep_their_times() -> None:
     members = Members(REJOIN)
     one = seated(members, session("a"))
     members.depart(one, 5.0, orderly=False)
-    assert members.load([("a", MemberRow("", False, 1_500, 0))], 6.0) == []
+    assert members.load([("a", MemberRow("", False, 1_500, 0))], 6.0, inherited=True) == []
     assert members.next_time() == 6.5
     assert members.tick(6.5) == ([one], True)
