@@ -17,8 +17,9 @@ from __future__ import annotations
 import asyncio
 import heapq
 import itertools
+import logging
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import Protocol, TypeVar
 
 from msgspec.structs import replace
@@ -37,6 +38,8 @@ from holdfast.errors import (
 from holdfast.rpc.node.watches import Audience, PartitionKey, Watch, Watches
 from holdfast.storage.damage import REPAIRABLE, DamagedRowError
 from holdfast.v1 import log_pb2
+
+logger = logging.getLogger(__name__)
 
 _T = TypeVar("_T")
 
@@ -234,9 +237,11 @@ class EngineBridge:
 
     def report_needed(self, damage: DamagedRowError) -> None:
         """Report a damaged row that a leader cannot do without, and do not wait; see ``Engine.repair``."""
-        # A report that is refused is made again when the row is next read.
-        with suppress(HoldfastError):
+        try:
             self.check_open().repair(damage, needed=True)
+        except HoldfastError as error:
+            # The report is made again when the row is next read.
+            logger.debug("a damaged row could not be reported: %s", error)
 
     @asynccontextmanager
     async def needing_rows(self, timeout: float) -> AsyncIterator[None]:
