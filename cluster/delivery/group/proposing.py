@@ -227,7 +227,12 @@ class Proposing:
         with state.context.read() as reader:
 
             def make_letter(charge: Charge) -> DeadLetter | None:
-                return self._dead_lettering.make(reader, charge, now)
+                try:
+                    return self._dead_lettering.make(reader, charge, now)
+                except DamagedRowError as damage:
+                    # The letter only waits, and nothing else may ever read this row and report it.
+                    state.context.damaged(damage)
+                    raise
 
             it = self._settling.collect(now, fence, state.rebalance.moving, make_letter, row)
         if it is not None:

@@ -494,6 +494,17 @@ def test_a_rejected_record_is_a_dead_letter_at_once() -> None:
     assert letter.death.errors[0][1] == "does not parse"
 
 
+def test_a_damaged_row_that_holds_up_a_dead_letter_is_reported() -> None:
+    world, a = dying(attempts=5)
+    world.publish("t", 0, b"k")
+    world.run()
+    world.store.commit()
+    assert world.store.flip_bit(Table.TOPICS, b"ndead", 1)
+    a.nack(A, bus_pb2.NACK_KIND_REJECT)
+    world.advance(0.1)
+    assert {(each.table, each.key) for each in world.damage} == {(Table.TOPICS, b"ndead")}
+
+
 def test_a_rejected_record_without_a_dead_letter_topic_is_parked() -> None:
     world, a = one(KEY)
     world.publish("t", 0, b"k")
