@@ -372,7 +372,11 @@ class Catalog:
                 continue
             reached = unbroken_from(segments, base.index + 1)
             covered = [point for point in self.points if base.index <= point.index <= reached]
-            found.append(Range(base.index, covered[-1].index, base.entry_time_us, covered[-1].time_us))
+            last = covered[-1]
+            # Later entries have earlier times if an operator rewound the clock.
+            later = (s.first_time_us for s in segments if base.index < s.first <= last.index)
+            from_us = min([base.entry_time_us, *filter(None, later)])
+            found.append(Range(base.index, last.index, from_us, last.time_us))
         return found
 
     def newest(self) -> int:

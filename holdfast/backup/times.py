@@ -27,18 +27,18 @@ def index_at(catalog: Catalog, time: datetime | int) -> int:
         if wanted > found.until_us:
             break
         index = found.first
-        segments = [s for s in catalog.log() if s.last > found.first and s.first_time_us <= wanted]
         # Few files hold the wanted time, so the others are not read.
-        for segment in segments:
-            if segment.last_time_us <= wanted and segment.unbroken == segment.last:
-                index = max(index, segment.last)
+        for segment in catalog.log():
+            if segment.last <= index or segment.first > found.last or segment.first_time_us > wanted:
+                continue
+            if 0 < segment.last_time_us <= wanted and segment.unbroken == segment.last:
+                index = segment.last
                 continue
             # Times go back where an operator rewound the clock, so a later time does not end the search.
-            time_us = 0
-            for entry in read_log(catalog.target, [segment], found.first + 1, found.last):
-                time_us = entry.time_us or time_us
-                if time_us <= wanted:
-                    index = max(index, entry.log_index)
+            for entry in read_log(catalog.target, [segment], index + 1, found.last):
+                # An entry without a time belongs to the entry before it.
+                if entry.time_us <= wanted if entry.time_us else entry.log_index == index + 1:
+                    index = entry.log_index
         return min(index, found.last)
     spans = " and ".join(f"{shown(r.from_us)} to {shown(r.until_us)}" for r in ranges[-3:])
     raise StorageError(f"the backup at {catalog.target} does not hold {shown(wanted)}; it holds {spans}")

@@ -46,6 +46,14 @@ async def publish_a_year_ahead(bus, clock):
     clock.ahead = timedelta()
 
 
+async def publish_twice(bus):
+    """Publish two records, and return the append time of the first."""
+    ack = await bus.publish("t", b"wanted")
+    wanted = await anext(aiter(bus.replay("t", start=ack.offset)))
+    await bus.publish("t", b"too late")
+    return wanted.append_time
+
+
 async def restored_records(data):
     """Return the records of a restored directory, and a new one."""
     async with running(data) as (_, bus):
@@ -61,13 +69,34 @@ async def test_a_restore_to_a_time_after_a_rewind_has_all_records_up_to_that_tim
             await bus.create_topic("other")
         await publish_a_year_ahead(bus, clock)
         await bus.rewind_clock()
-        ack = await bus.publish("t", b"wanted")
-        wanted = await anext(aiter(bus.replay("t", start=ack.offset)))
-        await bus.publish("t", b"too late")
+        wanted = await publish_twice(bus)
         await bus.backup(tmp_path / "backup")
-    restore(tmp_path / "backup", tmp_path / "restored", time=wanted.append_time)
+    restore(tmp_path / "backup", tmp_path / "restored", time=wanted)
     records, _ = await restored_records(tmp_path / "restored")
     assert [record.value for record in records] == [b"before", b"ahead", b"wanted"]
+
+
+async def test_a_restore_to_a_time_works_if_the_first_backup_was_taken_before_a_rewind(tmp_path):
+    async with before_a_jump(tmp_path) as (bus, clock):
+        await publish_a_year_ahead(bus, clock)
+        await bus.backup(tmp_path / "second")
+        await bus.rewind_clock()
+        wanted = await publish_twice(bus)
+        await bus.backup(tmp_path / "second")
+    restore(tmp_path / "second", tmp_path / "restored", time=wanted)
+    records, _ = await restored_records(tmp_path / "restored")
+    assert [record.value for record in records] == [b"before", b"ahead", b"wanted"]
+
+
+async def test_a_later_file_without_times_does_not_move_a_restore(tmp_path):
+    async with before_a_jump(tmp_path) as (bus, _):
+        wanted = await publish_twice(bus)
+        await bus.backup(tmp_path / "backup")
+    async with running(tmp_path / "live") as (_, bus):
+        await bus.backup(tmp_path / "backup")  # The only new entry is that of the election.
+    restore(tmp_path / "backup", tmp_path / "restored", time=wanted)
+    records, _ = await restored_records(tmp_path / "restored")
+    assert [record.value for record in records] == [b"before", b"wanted"]
 
 
 @pytest.mark.parametrize("full", [False, True])
