@@ -49,7 +49,8 @@ class Applying(RaftState):
 
     def _SyncObj__applyLogEntries(self) -> bool:
         """Apply what is committed, a bounded amount a tick; effects and applied index in one transaction."""
-        if self._SyncObj__raftState == LEADER:
+        # A leader may raise the commit index and step down in the same tick.
+        if self._SyncObj__raftState == LEADER or self._SyncObj__raftCommitIndex > self._commit_floor:
             self._cap_commit()
         index = self._SyncObj__raftLastApplied
         last = min(self._SyncObj__raftCommitIndex, index + self.settings.apply_entries)

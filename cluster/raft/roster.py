@@ -7,6 +7,7 @@ majority is waiting for. They are counted by the configuration of the one that a
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import TYPE_CHECKING
 
 from holdfast.cluster import events
@@ -201,6 +202,17 @@ class Roster:
             return index - 1
         self.pair = ()
         return core.journal.last_index
+
+    def pair_agrees(self, granted: Container[str]) -> bool:
+        """Tell whether a candidate has the votes that it needs beyond a majority.
+
+        Until a third voter is decided, one of the first two may not know of it. That one would lead alone if
+        the other lost its data, perhaps in a term that the other two had given away. So both have to vote.
+        """
+        core = self._core
+        if core.journal.configuration_index <= core.commit_index:
+            return True
+        return all(follower.node_id in granted or follower.forgot for follower in self.pair)
 
     def send_limit(self) -> int:
         """Return the last index that a leader may send to others.

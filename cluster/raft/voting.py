@@ -38,7 +38,8 @@ class Voting(RaftState):
         if not self.cures.pre_vote:
             return bool(self._SyncObj__connectedNodes)
         wanted = self._SyncObj__raftCurrentTerm + 1
-        if self.pre_vote.won(wanted, len(self.roster.voters) + 1):
+        majority = self.pre_vote.won(wanted, len(self.roster.voters) + 1)
+        if majority and self.roster.pair_agrees(self.pre_vote.granted):
             return True
         now = self.clock.monotonic()
         if now >= self.pre_vote.retry_at and self._majority_connected():
@@ -147,7 +148,9 @@ class Voting(RaftState):
         if (current, follower.node_id) in self._votes and self.cures.count_voters_once:
             return  # 11
         self._votes.add((current, follower.node_id))
-        self._stock_receive(follower.node, {"type": "response_vote", "term": current})
+        # Of three voters one other vote is a majority, so the votes that are held back are not needed later.
+        if self.roster.pair_agrees({voter for _, voter in self._votes}):
+            self._stock_receive(follower.node, {"type": "response_vote", "term": current})
 
     def _on_timeout_now(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         if not self.rejoin.joining:

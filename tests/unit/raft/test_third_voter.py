@@ -1,0 +1,66 @@
+"""A third voter joins two, and one of the two has not heard of it."""
+
+from __future__ import annotations
+
+import pytest
+
+from .test_members import add, born, configuration, votes
+
+
+def promote_unheard(seed=1):
+    """Return a cluster whose leader has made n3 a voter, that leader, and the voter that does not know."""
+    cluster = born(2, spares=1, seed=seed)
+    assert cluster.publish(b"kept").ok
+    leader = cluster.elect()
+    unaware = next(cluster.nodes[node_id] for node_id in cluster.founders if node_id != leader.node_id)
+
+    def drop_after_promotion(_, receiver, frame):
+        return None if receiver == unaware.node_id and "n3" in configuration(leader).voters else frame
+
+    cluster.network.taps.append(drop_after_promotion)
+    add(cluster, "n3")
+    assert cluster.run_until(lambda: "n3" in configuration(cluster.nodes["n3"]).voters)
+    cluster.run_for(0.02)
+    cluster.network.partition([unaware.node_id], [leader.node_id, "n3"], notice_after=0.0)
+    cluster.network.taps.pop()
+    assert "n3" not in configuration(unaware).voters
+    return cluster, leader, unaware
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_no_term_is_given_away_without_the_voter_that_may_lead_alone(seed):
+    cluster, leader, unaware = promote_unheard(seed)
+    cluster.restart(leader.node_id)
+    cluster.run_for(3.0)
+    cluster.wipe(leader.node_id)
+    cluster.network.partition([unaware.node_id, leader.node_id], ["n3"], notice_after=0.0)
+    cluster.start(leader.node_id)
+    # The simulator raises an error if two nodes lead in one term.
+    assert cluster.run_until(lambda: unaware.engine.core.leading)
+    cluster.network.heal_all()
+    assert cluster.publish(b"later").ok
+    assert votes(cluster, "n1", "n2", "n3")
+    assert cluster.run_until(lambda: all(n.values() == [b"kept", b"later"] for n in cluster.nodes.values()))
+
+
+def test_a_transfer_does_not_elect_the_third_voter_without_both_others():
+    cluster, leader, _ = promote_unheard()
+    assert leader.engine.core.transfer_leadership("n3") == "n3"
+    third = cluster.nodes["n3"].engine.core
+    assert not cluster.run_until(lambda: third.leading, 3.0)
+    assert third.term > 1
+    cluster.network.heal_all()
+    cluster.elect()
+    assert cluster.publish(b"later").ok
+
+
+def test_a_leader_that_steps_down_commits_nothing_that_it_held_back():
+    cluster, leader, _ = promote_unheard()
+    core = leader.engine.core
+    committed = core.commit_index
+    cluster.propose(b"held back", leader.node_id)
+    cluster.run_for(0.2)
+    assert core.match_index(core.followers["n3"]) == core.journal.last_index
+    cluster.network.cut(leader.node_id, "n3", notice_after=None)
+    assert cluster.run_until(lambda: not core.leading)
+    assert (core.commit_index, leader.values()) == (committed, [b"kept"])
