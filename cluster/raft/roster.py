@@ -190,7 +190,8 @@ class Roster:
         """Up to where a leader may commit, whatever has been counted.
 
         When a third voter joins two, both have to know it first. Else one of the two could take itself for
-        the only one that has everything, when the other one loses its data.
+        the only one that has everything, when the other one loses its data. Until then the earlier entries
+        need both of them, too.
 
         Args:
             committed: so far everything is committed already. If that has the third voter, a leader before
@@ -198,8 +199,9 @@ class Roster:
         """
         core = self._core
         index = core.journal.configuration_index
-        if index > committed and any(core.match_index(f) < index and not f.forgot for f in self.pair):
-            return index - 1
+        shared = min((core.match_index(f) for f in self.pair if not f.forgot), default=index)
+        if index > committed and shared < index:
+            return shared
         self.pair = ()
         return core.journal.last_index
 

@@ -64,3 +64,18 @@ def test_a_leader_that_steps_down_commits_nothing_that_it_held_back():
     cluster.network.cut(leader.node_id, "n3", notice_after=None)
     assert cluster.run_until(lambda: not core.leading)
     assert (core.commit_index, leader.values()) == (committed, [b"kept"])
+
+
+def test_a_record_from_before_the_promotion_needs_both_of_the_first_two():
+    cluster = born(2, spares=1)
+    leader = cluster.elect()
+    unaware = next(node_id for node_id in cluster.founders if node_id != leader.node_id)
+    add(cluster, "n3")
+    assert "n3" not in configuration(leader).voters
+    cluster.network.taps.append(lambda _, receiver, frame: None if receiver == unaware else frame)
+    call = cluster.propose(b"on one of the first two", leader.node_id)
+    assert cluster.run_until(lambda: "n3" in configuration(cluster.nodes["n3"]).voters)
+    cluster.run_for(0.1)
+    assert not call.ok
+    cluster.network.taps.pop()
+    assert cluster.run_until(lambda: call.ok)
