@@ -94,7 +94,7 @@ class StoreJournal:
             self._notes = configuration.read_notes(reader)
             self._stamp = self._stored_stamp = rows.read_stamp(reader)
         self._take_configuration()
-        self._current_term = meta.term
+        self._current_term = self.durable_term = meta.term
         self._voted_for = meta.voted_for
         self.applied_index = meta.applied_index
         # What is applied was committed. Never beyond the durable end (12).
@@ -463,6 +463,7 @@ class StoreJournal:
     def on_flush(self) -> None:
         """The open transaction is durable."""
         self.durable_index = self.last_index
+        self.durable_term = self._current_term
         self.needs_commit = False
         self.commit_owed = False
 

@@ -57,6 +57,9 @@ class Shipper:
     def ship(self, now: float) -> None:
         """Send to every connected follower. Called once a tick, after the append."""
         core = self._core
+        if core.journal.durable_term < core.term:
+            # This node needed no votes. After a crash it would lead in the same term, with other entries.
+            return
         last = core.roster.send_limit()
         commit = core.commit_index
         beat, self.beat = self.beat, False

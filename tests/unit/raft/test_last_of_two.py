@@ -99,6 +99,37 @@ def test_a_voter_whose_vote_is_undecided_does_not_lead_alone():
     assert cluster.leader() is None
 
 
+def test_the_last_of_two_does_not_lead_twice_in_one_term(monkeypatch):
+    cluster = born(2)
+    assert cluster.publish(b"kept").ok
+    survivor, lost = roles(cluster)
+    cluster.wipe(lost.node_id)
+    cluster.start(lost.node_id)
+    assert cluster.run_until(lambda: lost.values() == [b"kept"])
+    cluster.restart(survivor.node_id)
+    assert cluster.run_until(lambda: survivor.engine.core.roster.alone)
+    cluster.run_for(0.05)
+    assert not survivor.engine.core.leading
+    cluster.propose(b"never stored", survivor.node_id)
+
+    def cut_power(sender, _, frame):
+        if sender == survivor.node_id and frame.HasField("append"):
+            survivor.store.power = "cut_before"
+        return frame
+
+    cluster.network.taps.append(cut_power)
+    # With this draw, the frames that were sent before a crash still arrive.
+    monkeypatch.setattr(cluster.network._rng, "random", lambda: 0.9)
+    assert cluster.run_until(lambda: not survivor.up)
+    cluster.network.taps.pop()
+    cluster.run_for(0.05)
+    cluster.start(survivor.node_id)
+    assert cluster.run_until(lambda: survivor.engine.core.roster.alone)
+    assert cluster.publish(b"acknowledged", survivor.node_id).ok
+    cluster.run_for(3.0)
+    assert survivor.values() == lost.values()
+
+
 def begin_removal():
     """Return a cluster of three, its leader, the follower that stays, and the one that is being removed."""
     cluster = born(3)
