@@ -62,7 +62,8 @@ query: W stays joining until that is upgraded.
 *Feature level.* All of this is for logs of feature level 1, where the voters are those of the settings. From
 level 2 on a voter is known by its data directory: a node that lost its own is another one. It is removed as a
 voter, gets the log, and is added again (``automatic_changes.py``), for which a majority of the others is
-enough.
+enough. W stops joining when its log names its new directory. An earlier configuration is not enough: it may
+be uncommitted, and then a candidate at level 1 would still count W's vote.
 """
 
 from __future__ import annotations
@@ -178,7 +179,7 @@ class Rejoin:
         self._begin(now)
         if not self.joining:
             return
-        if self._core.journal.configuration is not None:
+        if self._is_named_in_log():
             # Who votes is in the log, by data directory: what was promised on another one binds nobody.
             self.joining = self.uncounted = False
             self._mark(Membership.JOINED)
@@ -189,6 +190,13 @@ class Rejoin:
                 if follower.connected:
                     self._ask(follower)
         self._settle(now)
+
+    def _is_named_in_log(self) -> bool:
+        """Tell whether the newest configuration has this node with its present data directory."""
+        core = self._core
+        configuration = core.journal.configuration
+        own = None if configuration is None else configuration.member(core.node_id)
+        return own is not None and own.directory == core.greeting.own.directory
 
     def forget(self) -> None:
         """The data directory is an older copy: mark it as one that has forgotten, in the open transaction."""

@@ -91,3 +91,37 @@ def test_a_broker_of_another_cluster_is_refused_and_ends_no_link(history):
         assert cluster.nodes["n1"].engine.core.greeting.refusal(foreign, 1).reason == STRANGER
         cluster.run_for(0.5)
     assert [cluster.network.connection("n1", other) for other in ("n2", "n3")] == links
+
+
+def test_an_undecided_rise_does_not_let_a_broker_with_a_lost_disk_vote():
+    cluster = SimCluster(5, settings=EngineSettings(max_level=FIRST))
+    cluster.elect()
+    assert cluster.publish(b"kept").ok
+    for node_id in cluster.founders:
+        cluster.install(node_id, LATEST)
+    cluster.run_for(2.0)
+    deposed = cluster.elect()
+    old = deposed.node_id
+    cluster.network.taps.append(lambda sender, receiver, frame: None if old in (sender, receiver) else frame)
+    deposed.engine.raise_level((), SimCall(b"", old, cluster.world.now), cluster.world.now + 1)
+    assert cluster.run_until(
+        lambda: cluster.leader() is not deposed and cluster.leader().engine.core.ready_to_read
+    )
+    cluster.run_for(0.02)
+    new = cluster.leader().node_id
+    lagging, lost, other = (node_id for node_id in cluster.founders if node_id not in (old, new))
+    cluster.network.partition([old], [lagging], [new, lost, other], notice_after=0.0)
+    cluster.network.taps.pop()
+    assert cluster.publish(b"acknowledged", new).ok
+
+    # The empty broker gets the rise from the deposed leader, and then meets a candidate without the record.
+    cluster.wipe(lost)
+    cluster.network.partition([old, lost], [lagging], [new, other], notice_after=0.0)
+    empty = cluster.start(lost)
+    assert cluster.run_until(lambda: configuration(empty).level > FIRST)
+    cluster.run_for(0.02)
+    cluster.network.partition([old, lost, lagging], [new, other], notice_after=0.0)
+    cluster.run_for(3.0)
+    cluster.network.heal_all()
+    cluster.run_for(5.0)
+    assert [node.values() for node in cluster.nodes.values()] == [[b"kept", b"acknowledged"]] * 5
