@@ -238,6 +238,8 @@ class AutomaticChanges:
             and follower.connected
             and not follower.probing
             and follower.hello.directory == member.directory
+            # It refuses its vote until its own log names it, and the next election may need that vote.
+            and (core.confirmed_index(follower) or 0) >= core.journal.configuration_index
             and core.match_index(follower) + core.settings.promote_within >= core.journal.last_index
         )
 

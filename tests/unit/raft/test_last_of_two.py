@@ -9,6 +9,7 @@ import pytest
 from holdfast.chaos.sim.cluster import SimCall, SimCluster
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.storage.journal import FIRST_BASE_INDEX
 
 from .test_members import add, born, configuration, votes
 
@@ -177,3 +178,27 @@ def test_an_undecided_removal_does_not_replace_what_the_others_committed(departi
         assert cluster.leader() is None
     else:
         assert leader.values() == [b"kept", b"without the old leader"]
+
+
+def test_a_learner_that_would_refuse_its_vote_does_not_become_the_second_voter():
+    cluster = born(1, spares=2, settings=EngineSettings(max_level=2, message_entries=1))
+    add(cluster, "n3")
+    assert cluster.publish(b"kept").ok
+    cluster.settle()
+    new = cluster.nodes["n2"]
+    last = cluster.elect().engine.core.journal.last_index
+
+    def lose_the_rest(_, receiver, frame):
+        is_past_probe = receiver == "n2" and new.engine.core.journal.last_index > FIRST_BASE_INDEX
+        return None if is_past_probe and frame.append.prev_index >= last else frame
+
+    # The new broker gets nearly all of the log, but not the entry that names it.
+    cluster.network.taps.append(lose_the_rest)
+    add(cluster, "n2")
+    cluster.run_for(0.3)
+    assert new.engine.core.rejoin.joining
+    cluster.crash("n1")
+    cluster.network.taps.pop()
+    cluster.start("n1")
+    assert votes(cluster, "n1", "n2", "n3")
+    assert cluster.publish(b"later").ok
