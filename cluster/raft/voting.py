@@ -107,19 +107,27 @@ class Voting(RaftState):
                 follower.node_id, self.envelope.vote_reply(current, for_term=request.term, granted=granted)
             )
             return
+        last_term, last_index = self._log_end(request)
         self._stock_receive(
             follower.node,
             {
                 "type": "request_vote",
                 "term": request.term,
-                "last_log_term": request.last_term,
-                "last_log_index": request.last_index,
+                "last_log_term": last_term,
+                "last_log_index": last_index,
             },
         )
 
+    def _log_end(self, request: Any) -> tuple[int, int]:
+        """Return the term and the index by which a candidate's log is judged."""
+        if self.rejoin.joining and self.journal.configuration is None:
+            # Only one of two votes while it joins, and the other has all that was committed. That one may
+            # have lost later entries in a crash, and this node cannot stand in its place.
+            return self.journal.last_term, self.journal.last_index
+        return request.last_term, request.last_index
+
     def _up_to_date(self, request: Any) -> bool:
-        theirs = (request.last_term, request.last_index)
-        return theirs >= (self.journal.last_term, self.journal.last_index)
+        return self._log_end(request) >= (self.journal.last_term, self.journal.last_index)
 
     def _would_vote(self, follower: Follower, request: Any, now: float) -> bool:
         if not self.rejoin.grants:

@@ -202,3 +202,25 @@ def test_a_learner_that_would_refuse_its_vote_does_not_become_the_second_voter()
     cluster.start("n1")
     assert votes(cluster, "n1", "n2", "n3")
     assert cluster.publish(b"later").ok
+
+
+def test_a_joining_broker_votes_for_the_other_of_two_although_its_own_log_is_longer(monkeypatch):
+    cluster = SimCluster(2, settings=EngineSettings(max_level=FIRST))
+    survivor, lost = roles(cluster)
+    assert cluster.publish(b"kept").ok
+    cluster.wipe(lost.node_id)
+    cluster.start(lost.node_id)
+    # The answer that would end the joining is late.
+    cluster.network.taps.append(lambda _, __, frame: None if frame.HasField("join_reply") else frame)
+    assert cluster.run_until(lambda: lost.values() == [b"kept"])
+    cluster.run_for(0.02)
+    cluster.propose(b"never stored", survivor.node_id)
+    survivor.store.power = "cut_before"
+    # With this draw, the frames that were sent before a crash still arrive.
+    monkeypatch.setattr(cluster.network._rng, "random", lambda: 0.9)
+    assert cluster.run_until(lambda: not survivor.up)
+    cluster.run_for(0.05)
+    cluster.network.taps.pop()
+    cluster.start(survivor.node_id)
+    assert lost.engine.core.journal.last_index > survivor.engine.core.journal.last_index
+    check_recovery(cluster)
