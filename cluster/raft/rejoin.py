@@ -63,7 +63,9 @@ query: W stays joining until that is upgraded.
 level 2 on a voter is known by its data directory: a node that lost its own is another one. It is removed as a
 voter, gets the log, and is added again (``automatic_changes.py``), for which a majority of the others is
 enough. W stops joining when its log names its new directory. An earlier configuration is not enough: it may
-be uncommitted, and then a candidate at level 1 would still count W's vote.
+be uncommitted, and then a candidate at level 1 would still count W's vote. A configuration without W's id is
+enough, though. Either W was no voter at level 1, or it was removed after the rise was committed, and then its
+log is ahead of that of every candidate at level 1.
 """
 
 from __future__ import annotations
@@ -179,7 +181,7 @@ class Rejoin:
         self._begin(now)
         if not self.joining:
             return
-        if self._is_named_in_log():
+        if self._is_known_by_directory():
             # Who votes is in the log, by data directory: what was promised on another one binds nobody.
             self.joining = self.uncounted = False
             self._mark(Membership.JOINED)
@@ -191,12 +193,15 @@ class Rejoin:
                     self._ask(follower)
         self._settle(now)
 
-    def _is_named_in_log(self) -> bool:
-        """Tell whether the newest configuration has this node with its present data directory."""
+    def _is_known_by_directory(self) -> bool:
+        """Tell whether the log shows that this node's vote cannot pass for that of a lost data directory."""
         core = self._core
         configuration = core.journal.configuration
-        own = None if configuration is None else configuration.member(core.node_id)
-        return own is not None and own.directory == core.greeting.own.directory
+        if configuration is None:
+            return False
+        own = configuration.member(core.node_id)
+        # A leader of release 0.3 may promote a learner before its log names it, and then needs its vote.
+        return own is None or own.directory == core.greeting.own.directory
 
     def forget(self) -> None:
         """The data directory is an older copy: mark it as one that has forgotten, in the open transaction."""

@@ -180,13 +180,18 @@ def test_an_undecided_removal_does_not_replace_what_the_others_committed(departi
         assert leader.values() == [b"kept", b"without the old leader"]
 
 
-def test_a_learner_that_would_refuse_its_vote_does_not_become_the_second_voter():
+@pytest.mark.parametrize("leader_of_0_3", [False, True])
+def test_a_learner_that_its_log_does_not_name_blocks_no_election(leader_of_0_3, monkeypatch):
     cluster = born(1, spares=2, settings=EngineSettings(max_level=2, message_entries=1))
     add(cluster, "n3")
     assert cluster.publish(b"kept").ok
     cluster.settle()
     new = cluster.nodes["n2"]
-    last = cluster.elect().engine.core.journal.last_index
+    core = cluster.elect().engine.core
+    last = core.journal.last_index
+    if leader_of_0_3:
+        # Release 0.3 promotes a learner without asking whether it has the newest configuration.
+        monkeypatch.setattr(core, "confirmed_index", lambda _: core.journal.last_index)
 
     def lose_the_rest(_, receiver, frame):
         is_past_probe = receiver == "n2" and new.engine.core.journal.last_index > FIRST_BASE_INDEX
@@ -196,7 +201,8 @@ def test_a_learner_that_would_refuse_its_vote_does_not_become_the_second_voter()
     cluster.network.taps.append(lose_the_rest)
     add(cluster, "n2")
     cluster.run_for(0.3)
-    assert new.engine.core.rejoin.joining
+    assert "n2" not in configuration(new)
+    assert ("n2" in core.roster.configuration.voters) == leader_of_0_3
     cluster.crash("n1")
     cluster.network.taps.pop()
     cluster.start("n1")
