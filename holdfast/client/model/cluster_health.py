@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -87,7 +88,7 @@ class StatusView:
     """All brokers, by node id.
 
     Attributes:
-        strangers: brokers that lead another cluster than most recent terms belong to.
+        strangers: brokers that lead a cluster of another history than the leader's.
     """
 
     nodes: list[Node]
@@ -95,8 +96,12 @@ class StatusView:
 
     @property
     def leader_id(self) -> str | None:
-        """The leader that the brokers of the newest term name."""
+        """Return the leader of the newest term, in the history that most brokers with a leader have."""
         known = [node.status for node in self.nodes if node.status is not None and node.status.leader_id]
+        # Terms of different histories cannot be compared. A broker that shows no history fits any.
+        brokers = Counter(status.history for status in known if status.history)
+        most = max(brokers.values(), default=0)
+        known = [status for status in known if not status.history or brokers[status.history] == most]
         return max(known, key=lambda status: status.term).leader_id if known else None
 
     @property

@@ -46,7 +46,7 @@ def test_a_broker_that_went_on_alone_and_its_old_cluster_are_both_shown(answers)
     }
     view = gather_status(["n2"], 1.0)
     assert [node.node_id for node in view.nodes] == ["n1", "n2", "n3"]
-    assert view.strangers == ["n2"]
+    assert view.strangers == ["n1"]
 
 
 def test_a_leader_that_has_not_heard_of_its_successor_is_no_other_cluster(answers) -> None:
