@@ -359,9 +359,9 @@ def restore(
         return
     say(
         f"{data_dir} holds log index {done.index}, {format_time(done.time_us)}: "
-        f"{done.records:,} records in {done.partitions} partitions"
+        f"{done.records:,} records in {done.partitions} partition{'' if done.partitions == 1 else 's'}"
     )
-    say(f"the digests are those of the cluster at log index {done.checked}")
+    say(f"the data up to log index {done.checked} matches the checksums that the cluster reported")
     if done.delayed:
         say(
             f"{done.delayed:,} delayed records wait; {done.overdue:,} are overdue and will be delivered at "
