@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 from holdfast.chaos.checker.delivery_events import (
@@ -82,8 +82,12 @@ class MemberNotes:
         self._left: SessionOver | None = None
         #: What was said and is neither confirmed nor refused.
         self._told: dict[Spot, Told] = {}
-        #: When the broker was heard last, and until when it is known that it may not have been.
-        self._word = self._quiet = 0.0
+        #: The same, by the number of its Settle, of records about which something else was said since.
+        self._told_before: dict[tuple[int, Spot], Told] = {}
+        #: When the broker was heard last.
+        self._word = 0.0
+        #: The last time that the program was stopped.
+        self._frozen: Silent | None = None
         self._hear = member._hear
         member._hear = self._hears  # type: ignore[method-assign]
         self._write, self._confirmed = member._write, member._confirmed
@@ -128,8 +132,8 @@ class MemberNotes:
         if self.open or self._joining:
             # Either end may have counted from then on.
             since = self._began if self._joining else min(self._member._heard, self._member._said)
-            self._history.add(Silent(self._client, self._member.group, self.session, since, until))
-            self._quiet = until + _BEAT
+            self._frozen = Silent(self._client, self._member.group, self.session, since, until)
+            self._history.add(self._frozen)
 
     def over(self, *, known: bool, orderly: bool = False) -> None:
         """The session has ended; if it was not orderly, perhaps when the broker was heard last."""
@@ -168,6 +172,7 @@ class MemberNotes:
     async def _begin(self, call: Stream) -> None:
         self._note_unanswered()
         self._held = self._claims()
+        self._told_before.clear()
         self._streams += 1
         self.session = f"{self._client}.{self._life}.{self._streams}"
         self._began = self._clock()
@@ -179,37 +184,50 @@ class MemberNotes:
         now = self._clock()
         # The leases of a member that is leaving can expire until the broker has heard its last acks.
         leaving = self._left is not None and self._left.session == self.session
-        if (self.open or leaving) and now - self._word > _GAP and now > self._quiet:
-            # A cut that breaks no stream: what was said meanwhile was not heard, either.
-            since, until = self._word - _BEAT, now + _BEAT
-            self._history.add(Silent(self._client, self._member.group, self.session, since, until))
+        if (self.open or leaving) and now - self._word > _GAP:
+            self._note_gap(now)
         self._word = now
         return self._hear(response)
 
+    def _note_gap(self, now: float) -> None:
+        """Note a cut that broke no stream: what the member said meanwhile was not heard, either."""
+        frozen = self._frozen
+        if frozen is None or now > frozen.until + _BEAT:
+            since, until = self._word - _BEAT, now + _BEAT
+            self._history.add(Silent(self._client, self._member.group, self.session, since, until))
+        elif now > frozen.until:
+            # The program woke up during the cut, so its silence went on.
+            frozen.until = now
+            self._history.amend(frozen)
+
     def _answered(self, settled: bus_pb2.Settled) -> None:
         handed, numbers = self._member._handed, (settled.number, *settled.also)
-        said = [
-            (slot.place, at)
-            for number in numbers
-            for slot, offsets, _ in handed._told.get(number, ())
-            for at in offsets
-        ]
         places = handed.places_of(numbers)
-        refused = {
-            (*places[refusal.slot], offset): refusal.error.message or "refused"
-            for refusal in settled.refusals
-            if refusal.slot in places
-            for offset in range(refusal.first_offset, refusal.last_offset + 1)
-        }
-        for place, offset in said:
-            told = self._told.pop((*place, offset), None)
+        refused: dict[Spot, list[str]] = {}
+        for refusal in settled.refusals:
+            if refusal.slot in places:
+                for offset in range(refusal.first_offset, refusal.last_offset + 1):
+                    spot = (*places[refusal.slot], offset)
+                    refused.setdefault(spot, []).append(refusal.error.message or "refused")
+        for number, spot in self._sent(sorted(numbers)):
+            told = self._told_before.pop((number, spot), None) or self._told.pop(spot, None)
             if told is None:
                 continue
-            told.refused = refused.get((*place, offset), "")
+            # Of two outcomes of one record in one answer, the earlier one has the expired lease.
+            told.refused = refused[spot].pop(0) if refused.get(spot) else ""
             if not told.refused:
                 told.confirmed = self._clock()
             self._history.amend(told)
         self._confirmed(settled)
+
+    def _sent(self, numbers: Iterable[int]) -> list[tuple[int, Spot]]:
+        """Return the records of these unanswered Settles, each with the number of its Settle."""
+        return [
+            (number, (*slot.place, offset))
+            for number in numbers
+            for slot, offsets, _ in self._member._handed._told.get(number, ())
+            for offset in offsets
+        ]
 
     def _acks_late(self, slot: Slot, lease: int, offsets: Sequence[int]) -> Sequence[int]:
         """What was handled before is said to be, as soon as it comes again."""
@@ -275,6 +293,11 @@ class MemberNotes:
 
     def _say(self, spot: Spot, outcome: Verdict, delay_ms: int | None, fence: int) -> None:
         topic, partition, offset = spot
+        if spot in self._told:
+            # The record came again before its earlier outcome was answered, and that answer is still due.
+            sent = [key for key in self._sent(self._member._handed._told) if key[1] == spot]
+            if sent:
+                self._told_before.setdefault(sent[-1], self._told[spot])
         self._told[spot] = told = Told(
             client=self._client,
             group=self._member.group,

@@ -106,3 +106,28 @@ async def test_claims_that_are_unanswered_or_refused_are_noted() -> None:
     notes.over(known=True)
     assert [event.held for event in history.events if isinstance(event, Unanswered)] == [spots]
     assert [event.refused for event in history.events if isinstance(event, Joined)] == [spots[:1]]
+
+
+async def test_a_late_refusal_belongs_to_the_earlier_of_two_acks() -> None:
+    member, notes, told = await working(0)
+    said = []
+    for _ in range(2):
+        member.hand(0, 4)
+        (record,) = await member.take(1)
+        notes.told(record, "ack")
+        record.ack()
+        said.append(member.say())
+    member.answer(said[0], 4)
+    member.answer(said[1])
+    assert [(bool(each.refused), each.confirmed is None) for each in told] == [(True, True), (False, False)]
+
+
+async def test_a_silence_goes_on_if_a_stopped_program_wakes_up_during_a_cut() -> None:
+    history, member, now = History(), Member(), 10.0
+    notes = MemberNotes(history, "worker", 1, member, lambda: now, lambda spot: None)
+    member._hear(bus_pb2.SubscribeResponse())
+    notes.on_event(Welcomed("worker", ""))
+    notes.silent(16.5)
+    now = 17.0
+    member._hear(bus_pb2.SubscribeResponse())
+    assert [event.until for event in history.events if isinstance(event, Silent)] == [17.0]
