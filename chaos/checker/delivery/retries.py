@@ -106,6 +106,8 @@ def _forgotten(flow: Flow, story: Timeline, conditions: Conditions, findings: Fi
     calm_from = conditions.calm_from
     if calm_from is None or flow.group.name not in conditions.served or flow.cut or flow.sought or story.dead:
         return
+    # A late ack settles a record that another member holds. That member's nack then has no effect.
+    acked = [told.at for told in story.told if told.outcome == "ack" and told.confirmed is not None]
     for told in story.told:
         if told.confirmed is None or not _waits(flow.group, told):
             continue
@@ -118,7 +120,7 @@ def _forgotten(flow: Flow, story: Timeline, conditions: Conditions, findings: Fi
         later += [other.at for other in story.told if other.at > told.at]
         later += [discard.started for discard in flow.discards if discard.offset in (None, story.offset)]
         given_up = told.outcome == "nack" and story.attempt_by(told.at) >= flow.group.least_attempts
-        if not given_up and not any(at <= deadline for at in later):
+        if not given_up and not any(at <= deadline for at in (*later, *acked)):
             findings.add(
                 "retry-forgotten",
                 f"{flow.where}: offset {story.offset} failed at {told.at:.3f}, was due at {due:.3f} and not"

@@ -47,6 +47,14 @@ def poison(deaths: int, *beside: int) -> list[Event]:
     return events
 
 
+def overtaken(**ack) -> list[Event]:
+    """Return a history in which a record's former holder acks it, and then its present holder nacks it."""
+    return [
+        *(G, *log("a"), A, B, handed(0, 2), over("a1", 3), handed(0, 4, "b1", 2)),
+        *(told(0, 5, **ack), told(0, 6, "nack", "b1")),
+    ]
+
+
 BROKEN: dict[str, Broken] = {
     "a restore that failed": (
         "retry-early",
@@ -111,6 +119,11 @@ BROKEN: dict[str, Broken] = {
         "retry-forgotten",
         "failed at 3.000, was due at 4.010 and not handed out by 25.000, in calm",
         [G, *log("a"), A, *FAILED, calm()],
+    ),
+    "due, and the late ack was refused": (
+        "retry-forgotten",
+        "in calm",
+        [*overtaken(refused="FENCED"), calm()],
     ),
     "due, and handed out too late": (
         "retry-forgotten",
@@ -206,6 +219,7 @@ BROKEN: dict[str, Broken] = {
 
 ALLOWED: dict[str, list[Event]] = {
     "due, and nobody is there to take it": [G, *log("a"), A, *FAILED, Conditions(100.0, 20.0)],
+    "a late ack has settled it": [*overtaken(), *at_rest(1), calm()],
     "due, and there was no calm": [G, *log("a"), A, *FAILED, Conditions(100.0, None, ["g"])],
     "the group is deleted before it is due": [
         *(G, *log("a"), A, *FAILED, GroupDeleted("op", "g", 3.5, 3.6, Outcome.OK), calm()),
