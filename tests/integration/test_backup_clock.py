@@ -62,6 +62,14 @@ async def restored_records(data):
         return [record async for record in bus.replay("t")], await anext(aiter(bus.replay("new")))
 
 
+async def values_at(backup, time):
+    """Restore a backup to a time, and return the values of its records."""
+    data = backup.with_name("restored")
+    restore(backup, data, time=time)
+    records, _ = await restored_records(data)
+    return [record.value for record in records]
+
+
 @pytest.mark.parametrize("new_file", [False, True])
 async def test_a_restore_to_a_time_after_a_rewind_has_all_records_up_to_that_time(tmp_path, new_file):
     async with before_a_jump(tmp_path) as (bus, clock):
@@ -71,9 +79,7 @@ async def test_a_restore_to_a_time_after_a_rewind_has_all_records_up_to_that_tim
         await bus.rewind_clock()
         wanted = await publish_twice(bus)
         await bus.backup(tmp_path / "backup")
-    restore(tmp_path / "backup", tmp_path / "restored", time=wanted)
-    records, _ = await restored_records(tmp_path / "restored")
-    assert [record.value for record in records] == [b"before", b"ahead", b"wanted"]
+    assert await values_at(tmp_path / "backup", wanted) == [b"before", b"ahead", b"wanted"]
 
 
 async def test_a_restore_to_a_time_works_if_the_first_backup_was_taken_before_a_rewind(tmp_path):
@@ -83,9 +89,7 @@ async def test_a_restore_to_a_time_works_if_the_first_backup_was_taken_before_a_
         await bus.rewind_clock()
         wanted = await publish_twice(bus)
         await bus.backup(tmp_path / "second")
-    restore(tmp_path / "second", tmp_path / "restored", time=wanted)
-    records, _ = await restored_records(tmp_path / "restored")
-    assert [record.value for record in records] == [b"before", b"ahead", b"wanted"]
+    assert await values_at(tmp_path / "second", wanted) == [b"before", b"ahead", b"wanted"]
 
 
 async def test_a_later_file_without_times_does_not_move_a_restore(tmp_path):
@@ -94,9 +98,7 @@ async def test_a_later_file_without_times_does_not_move_a_restore(tmp_path):
         await bus.backup(tmp_path / "backup")
     async with running(tmp_path / "live") as (_, bus):
         await bus.backup(tmp_path / "backup")  # The only new entry is that of the election.
-    restore(tmp_path / "backup", tmp_path / "restored", time=wanted)
-    records, _ = await restored_records(tmp_path / "restored")
-    assert [record.value for record in records] == [b"before", b"wanted"]
+    assert await values_at(tmp_path / "backup", wanted) == [b"before", b"wanted"]
 
 
 @pytest.mark.parametrize("full", [False, True])
