@@ -220,15 +220,19 @@ def test_a_collector_that_does_not_answer_delays_no_stop(
 
 @pytest.mark.parametrize(("scheme", "first_bytes"), [("https", b"\x16\x03"), ("http", b"PR")])
 def test_the_export_is_encrypted_only_for_https(scheme, first_bytes, monkeypatch):
-    monkeypatch.setattr("holdfast.rpc.telemetry.export._FLUSH_S", 0.2)
+    # The test ends the export itself, because a short limit could end it before it has connected.
+    monkeypatch.setattr("holdfast.rpc.telemetry.export._FLUSH_S", 60)
     with socket.create_server(("127.0.0.1", 0)) as collector:
         made = start(otlp_endpoint=f"{scheme}://127.0.0.1:{collector.getsockname()[1]}")
         made.sink(rpc.PublishHandled("orders", 10, 1000, 0.002, "", 17))
         closing = threading.Thread(target=made.close)
         closing.start()
-        collector.settimeout(10)
-        connection, _ = collector.accept()
-        with connection:
-            connection.settimeout(10)
-            assert connection.recv(2) == first_bytes  # A TLS handshake, or the preface of plain HTTP/2.
-        closing.join()
+        try:
+            collector.settimeout(30)
+            connection, _ = collector.accept()
+            with connection:
+                connection.settimeout(30)
+                assert connection.recv(2) == first_bytes  # A TLS handshake, or the preface of plain HTTP/2.
+        finally:
+            made._give_up()
+            closing.join()
