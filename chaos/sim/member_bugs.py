@@ -66,29 +66,29 @@ def _votes_of_old() -> AbstractContextManager[None]:
     """A candidate needs a majority of those who voted before the last change."""
     cores: dict[object, RaftCore] = {}
     before: WeakKeyDictionary[Roster, Configuration] = WeakKeyDictionary()
-    adopt_stock, find_stock = Roster.adopt, Roster.find_voters
+    adopt_stock, update_stock = Roster.adopt, Roster.update_voters
     lead_stock = RaftCore.become_leader
 
     def adopt(self: Roster, configuration: Configuration) -> None:
         before[self] = self.configuration
         adopt_stock(self, configuration)
 
-    def find_voters(self: Roster) -> None:
-        find_stock(self)
+    def update_voters(self: Roster) -> None:
+        update_stock(self)
         core = cores[self]
         if not getattr(core, "leading", False):  # a core that is being made has no role yet
             old = before[self].voters
             self.voters = tuple(each for each in core.followers.values() if each.node_id in old)
 
     def lead(self: RaftCore) -> None:
-        find_stock(self.roster)
+        update_stock(self.roster)
         self.count_voters()
         lead_stock(self)
 
     return together(
         _noting_cores(Roster, cores),
         replaced(Roster, "adopt", adopt),
-        replaced(Roster, "find_voters", find_voters),
+        replaced(Roster, "update_voters", update_voters),
         replaced(RaftCore, "become_leader", lead),
     )
 

@@ -238,7 +238,7 @@ class AutomaticChanges:
             and follower.connected
             and not follower.probing
             and follower.hello.directory == member.directory
-            # It refuses its vote until its own log names it, and the next election may need that vote.
+            # While its log lists its lost directory, a learner refuses votes that an election may need.
             and (core.confirmed_index(follower) or 0) >= core.journal.configuration_index
             and core.match_index(follower) + core.settings.promote_within >= core.journal.last_index
         )

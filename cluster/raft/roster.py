@@ -93,7 +93,7 @@ class Roster:
         )
         for follower in core.followers.values():
             self._identify(follower)
-        self.find_voters()
+        self.update_voters()
         former = self._former().voters
         self.pair = ()
         if len(former) == 2 and len(configuration.voters) == 3:
@@ -112,7 +112,7 @@ class Roster:
     def look_again(self) -> None:
         """A voter has come, or a configuration is committed: see who counts."""
         before = self.voters
-        self.find_voters()
+        self.update_voters()
         if self.voters != before:
             self._core.count_voters()
 
@@ -152,8 +152,8 @@ class Roster:
             if self._core.node_id not in self.configuration:
                 raise removed(self._core.node_id)
 
-    def find_voters(self) -> None:
-        """Work out ``voters``: the other nodes whose votes count."""
+    def update_voters(self) -> None:
+        """Set ``voters``. A removed voter that counts again is also marked to receive the log."""
         voters = tuple(follower for follower in self._core.followers.values() if follower.votes)
         if len(voters) == 1 and self.votes and voters[0].forgot:
             # Of two voters one has lost its data. If every commit needed both, this one has everything, also
@@ -243,9 +243,13 @@ class Roster:
         return away if len(away) * 2 >= len(wanted.voters) else []
 
     def _former(self) -> Configuration:
-        """Return the configuration before the newest one, while the newest one is not applied."""
-        # The first configuration of a log follows the members of the settings.
-        return [self._founding, self._founding, *self._core.journal.configurations()][-2]
+        """Return the configuration before the newest one, or else the members of the settings.
+
+        The log's first configuration follows those members. The journal forgets an older configuration
+        once a newer one is applied, so the result is the true predecessor only until then.
+        """
+        known = list(self._core.journal.configurations())
+        return known[-2] if len(known) > 1 else self._founding
 
     def _identify(self, follower: Follower) -> None:
         member = follower.member

@@ -107,27 +107,30 @@ class Voting(RaftState):
                 follower.node_id, self.envelope.vote_reply(current, for_term=request.term, granted=granted)
             )
             return
-        last_term, last_index = self._log_end(request)
+        # PySyncObj compares the logs itself, so it gets this node's own log end if any log is accepted.
+        judged = self.journal if self._accepts_any_log() else request
         self._stock_receive(
             follower.node,
             {
                 "type": "request_vote",
                 "term": request.term,
-                "last_log_term": last_term,
-                "last_log_index": last_index,
+                "last_log_term": judged.last_term,
+                "last_log_index": judged.last_index,
             },
         )
 
-    def _log_end(self, request: Any) -> tuple[int, int]:
-        """Return the term and the index by which a candidate's log is judged."""
-        if self.rejoin.joining and self.journal.configuration is None:
-            # Only one of two votes while it joins, and the other has all that was committed. That one may
-            # have lost later entries in a crash, and this node cannot stand in its place.
-            return self.journal.last_term, self.journal.last_index
-        return request.last_term, request.last_index
+    def _accepts_any_log(self) -> bool:
+        """Tell whether this node votes for a candidate even if the candidate's log is shorter than its own.
+
+        At feature level 1, a node that is joining votes only in a cluster of two, where the candidate has
+        every committed entry. The candidate may have lost uncommitted entries in a crash. A joining node
+        cannot be a candidate itself, so its refusal would leave the cluster without a leader.
+        """
+        return self.rejoin.joining and self.journal.configuration is None
 
     def _up_to_date(self, request: Any) -> bool:
-        return self._log_end(request) >= (self.journal.last_term, self.journal.last_index)
+        theirs = (request.last_term, request.last_index)
+        return self._accepts_any_log() or theirs >= (self.journal.last_term, self.journal.last_index)
 
     def _would_vote(self, follower: Follower, request: Any, now: float) -> bool:
         if not self.rejoin.grants:
