@@ -137,11 +137,11 @@ def restore(
         )
         identity.write_identity(w, cluster, node_id)
         own = Member(node_id, directory=secrets.token_bytes(16))
-        # Released clients ignore lower terms than they have seen, also those of an earlier restore, of which
-        # the backup knows nothing. The time in seconds grows faster than terms do.
         last = journal.read_meta(w).last_index
         # The new cluster continues the log's clock, even if its own wall clock is behind.
         journal.set_stamp(w, journal.Stamp(last, restored.time_us))
+        # Released clients ignore lower terms than they have seen, also those of an earlier restore, of which
+        # the backup knows nothing. The time in seconds grows faster than terms do.
         begin_history(w, own, secrets.token_bytes(16), last, min_term=time_ns() // 1_000_000_000)
         store.commit()
     finally:

@@ -65,8 +65,6 @@ class Taking:
         self._damaged: list[str] = []
         #: No other backup can run at the same time.
         self._alone = False
-        #: The files that earlier points name.
-        self._named: list[Segment] = []
 
     async def run(self) -> Point:
         """Copy what is new and add a point for it.
@@ -88,8 +86,7 @@ class Taking:
 
     def _adopt(self, catalog: Catalog) -> None:
         """Find files of log entries that a run has left that did not end."""
-        self._named = catalog.log()
-        named = {segment.name for segment in self._named}
+        named = {segment.name for segment in catalog.log()}
         # What earlier points name is not known when only the recent ones were read.
         known = 0 if catalog.whole else catalog.points[0].index
         for name in sorted(catalog.names, key=first_of):
@@ -100,8 +97,12 @@ class Taking:
                 else:
                     self._added.append(segment)
 
+    def _segments(self, catalog: Catalog) -> list[Segment]:
+        """Return all files of log entries in order, including those that no point names yet."""
+        return ordered([*catalog.log(), *self._added])
+
     def _request(self, catalog: Catalog) -> cluster_pb2.BackupRequest:
-        segments = ordered([*catalog.log(), *self._added])
+        segments = self._segments(catalog)
         marks = [
             cluster_pb2.LogMark(index=segment.last, crc32c=segment.crc32c)
             for segment in segments[-_MARKS:]
@@ -128,7 +129,7 @@ class Taking:
         if catalog.needs_tables():
             return True
         base = next(point for point in reversed(catalog.points) if catalog.has_tables(point))
-        segments = ordered([*catalog.log(), *self._added])
+        segments = self._segments(catalog)
         if unbroken_from(segments, base.index + 1) < after:
             return True
         size = sum(file.bytes for file in base.tables)
@@ -215,7 +216,7 @@ class Taking:
                     await asyncio.to_thread(log.flush)
                     await asyncio.to_thread(tables.flush)
                     self._added += log.segments
-                    return self._point(begin, part.end, tables)
+                    return self._point(catalog, begin, part.end, tables)
         except (grpc.aio.AioRpcError, DeadlineExceededError, CorruptBatchError):
             # What has arrived need not be sent again.
             await asyncio.to_thread(log.flush)
@@ -253,13 +254,17 @@ class Taking:
         if self._report is not None:
             self._report(self._received)
 
-    def _last_entry_time_us(self) -> int:
+    def _last_entry_time_us(self, catalog: Catalog) -> int:
         """Return the time of the newest entry, which is not the latest time if the clock was rewound."""
-        timed = [(file.last, file.last_time_us) for file in (*self._named, *self._added) if file.last_time_us]
+        timed = [(file.last, file.last_time_us) for file in self._segments(catalog) if file.last_time_us]
         return max(timed, default=(0, 0))[1]
 
     def _point(
-        self, begin: cluster_pb2.BackupBegin, end: cluster_pb2.BackupEnd, tables: TableWriter
+        self,
+        catalog: Catalog,
+        begin: cluster_pb2.BackupBegin,
+        end: cluster_pb2.BackupEnd,
+        tables: TableWriter,
     ) -> Point:
         if end.tables != bool(tables.files):
             raise InternalError("the data that the broker sent does not match its final message")
@@ -267,7 +272,7 @@ class Taking:
             index=end.index,
             term=end.term,
             time_us=end.time_us,
-            entry_time_us=self._last_entry_time_us(),
+            entry_time_us=self._last_entry_time_us(catalog),
             cluster=begin.cluster_id,
             history=begin.history.hex(),
             release=begin.version,

@@ -36,8 +36,9 @@ def index_at(catalog: Catalog, time: datetime | int) -> int:
                 continue
             # Times go back where an operator rewound the clock, so a later time does not end the search.
             for entry in read_log(catalog.target, [segment], index + 1, found.last):
-                # An entry without a time belongs to the entry before it.
-                if entry.time_us <= wanted if entry.time_us else entry.log_index == index + 1:
+                # An entry without a time, such as a new leader's first, belongs to the entry before it.
+                continues = not entry.time_us and entry.log_index == index + 1
+                if continues or 0 < entry.time_us <= wanted:
                     index = entry.log_index
         return min(index, found.last)
     spans = " and ".join(f"{shown(r.from_us)} to {shown(r.until_us)}" for r in ranges[-3:])
