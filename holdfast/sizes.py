@@ -1,4 +1,4 @@
-"""Sizes as people write them; a leaf module, for settings and the command line."""
+"""Reads and writes sizes and counts as people write them."""
 
 from __future__ import annotations
 
@@ -27,3 +27,8 @@ def human_bytes(count: int) -> str:
             return f"{size:.0f} {unit}" if unit == "B" else f"{size:.1f} {unit}"
         size /= 1024
     return f"{size:.1f} TiB"
+
+
+def counted(count: int, noun: str) -> str:
+    """Write a count with its noun, such as "1 record" or "2,000 records"."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"

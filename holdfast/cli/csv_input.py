@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from holdfast.errors import InvalidArgumentError
+from holdfast.sizes import counted
 
 #: Longer than any record that a broker takes: only a quote that is never closed makes such a cell.
 _LONGEST_CELL = 64 << 20
@@ -194,8 +195,8 @@ def _rows(reader: Any, width: int, name: str, above: int) -> Iterator[tuple[int,
 
 
 def _uneven(where: str, found: int, width: int, line: int, *, early: bool) -> InvalidArgumentError:
-    fields = f"{found} {'field' if found == 1 else 'fields'}"
-    names = f"{width} column {'name' if width == 1 else 'names'}"
+    fields = counted(found, "field")
+    names = counted(width, "column name")
     hint = "a separator inside a value needs quotes around it"
     if early:
         hint = f"if it has the column names: --title-lines {line - 1}; {hint}, or another --separator"

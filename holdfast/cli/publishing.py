@@ -17,6 +17,7 @@ from holdfast.client.transport.connection import Connection
 from holdfast.errors import HoldfastError
 from holdfast.places import format_place
 from holdfast.records import Headers
+from holdfast.sizes import counted
 
 
 @dataclass(slots=True)
@@ -48,8 +49,10 @@ class Published:
             repeats = {} if self.repeats is None else {"repeated": self.repeats}
             print_json({"topic": self.topic, "published": self.count, **repeats, "partitions": rows})
             return
-        before = "" if self.repeats is None else f"; {_records(self.repeats)} had been published before"
-        say(f"published {_records(self.count)} to {self.topic}{before}")
+        summary = f"published {counted(self.count, 'record')} to {self.topic}"
+        if self.repeats is not None:
+            summary += f"; {counted(self.repeats, 'record')} had been published before"
+        say(summary)
         for number, (first, last, _) in parts:
             places = [format_place(self.topic, number, offset) for offset in sorted({first, last})]
             say(f"  {' to '.join(places)}")
@@ -124,13 +127,9 @@ def _progress(appender: Appender, source: Source, skipped: int) -> str:
     """How far it has come, and how to publish the rest; empty when nothing is done."""
     if not appender.done and not appender.doubtful:
         return ""
-    text = f"published {_records(appender.done)}" if appender.done else "no record was acknowledged"
+    text = f"published {counted(appender.done, 'record')}" if appender.done else "no record was acknowledged"
     if source.name:
         text += f"; --skip {skipped + appender.done} publishes the rest"
     if appender.doubtful:
-        text += f", whose first {_records(appender.doubtful)} may be stored already"
+        text += f", whose first {counted(appender.doubtful, 'record')} may be stored already"
     return text
-
-
-def _records(count: int) -> str:
-    return f"{count:,} {'record' if count == 1 else 'records'}"

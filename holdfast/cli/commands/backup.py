@@ -18,6 +18,7 @@ from holdfast.cli.output import say
 from holdfast.cli.times import parse_moment
 from holdfast.durations import parse_duration_us
 from holdfast.portability import require_broker_system
+from holdfast.sizes import counted, human_bytes
 
 if TYPE_CHECKING:
     import holdfast
@@ -112,7 +113,6 @@ def take(
 
 async def _take(bus: holdfast.Client, place: str, full: bool, as_json: bool) -> None:
     from holdfast.cli.output import print_json
-    from holdfast.sizes import human_bytes
 
     shown = _Shown("copied")
     try:
@@ -153,7 +153,6 @@ def _prune(place: str, keep: float, as_json: bool, *, dry_run: bool = False) -> 
     import holdfast.backup
     from holdfast.cli.output import print_json
     from holdfast.cli.times import format_time
-    from holdfast.sizes import human_bytes
 
     done = holdfast.backup.prune(place, keep=keep, dry_run=dry_run)
     start = format_time(done.from_us)
@@ -211,7 +210,6 @@ def list_points(place: Place, as_json: Json = False) -> None:
     from holdfast.backup.targets import open_target
     from holdfast.cli.output import print_json, print_table
     from holdfast.cli.times import format_time
-    from holdfast.sizes import human_bytes
 
     catalog = Catalog.existing(open_target(place))
     ranges = catalog.ranges()
@@ -251,7 +249,6 @@ def verify(place: Place, as_json: Json = False) -> None:
     from holdfast.backup import checking
     from holdfast.backup.targets import open_target
     from holdfast.cli.output import print_json
-    from holdfast.sizes import human_bytes
 
     shown = _Shown("read")
     try:
@@ -359,7 +356,7 @@ def restore(
         return
     say(
         f"{data_dir} holds log index {done.index}, {format_time(done.time_us)}: "
-        f"{done.records:,} records in {done.partitions} partition{'' if done.partitions == 1 else 's'}"
+        f"{counted(done.records, 'record')} in {counted(done.partitions, 'partition')}"
     )
     say(f"the data up to log index {done.checked} matches the checksums that the cluster reported")
     if done.delayed:
@@ -425,7 +422,6 @@ class _Shown:
         self.count = 0
 
     def show(self, count: int) -> None:
-        from holdfast.sizes import human_bytes
 
         self.count = count
         if self._wanted and clock.monotonic() >= self._next:

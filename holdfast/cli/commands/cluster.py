@@ -10,6 +10,7 @@ from holdfast.cli.commands.cluster_changes import level_line, register
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, find_target
 from holdfast.cli.output import say
 from holdfast.cli.times import parse_seconds
+from holdfast.sizes import counted
 
 app = typer.Typer(help="Inspect the cluster, and add or remove brokers.", no_args_is_help=True)
 register(app)
@@ -93,7 +94,6 @@ def digest(
             ["TOPIC", "PARTITION", "END", "DIGEST", "REPLICAS"],
             [[row.topic, row.partition, row.end_offset, row.shown(), row.verdict] for row in view.rows],
         )
-        replicas = "replica" if len(view.nodes) == 1 else "replicas"
-        say(f"{len(view.nodes)} {replicas} ({', '.join(view.nodes)}): {_VERDICTS[view.verdict]}")
+        say(f"{counted(len(view.nodes), 'replica')} ({', '.join(view.nodes)}): {_VERDICTS[view.verdict]}")
     if view.verdict == "differ":
         raise typer.Exit(1)

@@ -10,6 +10,7 @@ from holdfast.cli.confirming import check_given, confirm
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, record_place
 from holdfast.cli.output import note, say
 from holdfast.cli.times import parse_position
+from holdfast.sizes import counted
 
 Name = Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
@@ -150,4 +151,4 @@ def restore(
     if as_json:
         print_json({done: count})
     else:
-        say(f"{done} {count:,} {'record' if count == 1 else 'records'}")
+        say(f"{done} {counted(count, 'record')}")

@@ -20,6 +20,7 @@ from holdfast.cli.options import (
 )
 from holdfast.cli.output import note, say
 from holdfast.durations import parse_duration_us
+from holdfast.sizes import counted, human_bytes
 
 app = typer.Typer(help="Create, list, describe, update, compact and delete topics.", no_args_is_help=True)
 
@@ -141,7 +142,6 @@ def list_topics(
     """List the topics."""
     from holdfast.cli.output import print_json, print_table
     from holdfast.cli.session import with_client
-    from holdfast.sizes import human_bytes
 
     topics = with_client(endpoints, lambda bus: bus.topics(timeout=timeout))
     if as_json:
@@ -216,7 +216,7 @@ def compact(
     if as_json:
         print_json({"topic": name, "removed": done.removed, "keyless": done.keyless})
         return
-    say(f"removed {done.removed:,} {'record' if done.removed == 1 else 'records'} from {name}")
+    say(f"removed {counted(done.removed, 'record')} from {name}")
     if done.keyless:
         note(f"records without a key are never compacted; this pass found {done.keyless:,} new ones")
 
@@ -361,7 +361,6 @@ def _as_dict(topic: Any) -> dict[str, Any]:
 def _show(topic: Any, as_json: bool) -> None:
     from holdfast.cli.output import print_json, print_table
     from holdfast.durations import human_duration
-    from holdfast.sizes import human_bytes
 
     if as_json:
         print_json(_as_dict(topic))

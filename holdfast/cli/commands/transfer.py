@@ -10,6 +10,7 @@ import typer
 
 from holdfast.cli.commands.publish import Patience, Skip
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, PartitionBy
+from holdfast.sizes import counted
 
 
 def export_topic(
@@ -74,7 +75,7 @@ def export_topic(
         if as_json:
             print_json({"topic": topic, "exported": count, "file": str(file)})
     if not as_json:
-        note(f"exported {count:,} {'record' if count == 1 else 'records'} of {topic}")
+        note(f"exported {counted(count, 'record')} of {topic}")
 
 
 def import_topic(

@@ -9,6 +9,7 @@ from holdfast.client.model.groups import GroupDefinition
 from holdfast.durations import human_duration
 from holdfast.places import format_place
 from holdfast.plain_text import readable
+from holdfast.sizes import counted
 from holdfast.v1 import groups_pb2
 
 Bottleneck: TypeAlias = Literal[
@@ -119,7 +120,7 @@ def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
 
 
 def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
-    waiting, held_up = _records(found.waiting), _records(found.held_up)
+    waiting, held_up = counted(found.waiting, "record"), counted(found.held_up, "record")
     name = _name(found, definition)
     topic, partition, offset = found.place or ("", 0, 0)
     wait = "waits" if found.waiting == 1 else "wait"
@@ -178,7 +179,3 @@ def _duration(seconds: float) -> str:
     if seconds >= 120:
         return f"{seconds / 60:,.0f} min"
     return f"{seconds:.0f} s" if seconds >= 10 else human_duration(max(1, round(seconds * 1000)))
-
-
-def _records(count: int) -> str:
-    return f"{count:,} record{'' if count == 1 else 's'}"

@@ -8,9 +8,10 @@ from datetime import datetime, timedelta
 from typing import Literal
 
 from holdfast import Activity, ActivitySample, ClusterHealth, RouteInfo, StuckRecord, Summary, TokenInfo
+from holdfast.sizes import counted
 from holdfast.web.pages.actions import command
 from holdfast.web.pages.values import preview
-from holdfast.web.pages.wording import counted, duration, link
+from holdfast.web.pages.wording import duration, link
 
 #: A group needs a person when its oldest unsettled record is this old.
 BEHIND_SECONDS = 60

@@ -15,6 +15,7 @@ from fastapi.responses import PlainTextResponse
 from holdfast import Client, DeadLetter, DeadLetterFilter, RedriveResult
 from holdfast.errors import FailedPreconditionError
 from holdfast.places import format_place
+from holdfast.sizes import counted
 from holdfast.web.pages import values
 from holdfast.web.pages.actions import command, finish
 from holdfast.web.pages.forms import Fields, Form, invalid
@@ -23,7 +24,6 @@ from holdfast.web.pages.rendering import page
 from holdfast.web.pages.rights import may
 from holdfast.web.pages.searching import progress
 from holdfast.web.pages.topics import PAGE_SIZE
-from holdfast.web.pages.wording import counted
 from holdfast.web.streams import EventStream
 from holdfast.web.visitors import Bus
 

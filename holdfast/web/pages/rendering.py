@@ -13,7 +13,7 @@ from markupsafe import Markup
 from holdfast.errors import HoldfastError
 from holdfast.places import format_place
 from holdfast.plain_text import plain
-from holdfast.sizes import human_bytes
+from holdfast.sizes import counted, human_bytes
 from holdfast.web.pages import values, wording
 from holdfast.web.pages.actions import DONE, command
 
@@ -38,7 +38,7 @@ _templates = jinja2.Environment(
 )
 _templates.filters |= {
     "number": wording.number,
-    "counted": wording.counted,
+    "counted": counted,
     "duration": wording.duration,
     "relative": wording.relative,
     "due": wording.due,

@@ -17,11 +17,11 @@ from datetime import datetime
 
 from holdfast import Client, Condition, Cut, Record, TopicInfo
 from holdfast.errors import HoldfastError
+from holdfast.sizes import counted
 from holdfast.web.pages.actions import command
 from holdfast.web.pages.forms import Fields, Position, invalid
 from holdfast.web.pages.reading import ends_of, read_newest
 from holdfast.web.pages.rendering import fragment
-from holdfast.web.pages.wording import counted
 from holdfast.web.streams import event
 
 #: One search stops at the first of these bounds, and the person can continue it.

@@ -13,11 +13,6 @@ def number(value: float) -> str:
     return f"{value:,.0f}" if value >= 10 or value == int(value) else f"{value:.2g}"
 
 
-def counted(count: int, noun: str) -> str:
-    """Write a count with its noun, such as "1 record" or "2,000 records"."""
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
-
-
 def duration(seconds: float) -> str:
     """Write a duration in one unit, rounded."""
     for limit, size, unit in ((172_800, 86_400, "days"), (7_200, 3_600, "h"), (120, 60, "min"), (1, 1, "s")):
