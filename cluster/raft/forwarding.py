@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
@@ -96,8 +97,8 @@ class Forwarding:
             reply.error.reason == NoLeaderError.reason
             and now < proposal.queued_at + self._settings.leader_wait
         ):
-            # It leads no more, and did nothing: wait for the next leader here.
-            self._queue.waiting.appendleft(proposal)
+            # The node no longer leads and did nothing, so the proposal waits here in its original order.
+            insort(self._queue.waiting, proposal, key=lambda each: each.queued_at)
             self.blocked_until = now + ASK_AGAIN
         else:
             answer(proposal, None, error_from_proto(reply.error), 0)

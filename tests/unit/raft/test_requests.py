@@ -385,3 +385,19 @@ def test_a_long_turn_does_not_put_the_log_clock_ahead() -> None:
     leader.clock.lag += 0.05
     leader.engine._requests.append_proposals(turn_began)
     assert leader.engine.stamp_us() == leader.clock.wall_us()
+
+
+def test_forwards_that_a_former_leader_refuses_keep_their_order():
+    sim = SimCluster(3, seed=1)
+    leader = sim.elect()
+    sim.run_for(0.1)
+    successor, follower = sim.followers()
+    # The leader appends nothing while it hands over, and refuses what waits once it has stepped down.
+    leader.engine.core.transfer_leadership(successor.node_id)
+    sim.network.slow_down(successor.node_id, follower.node_id, (0.02, 0.02))
+    values = [b"first", b"second", b"third"]
+    calls = [sim.propose(value, follower.node_id) for value in values]
+    assert sim.run_until(lambda: all(call.ok for call in calls))
+    sim.settle()
+    assert sim.leader() is successor
+    assert successor.values() == values
