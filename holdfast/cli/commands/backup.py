@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import difflib
 import shlex
 import sys
 import time as clock
@@ -14,7 +15,7 @@ import typer
 from typer.core import TyperGroup
 
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json
-from holdfast.cli.output import say
+from holdfast.cli.output import note, say
 from holdfast.cli.times import parse_moment
 from holdfast.durations import parse_duration_us
 from holdfast.portability import require_broker_system
@@ -35,8 +36,15 @@ class _TakeByDefault(TyperGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         if args and args[0] not in self.commands and args[0] not in ctx.help_option_names:
+            self._warn_of_typo(args[0])
             args = [_TAKE, *args]
         return super().parse_args(ctx, args)
+
+    def _warn_of_typo(self, word: str) -> None:
+        """Warn if a new directory is named almost like a command. Such a name is valid, so it is accepted."""
+        similar = difflib.get_close_matches(word.lower(), self.commands, 1, 0.75)
+        if similar and word.isalpha() and not Path(word).exists():
+            note(f"{word!r} is not a command, so it names a directory; did you mean `backup {similar[0]}`?")
 
 
 app = typer.Typer(
@@ -83,7 +91,6 @@ def take(
 
     Later runs copy only new data. `holdfast backup DIR` is short for this command.
     """
-    from holdfast.cli.output import note
     from holdfast.cli.session import with_client
     from holdfast.errors import HoldfastError
 
@@ -143,8 +150,6 @@ def prune(
     as_json: Json = False,
 ) -> None:
     """Remove old backups, and the files that only they need."""
-    from holdfast.cli.output import note
-
     if _prune(place, _duration(keep, "--keep"), as_json, dry_run=dry_run).wants_tables:
         note("pruning stops at the last copy of the tables, which is old: take the next backup with --full")
 

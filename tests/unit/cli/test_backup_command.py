@@ -62,3 +62,20 @@ def test_every_continues_through_an_outage_and_ends_at_a_refusal(monkeypatch, ca
     assert first.startswith("this backup failed, and the next backup continues where it stopped: store down")
     assert "continues where it stopped: no leader" in second
     assert last.startswith("holdfast: denied")
+
+
+@pytest.mark.parametrize(
+    ("word", "meant"),
+    [("verfy", "verify"), ("LIST", "list"), ("nightly", None), ("./verfy", None), ("lists", None)],
+)
+def test_a_new_directory_that_is_named_like_a_command_gets_a_warning(
+    word, meant, tmp_path, monkeypatch, capsys
+):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "lists").mkdir()
+    bus = SimpleNamespace(backup=AsyncMock(return_value=SimpleNamespace(index=7, time_us=0)))
+    monkeypatch.setattr("holdfast.cli.session.with_client", lambda _, work: asyncio.run(work(bus)))
+    assert run(["backup", word]) == 0
+    assert bus.backup.call_args.args == (word,)
+    warning = capsys.readouterr().err
+    assert f"did you mean `backup {meant}`?" in warning if meant else not warning
