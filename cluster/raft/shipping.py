@@ -39,7 +39,7 @@ class Shipper:
         self._commit_since: float | None = None
         self._pacer = Pacer(core)
         self._batch_due: float | None = None
-        #: The last index that could be sent at the previous ``ship``.
+        #: The last index of the log at the previous ``ship``.
         self._last = 0
 
     def start_round(self) -> int:
@@ -60,7 +60,7 @@ class Shipper:
         if core.journal.durable_term < core.term:
             # This node needed no votes. After a crash it would lead in the same term, with other entries.
             return
-        last = core.roster.send_limit()
+        last = core.journal.last_index
         commit = core.commit_index
         beat, self.beat = self.beat, False
         since = self._commit_since
@@ -118,6 +118,7 @@ class Shipper:
             and now >= follower.paused_until
             and follower.can_send(core.settings)
             and not core.repair.blocks(next_index)
+            and not core.roster.withholds_removal(follower)
         )
 
     def _send_entries(self, hungry: dict[Follower, int], last: int, now: float) -> None:
