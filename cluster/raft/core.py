@@ -38,6 +38,7 @@ from holdfast.cluster.raft.applying import Applying
 from holdfast.cluster.raft.automatic_changes import AutomaticChanges
 from holdfast.cluster.raft.changes import Changes
 from holdfast.cluster.raft.cures import Cures
+from holdfast.cluster.raft.departures import disconnect_removed
 from holdfast.cluster.raft.election import PreVote
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.following import Following
@@ -375,6 +376,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         """After the commit and apply of this tick: append what waits, and send at once."""
         now = self.clock.monotonic()
         self.histories.tick(now)
+        disconnect_removed(self)
         self.founding.tick(now)
         self.changes.tick(now)
         self.hand_over.tick(now)

@@ -99,8 +99,7 @@ class Greeting:
     def refusal(self, hello: peer_pb2.Hello, boot_id: int) -> Refusal | None:
         """Why this node does not link with a peer; None: it does."""
         core = self._core
-        log = core.journal
-        configuration = log.configuration
+        configuration = core.journal.configuration
         if configuration is not None and max(hello.max_level, FIRST) < configuration.level:
             needed = level(configuration.level)
             return Refusal(
@@ -111,12 +110,7 @@ class Greeting:
         if core.histories.differs(hello):
             core.histories.note_foreign(hello.node_id)
             return Refusal(OTHER_HISTORY, core.histories.explain(hello))
-        if (
-            configuration is not None
-            and hello.configuration_index
-            and hello.configuration_index <= log.configuration_index <= core.commit_index
-            and hello.node_id not in configuration
-        ):
+        if self.was_removed(hello):
             return Refusal(REMOVED, f"{hello.node_id} was removed from the cluster")
         if self.is_stranger(hello.node_id, hello):
             core.histories.note_stranger(hello)
@@ -128,6 +122,15 @@ class Greeting:
                 f"{hello.node_id} had confirmed",
             )
         return None
+
+    def was_removed(self, hello: peer_pb2.Hello) -> bool:
+        """Tell whether a peer was a member, and a newer committed configuration does not list it."""
+        log = self._core.journal
+        return (
+            log.configuration is not None
+            and 0 < hello.configuration_index <= log.configuration_index <= self._core.commit_index
+            and hello.node_id not in log.configuration
+        )
 
     def is_stranger(self, node_id: str, hello: peer_pb2.Hello) -> bool:
         """Tell whether a peer has no business here.

@@ -216,19 +216,6 @@ class Roster:
             return True
         return all(follower.node_id in granted or follower.forgot for follower in self.pair)
 
-    def withholds_removal(self, follower: Follower) -> bool:
-        """Tell whether a leader sends no entries yet to a broker whose removal leaves one or two voters.
-
-        Those voters may need the broker's vote until they know that the removal is committed: after a crash
-        of the only voter, or after one of two has lost its disk. A broker that has its removal is not a
-        candidate, refuses candidates with a shorter log, and exits when it learns of the commit.
-        """
-        index = follower.leaving_at
-        if not index or len(self.voters) > 1 or follower in self.voters:
-            return False
-        # A voter of release 0.3 does not report what it has applied.
-        return self._core.commit_index < index or any(0 < each.applied_index < index for each in self.voters)
-
     def out_of_reach(self, wanted: Configuration) -> list[str]:
         """The voters that a leader does not reach, if a configuration could not be committed without them.
 

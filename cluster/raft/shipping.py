@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from holdfast.cluster.raft.departures import withholds_removal
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.messages import PeerFrame
 from holdfast.cluster.raft.pacing import Pacer
@@ -118,7 +119,7 @@ class Shipper:
             and now >= follower.paused_until
             and follower.can_send(core.settings)
             and not core.repair.blocks(next_index)
-            and not core.roster.withholds_removal(follower)
+            and not withholds_removal(core, follower)
         )
 
     def _send_entries(self, hungry: dict[Follower, int], last: int, now: float) -> None:

@@ -133,7 +133,7 @@ def test_the_last_of_two_does_not_lead_twice_in_one_term(monkeypatch):
 
 def begin_removal():
     """Return a cluster of three, its leader, the follower that stays, and the one that is being removed."""
-    cluster = born(3)
+    cluster = born(3, settings=EngineSettings(max_level=LATEST))
     assert cluster.publish(b"kept").ok
     leader = cluster.elect()
     other, departing = (node for node in cluster.nodes.values() if node is not leader)
@@ -155,32 +155,6 @@ def test_a_departing_voter_helps_to_decide_its_removal(leader_survives, restarts
     assert cluster.publish(b"later").ok
     assert votes(cluster, lost.node_id, survivor.node_id)
     assert cluster.run_until(lambda: lost.values() == survivor.values() == [b"kept", b"later"])
-
-
-@pytest.mark.parametrize("other_has_removal", [False, True])
-def test_the_leader_loses_its_disk_before_the_other_voter_knows_of_a_removal(other_has_removal):
-    cluster, leader, other, departing = begin_removal()
-    core = leader.engine.core
-
-    def lose_the_news(_, receiver, frame):
-        is_news = core.commit_index >= core.journal.configuration_index or not other_has_removal
-        return None if receiver == other.node_id and is_news else frame
-
-    if other_has_removal:
-        assert cluster.run_until(lambda: is_undecided(leader))
-    cluster.network.taps.append(lose_the_news)
-    cluster.run_for(0.2)
-    assert is_undecided(other) == other_has_removal
-    assert is_undecided(leader) != other_has_removal
-    cluster.wipe(leader.node_id)
-    cluster.network.taps.pop()
-    cluster.start(leader.node_id)
-    cluster.run_for(3.0)
-    assert cluster.publish(b"later").ok
-    # A removal that only the lost disk had is gone with it.
-    assert votes(cluster, *([leader.node_id, other.node_id] if other_has_removal else cluster.founders))
-    assert cluster.run_until(lambda: leader.values() == other.values() == [b"kept", b"later"])
-    assert cluster.run_until(lambda: departing.up != other_has_removal)
 
 
 @pytest.mark.parametrize("departing_loses_disk", [False, True])

@@ -28,7 +28,7 @@ def born(nodes: int, spares: int = 0, seed: int = 1, settings: EngineSettings = 
     """A cluster at the newest level."""
     cluster = SimCluster(nodes, seed=seed, settings=settings, spares=spares)
     cluster.elect()
-    assert cluster.run_until(lambda: level(cluster) == 2)
+    assert cluster.run_until(lambda: level(cluster) == settings.max_level)
     cluster.settle()
     return cluster
 
