@@ -37,9 +37,11 @@ def disconnect_removed(core: RaftCore) -> None:
 
 def _cannot_get_removal(core: RaftCore, follower: Follower) -> bool:
     if follower.leaving_at:
-        # The broker would get a snapshot, which skips the entry that removes it.
-        is_behind_log = core.leading and core.next_index(follower) <= core.journal.base_index
-        return is_behind_log and follower.leaving_at <= core.applied_index
+        if not core.leading or core.next_index(follower) > core.journal.base_index:
+            return False
+        # The broker needs a snapshot, which skips the removal unless the snapshot is older.
+        backlog = core.snapshots.backlog(follower)
+        return follower.leaving_at <= (core.applied_index if backlog is None else backlog.start)
     # This node did not see the broker as a member, because the link began after the removal was appended.
     waits = core.leading and _may_need_vote(core, core.journal.configuration_index)
     return not waits and core.greeting.was_removed(follower.hello)

@@ -9,7 +9,9 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 
 from .test_last_of_two import begin_removal, is_undecided
-from .test_members import born, configuration, remove, votes
+from .test_members import add, born, configuration, remove, votes
+
+SHORT_LOG = EngineSettings(max_level=LATEST, keep_entries=4, keep_entries_for_laggards=16)
 
 
 def lose_leaders_disk(cluster, leader):
@@ -52,7 +54,7 @@ def test_the_leader_loses_its_disk_before_the_other_voter_knows_that_a_removal_i
 
 @pytest.mark.parametrize("records", [0, 60], ids=["within the log", "behind the log"])
 def test_a_removed_broker_exits_although_the_other_voter_applied_its_removal_late(records, monkeypatch):
-    cluster = born(3, settings=EngineSettings(max_level=LATEST, keep_entries=4, keep_entries_for_laggards=16))
+    cluster = born(3, settings=SHORT_LOG)
     other, departing = cluster.followers()
     # As with a damaged row that waits for its repair, this voter stores entries and applies none.
     monkeypatch.setattr(other.engine.core, "_SyncObj__applyLogEntries", lambda: False)
@@ -91,3 +93,19 @@ def test_a_leader_that_restarts_before_the_commit_still_tells_the_removed_broker
     cluster.start(leader.node_id)
     assert cluster.run_until(lambda: not departing.up)
     assert cluster.publish(b"later").ok
+
+
+def test_a_new_broker_exits_if_it_is_removed_during_its_first_snapshot():
+    cluster = born(3, spares=1, settings=SHORT_LOG)
+    for number in range(60):
+        assert cluster.publish(b"%d" % number).ok
+    cluster.run_for(2.0)
+    lost = []
+    cluster.network.taps.append(
+        lambda _, __, frame: lost.append(frame) if frame.snapshot_chunk.data else frame
+    )
+    add(cluster, "n4")
+    assert cluster.run_until(lambda: bool(lost))
+    remove(cluster, "n4")
+    cluster.network.taps.pop()
+    assert cluster.run_until(lambda: not cluster.nodes["n4"].up)
