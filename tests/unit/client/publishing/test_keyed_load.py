@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from functools import wraps
-from typing import Any, ParamSpec, cast
+from typing import Any, cast
 
 import pytest
 
 from holdfast import Ack
-from holdfast.chaos.sim.loop import Loops
-from holdfast.chaos.sim.world import World
 from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.producers import Producers
 from holdfast.client.transport.backoff import Backoff
@@ -21,8 +17,7 @@ from holdfast.client.transport.history import KnownHistory
 from holdfast.errors import ClosedError, DeadlineExceededError, OverloadedError
 from holdfast.priorities import Priority, priority_of
 from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
-
-_P = ParamSpec("_P")
+from tests.clocks import in_virtual_time
 
 TOPICS = {
     "alarms": records_pb2.PRIORITY_CRITICAL,
@@ -30,24 +25,6 @@ TOPICS = {
     "logs": records_pb2.PRIORITY_BULK,
 }
 both_ways_to_be_bulk = pytest.mark.parametrize(("topic", "priority"), [("alarms", "bulk"), ("logs", None)])
-
-
-def in_virtual_time(test: Callable[_P, Coroutine[Any, Any, None]]) -> Callable[_P, None]:
-    @wraps(test)
-    def run(*args: _P.args, **kwargs: _P.kwargs) -> None:
-        world = World(1)
-        loops = Loops(world)
-        task = loops.loop("client").create_task(test(*args, **kwargs))
-        loops.run_ready()
-        while not task.done():
-            assert world.next_time() < float("inf"), "the test waits for ever"
-            world.now = max(world.now, world.next_time())
-            world.run_due()
-            loops.run_ready()
-        task.result()
-        assert not loops.errors
-
-    return run
 
 
 class Rig:
