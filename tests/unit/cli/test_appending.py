@@ -99,8 +99,8 @@ def events(count: int, bad: int | None = None) -> list[Event]:
     return found
 
 
-def appender(broker: Broker, **options: Any) -> Appender:
-    return Appender(broker, "t", "orders.csv", 0.05, **options)  # type: ignore[arg-type]
+def appender(broker: Broker, timeout: float = 30.0, **options: Any) -> Appender:
+    return Appender(broker, "t", "orders.csv", timeout, **options)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("bad", [0, 1, 499, 998, 999])
@@ -135,7 +135,8 @@ async def test_a_lost_answer_stores_nothing_twice(error: type[HoldfastError]) ->
 
 async def test_without_any_answer_the_doubtful_ones_are_counted() -> None:
     broker = Broker()
-    appending = appender(broker)
+    # The limit counts only after a failed try, so the first records are stored however late it is.
+    appending = appender(broker, timeout=0.05)
     await appending.append(events(10))
 
     def lose(_number: int) -> None:
