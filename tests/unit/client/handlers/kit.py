@@ -43,6 +43,11 @@ def outcomes(decisions: list[Decision]) -> list[tuple[int, str]]:
     return [(offset, verdict.outcome.value) for offset, verdict in told(decisions)]
 
 
+async def turns() -> None:
+    for _ in range(20):
+        await asyncio.sleep(0)
+
+
 class FakeConnection:
     """A group of one member; what it is told is written down."""
 

@@ -22,6 +22,7 @@ from holdfast.client.model.handler_errors import ParkRecord, RejectRecord, Retry
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.types import Record
 from holdfast.errors import OutcomeUnknownError, TransactionRefusedError, UnavailableError
+from holdfast.testing.clock import VirtualClock
 
 from .kit import FakeConnection, record
 
@@ -380,14 +381,19 @@ async def test_a_failure_is_logged_with_its_record_and_within_its_span(
 async def test_a_call_that_hangs_is_logged_within_its_span(
     start: Run, caplog: pytest.LogCaptureFixture, in_spans: InSpans
 ) -> None:
-    gate, spans = threading.Event(), []
+    clock = VirtualClock()
+    begun, gate, spans = threading.Event(), threading.Event(), []
 
     def handle(record: Record) -> None:
         spans.append(trace.get_current_span().get_span_context().span_id)
+        begun.set()
         gate.wait(20)
 
     connection = FakeConnection([record(5)])
-    await start(decorate(handle, timeout=0.05), connection)
+    await start(decorate(handle, timeout=1.0), connection, timers=clock)
+    # The span is opened in the thread, so the time must not be over before the thread runs.
+    assert await asyncio.to_thread(begun.wait, 20)
+    clock.move(1.0)
     await connection.until(1)
     gate.set()
     assert in_spans.spans == spans

@@ -21,7 +21,7 @@ from holdfast.client.model.types import Record
 from holdfast.errors import InvalidArgumentError
 from holdfast.testing.clock import VirtualClock
 
-from .kit import FakeConnection, begun, options, outcomes, record
+from .kit import FakeConnection, begun, options, outcomes, record, turns
 
 P0, P1 = ("orders", 0), ("orders", 1)
 
@@ -160,11 +160,6 @@ async def start() -> AsyncIterator[Run]:
 
 def decorate(function: Any, **given: Any) -> Handler[Any, Any]:
     return subscriber("orders", group="billing", dead_letter="dead", **given)(function)
-
-
-async def turns() -> None:
-    for _ in range(20):
-        await asyncio.sleep(0)
 
 
 @pytest.mark.parametrize("kind", ["async", "thread", "partial"])

@@ -36,7 +36,7 @@ from holdfast.errors import (
 )
 from holdfast.testing.clock import VirtualClock
 
-from .kit import FakeConnection, record
+from .kit import FakeConnection, record, turns
 
 Run = Callable[..., Coroutine[Any, Any, Runner]]
 
@@ -433,17 +433,20 @@ async def test_a_task_that_ignores_it_is_given_up(
 
 
 async def test_a_thread_past_its_time_keeps_its_place(start: Run) -> None:
-    gate = threading.Event()
-    given_up = threading.Event()
+    clock = VirtualClock()
+    begun, gate, given_up = threading.Event(), threading.Event(), threading.Event()
 
     def handle(record: Record, ctx: Context) -> None:
         if record.offset == 1:
+            begun.set()
             assert gate.wait(20)
             if ctx.given_up:
                 given_up.set()
 
     connection = FakeConnection([record(1), record(2), record(3)])
-    runner = await start(decorate(handle, timeout=0.5, concurrency=1), connection)
+    runner = await start(decorate(handle, timeout=0.5, concurrency=1), connection, timers=clock)
+    assert await asyncio.to_thread(begun.wait, 20)
+    clock.move(0.5)
     told = await connection.until(3)
     assert told[0] == (1, "retry", "timeout: not done within 0.5 s")
     assert {what for _, what, _ in told[1:]} == {"release"}, "no thread is left for them"
@@ -983,13 +986,18 @@ async def test_a_batch_waits_no_longer_than_it_may(start: Run) -> None:
         seen.append(len(records))
 
     connection = FakeConnection([record(1)])
-    await start(decorate(take, batch=10, max_wait=0.05), connection)
-    began = asyncio.get_running_loop().time()
-    await asyncio.sleep(0.01)
+    clock = VirtualClock()
+    await start(decorate(take, batch=10, max_wait=0.05), connection, timers=clock)
+    await turns()
+    clock.move(0.01)
     connection.deliver(record(2), record(3))
+    await turns()
+    clock.move(0.049)
+    await turns()
+    assert seen == []
+    clock.move(0.05)
     await connection.until(3)
     assert seen == [3]
-    assert 0.05 <= asyncio.get_running_loop().time() - began < 5
 
 
 @pytest.mark.parametrize("ends", ["timeout", "grace"])
@@ -1007,8 +1015,7 @@ async def test_a_call_ends_in_time_though_its_batch_could_have_waited_much_longe
 
     async def move(seconds: float) -> None:
         clock.move(clock.time() + seconds)
-        for _ in range(20):
-            await asyncio.sleep(0)
+        await turns()
 
     connection = FakeConnection([record(0)])
     timeout = 1.0 if ends == "timeout" else None
