@@ -34,6 +34,7 @@ from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.services.admin.access import AccessService
 from holdfast.rpc.settings import Auth, Tls
 from holdfast.v1 import access_pb2, log_pb2
+from tests.clocks import in_virtual_time
 
 AUTHORITY = Authority.create()
 
@@ -285,6 +286,7 @@ async def test_long_details_are_left_out_of_the_trail_but_grants_are_not() -> No
         auditor.encode(AuditEvent("allow", "identity:x", long, whole=True), op)
 
 
+@in_virtual_time
 async def test_an_upgrade_is_waited_for_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("holdfast.rpc.node.feature_level._RISES_S", 0.1)
     engine, looks = rpc_fakes.make_engine(), []
