@@ -5,17 +5,18 @@ from __future__ import annotations
 import asyncio
 import io
 import json
-import time
 from collections.abc import AsyncIterator, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from benchmarks.compare.payloads import first, payloads, pool
-from benchmarks.compare.workloads import WORKLOADS, context, failover
+from benchmarks.compare.workloads import WORKLOADS, context, failover, publishing
 from benchmarks.compare.workloads.context import Channel, Context, Parameters, calibrate, percentile
 from benchmarks.compare.workloads.failover import outage
 from benchmarks.peers.system import Client
+from tests.clocks import in_virtual_time
 
 #: Topics of all clients of a test.
 Topics = dict[str, list[bytes]]
@@ -93,6 +94,14 @@ def here(monkeypatch: pytest.MonkeyPatch) -> GroupContext:
     return GroupContext(monkeypatch)
 
 
+@pytest.fixture
+def loop_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the workloads measure by the event loop's clock, so that they can run in virtual time."""
+    clock = SimpleNamespace(monotonic=lambda: asyncio.get_running_loop().time())
+    for module in (context, failover, publishing):
+        monkeypatch.setattr(module, "time", clock)
+
+
 async def test_sequential(here: GroupContext) -> None:
     figures = await here.run("sequential")
     assert 0.2 <= figures["p50"] <= figures["p99"]
@@ -101,6 +110,8 @@ async def test_sequential(here: GroupContext) -> None:
 
 
 @pytest.mark.parametrize(("name", "size"), [("pipelined-100", 100), ("pipelined-10k", 10240)])
+@pytest.mark.usefixtures("loop_time")
+@in_virtual_time
 async def test_pipelined(here: GroupContext, name: str, size: int) -> None:
     figures = await here.run(name)
     assert figures["total"] == len(here.topics[name]) > figures["records"]
@@ -115,6 +126,8 @@ async def test_pipelined_is_bounded_by_bytes(here: GroupContext) -> None:
     assert figures["records"] <= 1000
 
 
+@pytest.mark.usefixtures("loop_time")
+@in_virtual_time
 async def test_concurrent_publishers(here: GroupContext) -> None:
     figures = await here.run("publishers-16")
     assert figures["rate"] > 100
@@ -183,8 +196,9 @@ async def test_failover_ends_when_there_is_nobody_to_kill(here: GroupContext) ->
         await here.run("failover", f"{ended}\n", times=5)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("where", "samples"), [("after the kill", 2), ("before the kill", 1)])
+@pytest.mark.usefixtures("loop_time")
+@in_virtual_time
 async def test_a_system_that_stays_silent_ends_the_failovers(
     here: GroupContext, monkeypatch: pytest.MonkeyPatch, where: str, samples: int
 ) -> None:
@@ -195,7 +209,7 @@ async def test_a_system_that_stays_silent_ends_the_failovers(
 
     async def ask(_: Channel, event: str, **message: str) -> dict[str, float]:
         events.append(event)
-        return dict.fromkeys(("began", "gone"), time.monotonic())
+        return dict.fromkeys(("began", "gone"), asyncio.get_running_loop().time())
 
     async def until_silent(topic: str, payload: bytes) -> None:
         if events == (["kill", "restart", "kill"] if where == "after the kill" else ["kill", "restart"]):
@@ -236,6 +250,8 @@ async def test_calibration_ends_with_the_records_there_are() -> None:
     assert bursts[-1] == 2500
 
 
+@pytest.mark.usefixtures("loop_time")
+@in_virtual_time
 async def test_calibration_is_not_misled_by_the_time_to_connect() -> None:
     async def burst(count: int) -> None:
         await asyncio.sleep(0.06 + count / 500_000)
