@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
 import time
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ from holdfast import tokens
 from holdfast.certificates import Authority, Issued
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport import trust
+from holdfast.client.transport.broker_search import BrokerSearch
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.trust import explain_refusal
 from holdfast.errors import (
@@ -26,7 +28,9 @@ from holdfast.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
+from tests.clocks import skip_time
 
+from ..clock import ManualClock
 from ..fake_bus import FakeCluster
 from ..tls_kit import EARLY, EXPIRED, options, self_signed, server_credentials
 
@@ -167,16 +171,34 @@ async def test_only_the_name_is_wrong(world: World, monkeypatch: pytest.MonkeyPa
     assert "for n1, bus.example.com, and the client calls 127.0.0.1" in said
 
 
-async def test_somebody_who_is_away_is_waited_for(world: World) -> None:
-    with pytest.raises(UnavailableError, match="Connection refused") as caught:
-        await holdfast.connect("127.0.0.1:1", connect_timeout=0.3, **options(world.me)).start()
+async def test_somebody_who_is_away_is_waited_for(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    failed = BrokerSearch._failed
+
+    def run_out_of_time(*arguments: Any) -> None:
+        """The error can name the refusal only if the time ends after it."""
+        failed(*arguments)
+        skip_time(60)
+
+    monkeypatch.setattr(BrokerSearch, "_failed", run_out_of_time)
+    with socket.socket() as away:
+        away.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{away.getsockname()[1]}"
+        with pytest.raises(UnavailableError, match="Connection refused") as caught:
+            await holdfast.connect(address, connect_timeout=60, **options(world.me)).start()
     assert caught.value.retriable
 
 
 async def test_a_look_at_somebody_silent_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(trust, "_LOOK_SECONDS", 0.05)
+    clock = ManualClock()
+    monkeypatch.setattr(asyncio.get_running_loop(), "time", clock)
     met: list[asyncio.StreamWriter] = []
-    server = await asyncio.start_server(lambda _, writer: met.append(writer), "127.0.0.1", 0)
+
+    def stay_silent(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Time passes only here, so that no look ends before it has connected."""
+        met.append(writer)
+        clock.now += trust._LOOK_SECONDS
+
+    server = await asyncio.start_server(stay_silent, "127.0.0.1", 0)
     async with server:
         port = server.sockets[0].getsockname()[1]
         check = trust.TrustCheck(f"127.0.0.1:{port}", Credentials(ClientOptions()))
