@@ -17,6 +17,7 @@ from holdfast.errors import (
     UnavailableError,
     UnknownTopicError,
 )
+from tests.clocks import skip_time
 
 from ..fake_bus import FakeCluster
 
@@ -158,12 +159,21 @@ async def test_columns_and_records_agree() -> None:
             first.ack()
 
 
-async def test_no_broker_left() -> None:
+async def test_no_broker_left(monkeypatch: pytest.MonkeyPatch) -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
         await fill(bus, 10)
         await cluster.nodes[0].stop()
+        near = bus._connected.near
+        failed = near.failed
+
+        def run_out_of_time(endpoint: object) -> None:
+            """The time ends after a try, because a try that it cuts short gives another error."""
+            failed(endpoint)
+            skip_time(60)
+
+        monkeypatch.setattr(near, "failed", run_out_of_time)
         with pytest.raises(UnavailableError):
-            await anext(bus.replay("t", timeout=0.2))
+            await anext(bus.replay("t", timeout=60))
 
 
 @pytest.mark.parametrize(
