@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ import holdfast
 from holdfast import Retry
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.errors import DeadlineExceededError, UnknownTopicError
+from tests.clocks import skip_time
 
 from .brokers import single
 
@@ -89,12 +91,14 @@ async def test_what_a_client_publishes_and_handles_is_measured(
 async def test_an_outage_shows_as_errors(tmp_path: Path, reader: InMemoryMetricReader) -> None:
     async with (
         single(tmp_path) as (broker, _),
-        holdfast.connect(broker.client_address, delivery_timeout=0.5) as bus,
+        holdfast.connect(broker.client_address, delivery_timeout=60) as bus,
     ):
         await bus.publish("t", b"0")
         await broker.stop()
+        lost = bus.publish("t", b"1")
+        skip_time(60)
         with pytest.raises(DeadlineExceededError):
-            await bus.publish("t", b"1")
+            await asyncio.wait_for(lost, 20)
         errors = [
             about.get("error.type") for about, _ in points(reader)["messaging.client.operation.duration"]
         ]
