@@ -98,6 +98,29 @@ async def single(data_dir: Path, **settings: Any) -> AsyncIterator[tuple[Broker,
             await client.close()
 
 
+async def until_all_vote(brokers: list[Broker]) -> None:
+    """Wait until a new cluster can lose a broker.
+
+    A broker that is late for the founding is named without its data directory. It then becomes a learner
+    for a moment, and the other two cannot elect a leader without each other.
+    """
+
+    def has_all_voters(broker: Broker) -> bool:
+        status = broker.engine.status()
+        return (
+            not status.joining
+            and status.configuration is not None
+            and len(status.configuration.voters) == len(brokers)
+            and all(member.directory for member in status.configuration.members)
+            and 0 < status.configuration_index <= status.commit_index
+        )
+
+    # No event tells that a broker has ended its joining, so this has to poll.
+    async with asyncio.timeout(30):
+        while not all(map(has_all_voters, brokers)):
+            await asyncio.sleep(0.01)
+
+
 @asynccontextmanager
 async def three(data_dir: Path, **settings: Any) -> AsyncIterator[tuple[list[Broker], list[Client]]]:
     """Three running brokers with topic "t" of one partition, and a client of each."""
@@ -123,6 +146,7 @@ async def three(data_dir: Path, **settings: Any) -> AsyncIterator[tuple[list[Bro
         for broker in brokers:
             await broker.start()
         await asyncio.gather(*(broker.wait_ready() for broker in brokers))
+        await until_all_vote(brokers)
         clients = [Client(broker.client_address) for broker in brokers]
         await clients[0].create_topic()
         yield brokers, clients

@@ -20,6 +20,8 @@ from holdfast.rpc.broker import Broker
 from holdfast.rpc.settings import make
 from holdfast.v1 import bus_pb2, bus_pb2_grpc, records_pb2, topics_pb2, topics_pb2_grpc
 
+from .brokers import until_all_vote
+
 PATIENCE = 20.0
 
 
@@ -90,7 +92,7 @@ _QUIET: dict[str, Any] = {"telemetry": {"enabled": False}}
 
 @asynccontextmanager
 async def three(path: Path) -> AsyncIterator[list[Node]]:
-    """A cluster of three, its leader known to all."""
+    """A cluster of three voters, its leader known to all."""
     members = {
         f"n{i}": {"client": f"127.0.0.1:{port}", "peer": f"127.0.0.1:{port + 1}"}
         for i, port in enumerate(free_ports(3, run=4))
@@ -115,6 +117,7 @@ async def three(path: Path) -> AsyncIterator[list[Node]]:
             brokers.append(broker)
         for broker in brokers:
             await broker.wait_ready()
+        await until_all_vote(brokers)
         nodes = [Node(broker) for broker in brokers]
         for node in nodes:
             stack.push_async_callback(node.close)
