@@ -54,6 +54,8 @@ class Calls(Work):
         self.max_unacked = 50_000
         #: The longest a handler takes. Beyond the ack timeout its records may be with others.
         self.longest = rng.choice((0.1, 1.0, 4.5, 7.0))
+        #: The leader measures leases on its own clock, so they can end this much earlier in true time.
+        self.clock_gain_s = 0.0
 
 
 def _term(token: str) -> int:
@@ -98,8 +100,9 @@ class Caller(Worker):
     each has its own lease.
     """
 
-    def __init__(self, front: Front, history: History, name: str, work: Work) -> None:
+    def __init__(self, front: Front, history: History, name: str, work: Calls) -> None:
         super().__init__(front, history, name, work)
+        self._calls = work
         self._channels: dict[str, grpc.aio.Channel] = {}
         #: The broker that answered last; empty: any.
         self._address = ""
@@ -158,13 +161,17 @@ class Caller(Worker):
             if answer is not None and named:
                 self._note_answer(client, started, answer.records)
             if answer is not None and (self.settling or rng.random() >= _LOST):
-                ack_timeout = answer.ack_timeout_ms / 1000
+                lease = self._certain(answer.ack_timeout_ms / 1000)
                 return [
-                    self._received_by(client, f"{client}/{attempt}.{at}", each, started, ack_timeout)
+                    self._received_by(client, f"{client}/{attempt}.{at}", each, started, lease)
                     for at, each in enumerate(answer.records)
                 ]
             self._lose(client, f"{client}/{attempt}", started)
         return []
+
+    def _certain(self, lease: float) -> float:
+        """Return for how many true seconds a lease certainly lasts."""
+        return max(0.0, lease - self._calls.clock_gain_s)
 
     def _note_answer(self, client: str, started: float, records: Sequence[bus_pb2.ReceivedRecord]) -> None:
         spots = [(each.record.topic, each.record.partition, each.record.offset) for each in records]
@@ -173,7 +180,7 @@ class Caller(Worker):
 
     def _lose(self, client: str, session: str, started: float) -> None:
         """Note that records may have been leased to a call that has none of them."""
-        lease = to_seconds(self.work.definition().ack_timeout, 0.0)
+        lease = self._certain(to_seconds(self.work.definition().ack_timeout, 0.0))
         self.history.add(Joined(client, self.work.group, session, "", started, self.now))
         self.history.add(SessionOver(client, self.work.group, session, started + lease, known=False))
 
@@ -286,15 +293,16 @@ class Caller(Worker):
             request.extensions.add(token=item.token, by_ms=by_ms)
         started = self.now
         answer = await self._call("Settle", request, bus_pb2.SettleResponse)
+        until = started + self._certain(by_ms / 1000)
         refused = set() if answer is None else {each.token for each in answer.refused}
         for item in items:
             in_time = self.now < item.over.at
             if answer is None:
                 # It may have been heard: then what was asked for before counts no more.
-                item.extend(min(item.extended, started + by_ms / 1000))
+                item.extend(min(item.extended, until))
             elif in_time and item.token not in refused:
                 item.renew(self.now, started)
-                item.extend(started + by_ms / 1000)
+                item.extend(until)
 
     # -- calls -------------------------------------------------------------------------------
 

@@ -24,6 +24,11 @@ class Fault:
     span: float
     amount: float
 
+    @property
+    def clock_rate(self) -> float:
+        """Return how many seconds pass on the target's clock in one true second."""
+        return 0.9 + 0.2 * self.amount if self.kind == "drift" else 1.0
+
     def __str__(self) -> str:
         return (
             f"{self.at:7.3f}s {self.kind} {self.target}/{self.other} for {self.span:.3f}s ({self.amount:.2f})"

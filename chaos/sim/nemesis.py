@@ -577,7 +577,7 @@ class Nemesis:
         return undo
 
     def _drift(self, fault: Fault, node: SimNode) -> Callable[[], None] | None:
-        node.clock.run_at(0.9 + 0.2 * fault.amount)
+        node.clock.run_at(fault.clock_rate)
         node.touched = True
 
         def undo() -> None:

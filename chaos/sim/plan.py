@@ -245,6 +245,11 @@ class Plan:
             SETTINGS[self.settings], max_level=self.level, batch_interval=_BATCH_INTERVAL * self.batched
         )
 
+    @property
+    def clock_gain_s(self) -> float:
+        """Return the most that a broker's monotonic clock can gain on the true time."""
+        return sum(max(0.0, fault.clock_rate - 1) * fault.span for fault in self.faults)
+
     def without(self, drop: set[int]) -> Plan:
         """The same without the faults at these places."""
         return replace(self, faults=tuple(f for i, f in enumerate(self.faults) if i not in drop))

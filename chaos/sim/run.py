@@ -165,7 +165,7 @@ class Run:
         self.front.audited = "gatekeepers" in plan.guests
         if plan.order is not None:
             cluster.run_moment = Moments(self.front, plan.order, self.timeline.note).run
-        self.workloads = Workloads(self.front, self.history, plan.guests)
+        self.workloads = Workloads(self.front, self.history, plan.guests, plan.clock_gain_s)
         if self.workloads.works:
             drawn = cluster.world.stream("delivery")
             self.front.delivery = DeliverySettings(call_timeout=drawn.choice(_CALL_TIMEOUTS))

@@ -56,9 +56,12 @@ class Workloads:
     """The clients of a run, some of those there are: 15 to 60 records a second, in bursts.
 
     ``guests``: those of ``plan.GUESTS`` that come too.
+    ``clock_gain_s``: see ``Plan.clock_gain_s``.
     """
 
-    def __init__(self, front: Front, history: History, guests: Collection[str] = ()) -> None:
+    def __init__(
+        self, front: Front, history: History, guests: Collection[str] = (), clock_gain_s: float = 0.0
+    ) -> None:
         rng = front.cluster.world.stream("workloads")
         topics = {"main": 0.7, "short": 0.3}
         rate = rng.choice((15.0, 30.0, 60.0))
@@ -88,6 +91,8 @@ class Workloads:
                 self.works.append(work)
                 if isinstance(work, Desk):
                     self.actors.append(Operator(front, history, "operator", work))
+                if isinstance(work, Calls):
+                    work.clock_gain_s = clock_gain_s
         if "floods" in guests:
             self.actors += [Flood(front, history, name) for name in ("x1", "x2")]
             self.actors.append(Plodder(front, history, "x3", "g9", ["main"]))
