@@ -181,7 +181,8 @@ class Rebalance:
     def _may_go(self, node: SimNode) -> bool:
         """Whether what is stored stays on enough disks without a node."""
         present = self._cluster.configuration
-        left = present.voters - {node.node_id, *self._leaving}
+        # The brokers that are up may have outdated members, or none at all.
+        left = (present.voters & self._census.committed.voters) - {node.node_id, *self._leaving}
         left -= {member.replaces for member in present.members}
         return node.node_id in present and len(left) >= (2 if self._spoilt() else 1)
 
