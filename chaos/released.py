@@ -18,10 +18,12 @@ FIRST_RELEASE = "d3debdc"
 SECOND_LEVEL = "da7ed9b"
 #: Release 0.3, whose newest feature level is 3: its clients, wire and data are kept working.
 THIRD_LEVEL = "644e557"
+#: Release 0.4, whose newest feature level is 4: its clients, wire and data are kept working.
+FOURTH_LEVEL = "486508cd"
 #: The release that benchmarks compare this checkout with.
-LAST_RELEASE = THIRD_LEVEL
+LAST_RELEASE = FOURTH_LEVEL
 #: For each earlier feature level, a commit whose newest level it is.
-OF_LEVEL = {1: FIRST_RELEASE, 2: SECOND_LEVEL, 3: THIRD_LEVEL}
+OF_LEVEL = {1: FIRST_RELEASE, 2: SECOND_LEVEL, 3: THIRD_LEVEL, 4: FOURTH_LEVEL}
 
 _ROOT = Path(__file__).resolve().parents[1]
 

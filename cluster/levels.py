@@ -43,6 +43,7 @@ LEVELS = (
     Level(2, "0.2.0"),
     Level(3, "0.3.0"),
     Level(4, "0.4.0"),
+    Level(5, "0.5.0"),
 )
 FIRST = LEVELS[0].number
 LATEST = LEVELS[-1].number

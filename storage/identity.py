@@ -21,7 +21,7 @@ from holdfast.storage.write_ahead import RELEASE
 #: highest level in its log.
 FORMAT_VERSION = 4
 #: The highest that this program can follow.
-NEWEST_FORMAT = 7
+NEWEST_FORMAT = 8
 #: Migrated when they are opened.
 _BEFORE_SEALS = 1
 #: In these nothing but the number changes.

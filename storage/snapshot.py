@@ -28,7 +28,7 @@ from holdfast.v1 import log_pb2
 #: Version 6 has the tables of feature level 4, from DEFINITIONS on.
 STREAM_VERSION = 6
 #: Older feature levels are written as their own releases write and read them; level 1 has no configuration.
-_OF_LEVEL = {1: 3, 2: 4, 3: 5}
+_OF_LEVEL = {1: 3, 2: 4, 3: 5, 4: 6}
 _READS = frozenset(range(1, STREAM_VERSION + 1))
 
 _MAGIC = b"HFSNAP\x00\x01"
