@@ -46,3 +46,6 @@ say "installing dependencies (a minute the first time)"
 PYTHONWARNINGS=ignore "$venv/bin/python" -m pip install $quiet --constraint constraints.txt \
   --build-constraint constraints.txt \
   --editable '.[dev]'
+# Generated code refuses a protobuf or grpcio that is older than its compiler, so the compiler is old.
+# It compiles without those two packages, and --no-deps lets the tests run on their newest versions.
+"$venv/bin/python" -m pip install $quiet --constraint constraints.txt --no-deps grpcio-tools

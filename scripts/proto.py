@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import sys
 import tempfile
+from importlib.metadata import version
 from importlib.resources import files
 from pathlib import Path
 
@@ -46,6 +47,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else None)
     parser.add_argument("--check", action="store_true", help="compare instead of writing; exit 1 when stale")
     check = parser.parse_args().check
+    compiler = f"grpcio-tools=={version('grpcio-tools')}"
+    if compiler not in (ROOT / "constraints.txt").read_text().splitlines():
+        # A newer compiler would raise the versions of protobuf and grpcio that users need.
+        install = "pip install --no-deps -c constraints.txt grpcio-tools"
+        sys.exit(f"{compiler} is not the pinned compiler; run `{install}`")
     with tempfile.TemporaryDirectory() as scratch:
         generate(Path(scratch))
         fresh, kept = _contents(Path(scratch)), _contents(ROOT)

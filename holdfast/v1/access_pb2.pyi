@@ -80,7 +80,7 @@ class CheckAccessResponse(_message.Message):
     allowed: bool
     by: Grant
     explanation: str
-    def __init__(self, identity: _Optional[str] = ..., allowed: _Optional[bool] = ..., by: _Optional[_Union[Grant, _Mapping]] = ..., explanation: _Optional[str] = ...) -> None: ...
+    def __init__(self, identity: _Optional[str] = ..., allowed: bool = ..., by: _Optional[_Union[Grant, _Mapping]] = ..., explanation: _Optional[str] = ...) -> None: ...
 
 class Token(_message.Message):
     __slots__ = ("id", "identity", "created_at_us", "expires_at_us", "note")

@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import access_pb2 as holdfast_dot_v1_dot_access__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class AccessStub:
+class AccessStub(object):
     """Any broker accepts these calls, and each call is safe to retry.
     """
 
@@ -72,7 +72,7 @@ class AccessStub:
                 _registered_method=True)
 
 
-class AccessServicer:
+class AccessServicer(object):
     """Any broker accepts these calls, and each call is safe to retry.
     """
 
@@ -168,7 +168,7 @@ def add_AccessServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Access:
+class Access(object):
     """Any broker accepts these calls, and each call is safe to retry.
     """
 

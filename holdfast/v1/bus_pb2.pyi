@@ -101,7 +101,7 @@ class PublishRequest(_message.Message):
     traces: _containers.RepeatedCompositeFieldContainer[RecordTrace]
     resumes: bool
     reserve_bytes: int
-    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., batches: _Optional[_Iterable[_Union[PartitionBatch, _Mapping]]] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., partition: _Optional[int] = ..., base_sequence: _Optional[int] = ..., request_id: _Optional[int] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., takes_refusals: _Optional[bool] = ..., traces: _Optional[_Iterable[_Union[RecordTrace, _Mapping]]] = ..., resumes: _Optional[bool] = ..., reserve_bytes: _Optional[int] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., batches: _Optional[_Iterable[_Union[PartitionBatch, _Mapping]]] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., partition: _Optional[int] = ..., base_sequence: _Optional[int] = ..., request_id: _Optional[int] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., takes_refusals: bool = ..., traces: _Optional[_Iterable[_Union[RecordTrace, _Mapping]]] = ..., resumes: bool = ..., reserve_bytes: _Optional[int] = ...) -> None: ...
 
 class RecordTrace(_message.Message):
     __slots__ = ("traceparent", "tracestate", "partition", "index", "count")
@@ -151,7 +151,7 @@ class PartitionAck(_message.Message):
     count: int
     append_time_us: int
     duplicate: bool
-    def __init__(self, partition: _Optional[int] = ..., base_offset: _Optional[int] = ..., count: _Optional[int] = ..., append_time_us: _Optional[int] = ..., duplicate: _Optional[bool] = ...) -> None: ...
+    def __init__(self, partition: _Optional[int] = ..., base_offset: _Optional[int] = ..., count: _Optional[int] = ..., append_time_us: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
 
 class RecordPosition(_message.Message):
     __slots__ = ("partition", "offset", "duplicate")
@@ -161,7 +161,7 @@ class RecordPosition(_message.Message):
     partition: int
     offset: int
     duplicate: bool
-    def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ..., duplicate: _Optional[bool] = ...) -> None: ...
+    def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
 
 class PublishStreamResponse(_message.Message):
     __slots__ = ("results", "reserve_first", "reserved_request_id")
@@ -171,7 +171,7 @@ class PublishStreamResponse(_message.Message):
     results: _containers.RepeatedCompositeFieldContainer[PublishResult]
     reserve_first: bool
     reserved_request_id: int
-    def __init__(self, results: _Optional[_Iterable[_Union[PublishResult, _Mapping]]] = ..., reserve_first: _Optional[bool] = ..., reserved_request_id: _Optional[int] = ...) -> None: ...
+    def __init__(self, results: _Optional[_Iterable[_Union[PublishResult, _Mapping]]] = ..., reserve_first: bool = ..., reserved_request_id: _Optional[int] = ...) -> None: ...
 
 class PublishResult(_message.Message):
     __slots__ = ("request_id", "response", "error", "may_resume")
@@ -183,7 +183,7 @@ class PublishResult(_message.Message):
     response: PublishResponse
     error: _errors_pb2.Error
     may_resume: bool
-    def __init__(self, request_id: _Optional[int] = ..., response: _Optional[_Union[PublishResponse, _Mapping]] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., may_resume: _Optional[bool] = ...) -> None: ...
+    def __init__(self, request_id: _Optional[int] = ..., response: _Optional[_Union[PublishResponse, _Mapping]] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., may_resume: bool = ...) -> None: ...
 
 class Position(_message.Message):
     __slots__ = ("offset", "time_us", "earliest", "latest", "offsets", "cut")
@@ -199,7 +199,7 @@ class Position(_message.Message):
     latest: bool
     offsets: PartitionOffsets
     cut: Cut
-    def __init__(self, offset: _Optional[int] = ..., time_us: _Optional[int] = ..., earliest: _Optional[bool] = ..., latest: _Optional[bool] = ..., offsets: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., cut: _Optional[_Union[Cut, _Mapping]] = ...) -> None: ...
+    def __init__(self, offset: _Optional[int] = ..., time_us: _Optional[int] = ..., earliest: bool = ..., latest: bool = ..., offsets: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., cut: _Optional[_Union[Cut, _Mapping]] = ...) -> None: ...
 
 class Cut(_message.Message):
     __slots__ = ("history", "index")
@@ -258,7 +258,7 @@ class ReplayRequest(_message.Message):
     resume: PartitionOffsets
     heartbeat_ms: int
     skips_blanks: bool
-    def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., follow: _Optional[bool] = ..., linearizable: _Optional[bool] = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., skips_blanks: _Optional[bool] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., follow: bool = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., skips_blanks: bool = ...) -> None: ...
 
 class ReplayMergedRequest(_message.Message):
     __slots__ = ("topics", "start", "end", "time_basis", "linearizable", "format", "max_message_bytes", "resume")
@@ -278,7 +278,7 @@ class ReplayMergedRequest(_message.Message):
     format: Format
     max_message_bytes: int
     resume: _containers.RepeatedCompositeFieldContainer[PartitionProgress]
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., linearizable: _Optional[bool] = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ...) -> None: ...
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ...) -> None: ...
 
 class ReplayResponse(_message.Message):
     __slots__ = ("batches", "records", "progress", "caught_up", "unconfirmed")
@@ -292,7 +292,7 @@ class ReplayResponse(_message.Message):
     progress: _containers.RepeatedCompositeFieldContainer[PartitionProgress]
     caught_up: bool
     unconfirmed: bool
-    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., progress: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., caught_up: _Optional[bool] = ..., unconfirmed: _Optional[bool] = ...) -> None: ...
+    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., progress: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., caught_up: bool = ..., unconfirmed: bool = ...) -> None: ...
 
 class PartitionProgress(_message.Message):
     __slots__ = ("partition", "next_offset", "log_end_offset", "topic", "topic_id")
@@ -370,7 +370,7 @@ class SubscribeStart(_message.Message):
     takes_replays: bool
     replay: ReplayOffer
     own_topics: bool
-    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: _Optional[bool] = ..., welcomed: _Optional[bool] = ..., prefetch_bytes: _Optional[int] = ..., plain: _Optional[bool] = ..., history: _Optional[bytes] = ..., takes_replays: _Optional[bool] = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ..., own_topics: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: bool = ..., welcomed: bool = ..., prefetch_bytes: _Optional[int] = ..., plain: bool = ..., history: _Optional[bytes] = ..., takes_replays: bool = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ..., own_topics: bool = ...) -> None: ...
 
 class ReplayOffer(_message.Message):
     __slots__ = ("name", "id", "rate")
@@ -470,7 +470,7 @@ class Settle(_message.Message):
     extensions: _containers.RepeatedCompositeFieldContainer[Extension]
     credits: int
     may_wait: bool
-    def __init__(self, number: _Optional[int] = ..., acks: _Optional[_Iterable[_Union[OffsetRuns, _Mapping]]] = ..., nacks: _Optional[_Iterable[_Union[Nack, _Mapping]]] = ..., extensions: _Optional[_Iterable[_Union[Extension, _Mapping]]] = ..., credits: _Optional[int] = ..., may_wait: _Optional[bool] = ...) -> None: ...
+    def __init__(self, number: _Optional[int] = ..., acks: _Optional[_Iterable[_Union[OffsetRuns, _Mapping]]] = ..., nacks: _Optional[_Iterable[_Union[Nack, _Mapping]]] = ..., extensions: _Optional[_Iterable[_Union[Extension, _Mapping]]] = ..., credits: _Optional[int] = ..., may_wait: bool = ...) -> None: ...
 
 class OffsetRuns(_message.Message):
     __slots__ = ("slot", "lease", "base", "runs", "cumulative")
@@ -484,7 +484,7 @@ class OffsetRuns(_message.Message):
     base: int
     runs: _containers.RepeatedScalarFieldContainer[int]
     cumulative: bool
-    def __init__(self, slot: _Optional[int] = ..., lease: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., cumulative: _Optional[bool] = ...) -> None: ...
+    def __init__(self, slot: _Optional[int] = ..., lease: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., cumulative: bool = ...) -> None: ...
 
 class Nack(_message.Message):
     __slots__ = ("slot", "lease", "offset", "kind", "delay_ms", "error")
@@ -514,7 +514,7 @@ class PauseRequest(_message.Message):
     __slots__ = ("paused",)
     PAUSED_FIELD_NUMBER: _ClassVar[int]
     paused: bool
-    def __init__(self, paused: _Optional[bool] = ...) -> None: ...
+    def __init__(self, paused: bool = ...) -> None: ...
 
 class Leave(_message.Message):
     __slots__ = ()
@@ -526,7 +526,7 @@ class Credit(_message.Message):
     TAKEN_FIELD_NUMBER: _ClassVar[int]
     records: int
     taken: bool
-    def __init__(self, records: _Optional[int] = ..., taken: _Optional[bool] = ...) -> None: ...
+    def __init__(self, records: _Optional[int] = ..., taken: bool = ...) -> None: ...
 
 class Ack(_message.Message):
     __slots__ = ("ranges",)
@@ -708,7 +708,7 @@ class Paused(_message.Message):
     paused: bool
     reason: PauseReason
     offset: int
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., paused: _Optional[bool] = ..., reason: _Optional[_Union[PauseReason, str]] = ..., offset: _Optional[int] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., paused: bool = ..., reason: _Optional[_Union[PauseReason, str]] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class Committed(_message.Message):
     __slots__ = ("offsets",)
@@ -834,7 +834,7 @@ class DelayChange(_message.Message):
     delay_us: int
     at_us: int
     cancel: bool
-    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., delay_us: _Optional[int] = ..., at_us: _Optional[int] = ..., cancel: _Optional[bool] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., name: _Optional[str] = ..., record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., delay_us: _Optional[int] = ..., at_us: _Optional[int] = ..., cancel: bool = ...) -> None: ...
 
 class DelayOutcome(_message.Message):
     __slots__ = ("name", "due_at_us", "was_waiting")
@@ -844,7 +844,7 @@ class DelayOutcome(_message.Message):
     name: str
     due_at_us: int
     was_waiting: bool
-    def __init__(self, name: _Optional[str] = ..., due_at_us: _Optional[int] = ..., was_waiting: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., due_at_us: _Optional[int] = ..., was_waiting: bool = ...) -> None: ...
 
 class TopicRecords(_message.Message):
     __slots__ = ("topic", "records", "batches", "idempotency_keys")
@@ -892,7 +892,7 @@ class TransactResponse(_message.Message):
     appends: _containers.RepeatedCompositeFieldContainer[TopicAcks]
     repeated_call: bool
     delays: _containers.RepeatedCompositeFieldContainer[DelayOutcome]
-    def __init__(self, appends: _Optional[_Iterable[_Union[TopicAcks, _Mapping]]] = ..., repeated_call: _Optional[bool] = ..., delays: _Optional[_Iterable[_Union[DelayOutcome, _Mapping]]] = ...) -> None: ...
+    def __init__(self, appends: _Optional[_Iterable[_Union[TopicAcks, _Mapping]]] = ..., repeated_call: bool = ..., delays: _Optional[_Iterable[_Union[DelayOutcome, _Mapping]]] = ...) -> None: ...
 
 class TopicAcks(_message.Message):
     __slots__ = ("topic", "acks", "positions")

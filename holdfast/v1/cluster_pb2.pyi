@@ -86,7 +86,7 @@ class ClusterStatus(_message.Message):
     removed: _containers.RepeatedScalarFieldContainer[str]
     zone: str
     needs_vacuum: bool
-    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., leader_id: _Optional[str] = ..., leader_address: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., uptime_seconds: _Optional[float] = ..., data_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., accepting_writes: _Optional[bool] = ..., joining: _Optional[bool] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_blockers: _Optional[_Iterable[_Union[LevelBlocker, _Mapping]]] = ..., level_rises_at_us: _Optional[int] = ..., configuration_index: _Optional[int] = ..., history: _Optional[bytes] = ..., directory: _Optional[bytes] = ..., other_histories: _Optional[_Iterable[str]] = ..., waits_for_founding: _Optional[bool] = ..., removed: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., needs_vacuum: _Optional[bool] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., leader_id: _Optional[str] = ..., leader_address: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., uptime_seconds: _Optional[float] = ..., data_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., accepting_writes: bool = ..., joining: bool = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_blockers: _Optional[_Iterable[_Union[LevelBlocker, _Mapping]]] = ..., level_rises_at_us: _Optional[int] = ..., configuration_index: _Optional[int] = ..., history: _Optional[bytes] = ..., directory: _Optional[bytes] = ..., other_histories: _Optional[_Iterable[str]] = ..., waits_for_founding: bool = ..., removed: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., needs_vacuum: bool = ...) -> None: ...
 
 class LevelBlocker(_message.Message):
     __slots__ = ("node_id", "reason")
@@ -114,7 +114,7 @@ class Member(_message.Message):
     lag_entries: int
     learner: bool
     replaces: str
-    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., connected: _Optional[bool] = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., learner: _Optional[bool] = ..., replaces: _Optional[str] = ...) -> None: ...
+    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., connected: bool = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., learner: bool = ..., replaces: _Optional[str] = ...) -> None: ...
 
 class FoundClusterRequest(_message.Message):
     __slots__ = ()
@@ -220,7 +220,7 @@ class BackupRequest(_message.Message):
     copied: _containers.RepeatedCompositeFieldContainer[LogMark]
     tables: bool
     erasures_after: int
-    def __init__(self, after_index: _Optional[int] = ..., copied: _Optional[_Iterable[_Union[LogMark, _Mapping]]] = ..., tables: _Optional[bool] = ..., erasures_after: _Optional[int] = ...) -> None: ...
+    def __init__(self, after_index: _Optional[int] = ..., copied: _Optional[_Iterable[_Union[LogMark, _Mapping]]] = ..., tables: bool = ..., erasures_after: _Optional[int] = ...) -> None: ...
 
 class LogMark(_message.Message):
     __slots__ = ("index", "crc32c")
@@ -300,4 +300,4 @@ class BackupEnd(_message.Message):
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionDigest]
     first_erasure: int
     last_erasure: int
-    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., time_us: _Optional[int] = ..., tables: _Optional[bool] = ..., follows: _Optional[bool] = ..., partitions: _Optional[_Iterable[_Union[PartitionDigest, _Mapping]]] = ..., first_erasure: _Optional[int] = ..., last_erasure: _Optional[int] = ...) -> None: ...
+    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., time_us: _Optional[int] = ..., tables: bool = ..., follows: bool = ..., partitions: _Optional[_Iterable[_Union[PartitionDigest, _Mapping]]] = ..., first_erasure: _Optional[int] = ..., last_erasure: _Optional[int] = ...) -> None: ...

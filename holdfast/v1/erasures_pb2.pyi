@@ -40,7 +40,7 @@ class EraseResponse(_message.Message):
     topics: _containers.RepeatedScalarFieldContainer[str]
     other_topics: _containers.RepeatedScalarFieldContainer[str]
     unconfirmed_brokers: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, erase_id: _Optional[bytes] = ..., finished: _Optional[bool] = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, erase_id: _Optional[bytes] = ..., finished: bool = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Erasure(_message.Message):
     __slots__ = ("erase_id", "topics", "patterns", "key_hashes")

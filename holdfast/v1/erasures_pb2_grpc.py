@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import erasures_pb2 as holdfast_dot_v1_dot_erasures__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ErasuresStub:
+class ErasuresStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -41,7 +41,7 @@ class ErasuresStub:
                 _registered_method=True)
 
 
-class ErasuresServicer:
+class ErasuresServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Erase(self, request, context):
@@ -69,7 +69,7 @@ def add_ErasuresServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Erasures:
+class Erasures(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -98,7 +98,7 @@ class Group(_message.Message):
     created_at_us: int
     members: _containers.RepeatedCompositeFieldContainer[GroupMember]
     partitions: _containers.RepeatedCompositeFieldContainer[GroupPartition]
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: _Optional[bool] = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ...) -> None: ...
 
 class GroupMember(_message.Message):
     __slots__ = ("id", "name", "fixed", "grace_ms", "joined_at_us")
@@ -112,7 +112,7 @@ class GroupMember(_message.Message):
     fixed: bool
     grace_ms: int
     joined_at_us: int
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., fixed: _Optional[bool] = ..., grace_ms: _Optional[int] = ..., joined_at_us: _Optional[int] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., fixed: bool = ..., grace_ms: _Optional[int] = ..., joined_at_us: _Optional[int] = ...) -> None: ...
 
 class GroupPartition(_message.Message):
     __slots__ = ("topic", "partition", "floor", "settled_above", "retrying", "owner", "fence")
@@ -140,7 +140,7 @@ class PutGroupRequest(_message.Message):
     name: str
     definition: _bus_pb2.GroupDefinition
     create_only: bool
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ...) -> None: ...
 
 class GetGroupRequest(_message.Message):
     __slots__ = ("name",)
@@ -196,7 +196,7 @@ class GetLagRequest(_message.Message):
     linearizable: bool
     after: str
     limit: int
-    def __init__(self, group: _Optional[str] = ..., linearizable: _Optional[bool] = ..., after: _Optional[str] = ..., limit: _Optional[int] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., linearizable: bool = ..., after: _Optional[str] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class GetLagResponse(_message.Message):
     __slots__ = ("lags", "as_of_us", "next", "applied_index")
@@ -246,7 +246,7 @@ class ListRetriesRequest(_message.Message):
     after: RetryPlace
     limit: int
     replay: str
-    def __init__(self, group: _Optional[str] = ..., parked_only: _Optional[bool] = ..., after: _Optional[_Union[RetryPlace, _Mapping]] = ..., limit: _Optional[int] = ..., replay: _Optional[str] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., parked_only: bool = ..., after: _Optional[_Union[RetryPlace, _Mapping]] = ..., limit: _Optional[int] = ..., replay: _Optional[str] = ...) -> None: ...
 
 class RetryPlace(_message.Message):
     __slots__ = ("topic", "partition", "offset")
@@ -282,7 +282,7 @@ class Retry(_message.Message):
     due_us: int
     first_failed_us: int
     errors: _containers.RepeatedCompositeFieldContainer[AttemptError]
-    def __init__(self, place: _Optional[_Union[RetryPlace, _Mapping]] = ..., attempts: _Optional[int] = ..., losses: _Optional[int] = ..., parked: _Optional[bool] = ..., due_us: _Optional[int] = ..., first_failed_us: _Optional[int] = ..., errors: _Optional[_Iterable[_Union[AttemptError, _Mapping]]] = ...) -> None: ...
+    def __init__(self, place: _Optional[_Union[RetryPlace, _Mapping]] = ..., attempts: _Optional[int] = ..., losses: _Optional[int] = ..., parked: bool = ..., due_us: _Optional[int] = ..., first_failed_us: _Optional[int] = ..., errors: _Optional[_Iterable[_Union[AttemptError, _Mapping]]] = ...) -> None: ...
 
 class AttemptError(_message.Message):
     __slots__ = ("time_us", "error")
@@ -302,7 +302,7 @@ class RestoreRequest(_message.Message):
     places: _containers.RepeatedCompositeFieldContainer[RetryPlace]
     discard: bool
     replay: str
-    def __init__(self, group: _Optional[str] = ..., places: _Optional[_Iterable[_Union[RetryPlace, _Mapping]]] = ..., discard: _Optional[bool] = ..., replay: _Optional[str] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., places: _Optional[_Iterable[_Union[RetryPlace, _Mapping]]] = ..., discard: bool = ..., replay: _Optional[str] = ...) -> None: ...
 
 class RestoreResponse(_message.Message):
     __slots__ = ("records",)
@@ -368,7 +368,7 @@ class RecordInGroup(_message.Message):
     taken_off: bool
     redriven_as: RetryPlace
     caveat: RecordCaveat
-    def __init__(self, group: _Optional[str] = ..., stage: _Optional[_Union[RecordStage, str]] = ..., member: _Optional[str] = ..., retry: _Optional[_Union[Retry, _Mapping]] = ..., dead_letter: _Optional[_Union[RetryPlace, _Mapping]] = ..., taken_off: _Optional[bool] = ..., redriven_as: _Optional[_Union[RetryPlace, _Mapping]] = ..., caveat: _Optional[_Union[RecordCaveat, str]] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., stage: _Optional[_Union[RecordStage, str]] = ..., member: _Optional[str] = ..., retry: _Optional[_Union[Retry, _Mapping]] = ..., dead_letter: _Optional[_Union[RetryPlace, _Mapping]] = ..., taken_off: bool = ..., redriven_as: _Optional[_Union[RetryPlace, _Mapping]] = ..., caveat: _Optional[_Union[RecordCaveat, str]] = ...) -> None: ...
 
 class DiagnoseGroupRequest(_message.Message):
     __slots__ = ("name",)
@@ -432,7 +432,7 @@ class ListDeadLettersRequest(_message.Message):
     filter: DeadLetterFilter
     limit: int
     brief: bool
-    def __init__(self, topic: _Optional[str] = ..., filter: _Optional[_Union[DeadLetterFilter, _Mapping]] = ..., limit: _Optional[int] = ..., brief: _Optional[bool] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., filter: _Optional[_Union[DeadLetterFilter, _Mapping]] = ..., limit: _Optional[int] = ..., brief: bool = ...) -> None: ...
 
 class DeadLetterPage(_message.Message):
     __slots__ = ("letters",)
@@ -490,7 +490,7 @@ class RedriveRequest(_message.Message):
     limit: int
     to: str
     force: bool
-    def __init__(self, topic: _Optional[str] = ..., filter: _Optional[_Union[DeadLetterFilter, _Mapping]] = ..., dry_run: _Optional[bool] = ..., per_second: _Optional[int] = ..., limit: _Optional[int] = ..., to: _Optional[str] = ..., force: _Optional[bool] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., filter: _Optional[_Union[DeadLetterFilter, _Mapping]] = ..., dry_run: bool = ..., per_second: _Optional[int] = ..., limit: _Optional[int] = ..., to: _Optional[str] = ..., force: bool = ...) -> None: ...
 
 class RedriveProgress(_message.Message):
     __slots__ = ("matched", "redriven", "refused", "last_error", "done", "sample")
@@ -506,7 +506,7 @@ class RedriveProgress(_message.Message):
     last_error: _errors_pb2.Error
     done: bool
     sample: _containers.RepeatedCompositeFieldContainer[DeadLetter]
-    def __init__(self, matched: _Optional[int] = ..., redriven: _Optional[int] = ..., refused: _Optional[int] = ..., last_error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., done: _Optional[bool] = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ...) -> None: ...
+    def __init__(self, matched: _Optional[int] = ..., redriven: _Optional[int] = ..., refused: _Optional[int] = ..., last_error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., done: bool = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ...) -> None: ...
 
 class DiscardRequest(_message.Message):
     __slots__ = ("topic", "filter", "dry_run", "limit")
@@ -518,7 +518,7 @@ class DiscardRequest(_message.Message):
     filter: DeadLetterFilter
     dry_run: bool
     limit: int
-    def __init__(self, topic: _Optional[str] = ..., filter: _Optional[_Union[DeadLetterFilter, _Mapping]] = ..., dry_run: _Optional[bool] = ..., limit: _Optional[int] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., filter: _Optional[_Union[DeadLetterFilter, _Mapping]] = ..., dry_run: bool = ..., limit: _Optional[int] = ...) -> None: ...
 
 class DiscardProgress(_message.Message):
     __slots__ = ("matched", "discarded", "done", "sample")
@@ -530,4 +530,4 @@ class DiscardProgress(_message.Message):
     discarded: int
     done: bool
     sample: _containers.RepeatedCompositeFieldContainer[DeadLetter]
-    def __init__(self, matched: _Optional[int] = ..., discarded: _Optional[int] = ..., done: _Optional[bool] = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ...) -> None: ...
+    def __init__(self, matched: _Optional[int] = ..., discarded: _Optional[int] = ..., done: bool = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ...) -> None: ...

@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import groups_pb2 as holdfast_dot_v1_dot_groups__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class GroupsStub:
+class GroupsStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -101,7 +101,7 @@ class GroupsStub:
                 _registered_method=True)
 
 
-class GroupsServicer:
+class GroupsServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def PutGroup(self, request, context):
@@ -269,7 +269,7 @@ def add_GroupsServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Groups:
+class Groups(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -177,7 +177,7 @@ class CreateTopicOp(_message.Message):
     partitions: int
     limits: _topics_pb2.TopicLimits
     if_not_exists: bool
-    def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., limits: _Optional[_Union[_topics_pb2.TopicLimits, _Mapping]] = ..., if_not_exists: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., limits: _Optional[_Union[_topics_pb2.TopicLimits, _Mapping]] = ..., if_not_exists: bool = ...) -> None: ...
 
 class RewindClockOp(_message.Message):
     __slots__ = ("table", "start")
@@ -241,7 +241,7 @@ class RewriteOp(_message.Message):
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionRewrite]
     on_full_disk: bool
     compaction: bool
-    def __init__(self, partitions: _Optional[_Iterable[_Union[PartitionRewrite, _Mapping]]] = ..., on_full_disk: _Optional[bool] = ..., compaction: _Optional[bool] = ...) -> None: ...
+    def __init__(self, partitions: _Optional[_Iterable[_Union[PartitionRewrite, _Mapping]]] = ..., on_full_disk: bool = ..., compaction: bool = ...) -> None: ...
 
 class PartitionRewrite(_message.Message):
     __slots__ = ("topic_id", "partition", "expected", "batches")
@@ -279,7 +279,7 @@ class CompactedOp(_message.Message):
     clean_below: int
     has_tombstones: bool
     expired_below: int
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., clean_below: _Optional[int] = ..., has_tombstones: _Optional[bool] = ..., expired_below: _Optional[int] = ...) -> None: ...
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., clean_below: _Optional[int] = ..., has_tombstones: bool = ..., expired_below: _Optional[int] = ...) -> None: ...
 
 class ExpireProducersOp(_message.Message):
     __slots__ = ("idle_since_us", "limit")
@@ -309,7 +309,7 @@ class OpResult(_message.Message):
     marked: _containers.RepeatedCompositeFieldContainer[MarkedRecord]
     more: bool
     next_rewind: RewindClockOp
-    def __init__(self, error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., append: _Optional[_Union[_bus_pb2.PublishResponse, _Mapping]] = ..., topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_groups_pb2.Group, _Mapping]] = ..., settle: _Optional[_Union[SettleResult, _Mapping]] = ..., transact: _Optional[_Union[TransactResult, _Mapping]] = ..., marked: _Optional[_Iterable[_Union[MarkedRecord, _Mapping]]] = ..., more: _Optional[bool] = ..., next_rewind: _Optional[_Union[RewindClockOp, _Mapping]] = ...) -> None: ...
+    def __init__(self, error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., append: _Optional[_Union[_bus_pb2.PublishResponse, _Mapping]] = ..., topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_groups_pb2.Group, _Mapping]] = ..., settle: _Optional[_Union[SettleResult, _Mapping]] = ..., transact: _Optional[_Union[TransactResult, _Mapping]] = ..., marked: _Optional[_Iterable[_Union[MarkedRecord, _Mapping]]] = ..., more: bool = ..., next_rewind: _Optional[_Union[RewindClockOp, _Mapping]] = ...) -> None: ...
 
 class GroupRow(_message.Message):
     __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed")
@@ -332,7 +332,7 @@ class GroupRow(_message.Message):
     topics_seen: _containers.RepeatedScalarFieldContainer[int]
     replay: str
     missed: _containers.ScalarMap[int, int]
-    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: _Optional[bool] = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ...) -> None: ...
+    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class PutGroupOp(_message.Message):
     __slots__ = ("group", "definition", "create_only", "implicit")
@@ -344,7 +344,7 @@ class PutGroupOp(_message.Message):
     definition: _bus_pb2.GroupDefinition
     create_only: bool
     implicit: bool
-    def __init__(self, group: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: _Optional[bool] = ..., implicit: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ..., implicit: bool = ...) -> None: ...
 
 class ReshapeOp(_message.Message):
     __slots__ = ("group", "expected", "join", "leave", "owners", "open", "topics_seen")
@@ -374,7 +374,7 @@ class MemberRow(_message.Message):
     name: str
     fixed: bool
     grace_ms: int
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., fixed: _Optional[bool] = ..., grace_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., fixed: bool = ..., grace_ms: _Optional[int] = ...) -> None: ...
 
 class OwnerChange(_message.Message):
     __slots__ = ("topic_id", "partition", "member")
@@ -440,7 +440,7 @@ class RetryItem(_message.Message):
     lane: int
     error: str
     dead: bool
-    def __init__(self, offset: _Optional[int] = ..., cause: _Optional[_Union[RetryCause, str]] = ..., delay_ms: _Optional[int] = ..., lane: _Optional[int] = ..., error: _Optional[str] = ..., dead: _Optional[bool] = ...) -> None: ...
+    def __init__(self, offset: _Optional[int] = ..., cause: _Optional[_Union[RetryCause, str]] = ..., delay_ms: _Optional[int] = ..., lane: _Optional[int] = ..., error: _Optional[str] = ..., dead: bool = ...) -> None: ...
 
 class TransactOp(_message.Message):
     __slots__ = ("transaction_id", "appends", "consume", "keep_ms", "unleased", "delays")
@@ -456,7 +456,7 @@ class TransactOp(_message.Message):
     keep_ms: int
     unleased: bool
     delays: _containers.RepeatedCompositeFieldContainer[DelayItem]
-    def __init__(self, transaction_id: _Optional[bytes] = ..., appends: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., consume: _Optional[_Iterable[_Union[SettleOp, _Mapping]]] = ..., keep_ms: _Optional[int] = ..., unleased: _Optional[bool] = ..., delays: _Optional[_Iterable[_Union[DelayItem, _Mapping]]] = ...) -> None: ...
+    def __init__(self, transaction_id: _Optional[bytes] = ..., appends: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., consume: _Optional[_Iterable[_Union[SettleOp, _Mapping]]] = ..., keep_ms: _Optional[int] = ..., unleased: bool = ..., delays: _Optional[_Iterable[_Union[DelayItem, _Mapping]]] = ...) -> None: ...
 
 class DelayItem(_message.Message):
     __slots__ = ("topic_id", "name", "due_us", "length")
@@ -572,7 +572,7 @@ class RestoreOp(_message.Message):
     group: str
     flows: _containers.RepeatedCompositeFieldContainer[FlowSettle]
     settle: bool
-    def __init__(self, group: _Optional[str] = ..., flows: _Optional[_Iterable[_Union[FlowSettle, _Mapping]]] = ..., settle: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., flows: _Optional[_Iterable[_Union[FlowSettle, _Mapping]]] = ..., settle: bool = ...) -> None: ...
 
 class ChangeAccessOp(_message.Message):
     __slots__ = ("allow", "disallow", "add_token", "revoke_token", "has_other_admins", "expected")
@@ -588,7 +588,7 @@ class ChangeAccessOp(_message.Message):
     revoke_token: str
     has_other_admins: bool
     expected: int
-    def __init__(self, allow: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ..., disallow: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ..., add_token: _Optional[_Union[TokenRow, _Mapping]] = ..., revoke_token: _Optional[str] = ..., has_other_admins: _Optional[bool] = ..., expected: _Optional[int] = ...) -> None: ...
+    def __init__(self, allow: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ..., disallow: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ..., add_token: _Optional[_Union[TokenRow, _Mapping]] = ..., revoke_token: _Optional[str] = ..., has_other_admins: bool = ..., expected: _Optional[int] = ...) -> None: ...
 
 class ChangeQuotaOp(_message.Message):
     __slots__ = ("quota", "remove")
@@ -596,7 +596,7 @@ class ChangeQuotaOp(_message.Message):
     REMOVE_FIELD_NUMBER: _ClassVar[int]
     quota: _quotas_pb2.Quota
     remove: bool
-    def __init__(self, quota: _Optional[_Union[_quotas_pb2.Quota, _Mapping]] = ..., remove: _Optional[bool] = ...) -> None: ...
+    def __init__(self, quota: _Optional[_Union[_quotas_pb2.Quota, _Mapping]] = ..., remove: bool = ...) -> None: ...
 
 class SetRouteOp(_message.Message):
     __slots__ = ("name", "definition", "defined_by", "starts", "earliest", "checked_target")
@@ -612,7 +612,7 @@ class SetRouteOp(_message.Message):
     starts: _containers.RepeatedCompositeFieldContainer[FlowStart]
     earliest: bool
     checked_target: str
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., defined_by: _Optional[str] = ..., starts: _Optional[_Iterable[_Union[FlowStart, _Mapping]]] = ..., earliest: _Optional[bool] = ..., checked_target: _Optional[str] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., defined_by: _Optional[str] = ..., starts: _Optional[_Iterable[_Union[FlowStart, _Mapping]]] = ..., earliest: bool = ..., checked_target: _Optional[str] = ...) -> None: ...
 
 class DeleteRouteOp(_message.Message):
     __slots__ = ("name", "checked_target")
@@ -700,7 +700,7 @@ class ChangeReplayOp(_message.Message):
     checked_group: str
     paused: bool
     rate: float
-    def __init__(self, name: _Optional[str] = ..., checked_group: _Optional[str] = ..., paused: _Optional[bool] = ..., rate: _Optional[float] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., checked_group: _Optional[str] = ..., paused: bool = ..., rate: _Optional[float] = ...) -> None: ...
 
 class CancelReplayOp(_message.Message):
     __slots__ = ("name", "checked_group")
@@ -726,7 +726,7 @@ class ReplayRow(_message.Message):
     rate: float
     started_by: str
     started_at_us: int
-    def __init__(self, definition: _Optional[_Union[_replays_pb2.ReplayDefinition, _Mapping]] = ..., id: _Optional[int] = ..., windows: _Optional[_Iterable[_Union[ReplayWindow, _Mapping]]] = ..., paused: _Optional[bool] = ..., rate: _Optional[float] = ..., started_by: _Optional[str] = ..., started_at_us: _Optional[int] = ...) -> None: ...
+    def __init__(self, definition: _Optional[_Union[_replays_pb2.ReplayDefinition, _Mapping]] = ..., id: _Optional[int] = ..., windows: _Optional[_Iterable[_Union[ReplayWindow, _Mapping]]] = ..., paused: bool = ..., rate: _Optional[float] = ..., started_by: _Optional[str] = ..., started_at_us: _Optional[int] = ...) -> None: ...
 
 class EraseStepOp(_message.Message):
     __slots__ = ("number", "revision", "next", "searched", "records", "topic_id", "delayed", "tombstones", "rewrite")
@@ -790,7 +790,7 @@ class ErasureProgress(_message.Message):
     searched: int
     total: int
     finished_at: int
-    def __init__(self, revision: _Optional[int] = ..., topic_ids: _Optional[_Iterable[int]] = ..., pass_number: _Optional[int] = ..., after_index: _Optional[int] = ..., until_index: _Optional[int] = ..., cursor: _Optional[_Union[EraseCursor, _Mapping]] = ..., found_in_pass: _Optional[bool] = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., finished_at: _Optional[int] = ...) -> None: ...
+    def __init__(self, revision: _Optional[int] = ..., topic_ids: _Optional[_Iterable[int]] = ..., pass_number: _Optional[int] = ..., after_index: _Optional[int] = ..., until_index: _Optional[int] = ..., cursor: _Optional[_Union[EraseCursor, _Mapping]] = ..., found_in_pass: bool = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., finished_at: _Optional[int] = ...) -> None: ...
 
 class TokenRow(_message.Message):
     __slots__ = ("id", "secret_hash", "identity", "created_at_us", "expires_at_us", "note")
@@ -856,7 +856,7 @@ class TransactResult(_message.Message):
     appends: _containers.RepeatedCompositeFieldContainer[_bus_pb2.TopicAcks]
     repeated_call: bool
     delays: _containers.RepeatedCompositeFieldContainer[_bus_pb2.DelayOutcome]
-    def __init__(self, appends: _Optional[_Iterable[_Union[_bus_pb2.TopicAcks, _Mapping]]] = ..., repeated_call: _Optional[bool] = ..., delays: _Optional[_Iterable[_Union[_bus_pb2.DelayOutcome, _Mapping]]] = ...) -> None: ...
+    def __init__(self, appends: _Optional[_Iterable[_Union[_bus_pb2.TopicAcks, _Mapping]]] = ..., repeated_call: bool = ..., delays: _Optional[_Iterable[_Union[_bus_pb2.DelayOutcome, _Mapping]]] = ...) -> None: ...
 
 class MarkedRecord(_message.Message):
     __slots__ = ("batch", "index", "partition", "offset")

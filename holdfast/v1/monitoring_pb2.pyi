@@ -65,7 +65,7 @@ class GetSummaryRequest(_message.Message):
     failures_only: bool
     skip: int
     limit: int
-    def __init__(self, contains: _Optional[str] = ..., topic: _Optional[str] = ..., failures_only: _Optional[bool] = ..., skip: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
+    def __init__(self, contains: _Optional[str] = ..., topic: _Optional[str] = ..., failures_only: bool = ..., skip: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class GetSummaryResponse(_message.Message):
     __slots__ = ("as_of_us", "topics", "groups", "topic_count", "group_count", "route_rates")

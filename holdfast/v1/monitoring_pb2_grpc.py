@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import monitoring_pb2 as holdfast_dot_v1_dot_monitoring__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class MonitoringStub:
+class MonitoringStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -51,7 +51,7 @@ class MonitoringStub:
                 _registered_method=True)
 
 
-class MonitoringServicer:
+class MonitoringServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def GetActivity(self, request, context):
@@ -102,7 +102,7 @@ def add_MonitoringServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Monitoring:
+class Monitoring(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import quotas_pb2 as holdfast_dot_v1_dot_quotas__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class QuotasStub:
+class QuotasStub(object):
     """From feature level 3 on. Changing quotas takes `manage` on the cluster.
     """
 
@@ -52,7 +52,7 @@ class QuotasStub:
                 _registered_method=True)
 
 
-class QuotasServicer:
+class QuotasServicer(object):
     """From feature level 3 on. Changing quotas takes `manage` on the cluster.
     """
 
@@ -102,7 +102,7 @@ def add_QuotasServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Quotas:
+class Quotas(object):
     """From feature level 3 on. Changing quotas takes `manage` on the cluster.
     """
 

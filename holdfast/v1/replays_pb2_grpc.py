@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import replays_pb2 as holdfast_dot_v1_dot_replays__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ReplaysStub:
+class ReplaysStub(object):
     """From feature level 4 on. Only members that set `SubscribeStart.takes_replays` learn of a replay, and
     they get its records on a second stream. Changes require `manage` on the group, and reading requires any
     grant for it.
@@ -69,7 +69,7 @@ class ReplaysStub:
                 _registered_method=True)
 
 
-class ReplaysServicer:
+class ReplaysServicer(object):
     """From feature level 4 on. Only members that set `SubscribeStart.takes_replays` learn of a replay, and
     they get its records on a second stream. Changes require `manage` on the group, and reading requires any
     grant for it.
@@ -156,7 +156,7 @@ def add_ReplaysServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Replays:
+class Replays(object):
     """From feature level 4 on. Only members that set `SubscribeStart.takes_replays` learn of a replay, and
     they get its records on a second stream. Changes require `manage` on the group, and reading requires any
     grant for it.

@@ -86,7 +86,7 @@ class SetRouteResponse(_message.Message):
     EXISTED_FIELD_NUMBER: _ClassVar[int]
     route: Route
     existed: bool
-    def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., existed: _Optional[bool] = ...) -> None: ...
+    def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., existed: bool = ...) -> None: ...
 
 class GetRouteRequest(_message.Message):
     __slots__ = ("name",)
@@ -154,7 +154,7 @@ class RouteVerdict(_message.Message):
     error: str
     target: str
     key: bytes
-    def __init__(self, route: _Optional[str] = ..., topic: _Optional[str] = ..., where: _Optional[str] = ..., matches: _Optional[bool] = ..., error: _Optional[str] = ..., target: _Optional[str] = ..., key: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, route: _Optional[str] = ..., topic: _Optional[str] = ..., where: _Optional[str] = ..., matches: bool = ..., error: _Optional[str] = ..., target: _Optional[str] = ..., key: _Optional[bytes] = ...) -> None: ...
 
 class TestRouteRequest(_message.Message):
     __slots__ = ("topic", "where", "new_key", "last")

@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import routes_pb2 as holdfast_dot_v1_dot_routes__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class RoutesStub:
+class RoutesStub(object):
     """From feature level 4 on. Each matching record is copied exactly once, in the order of the log. A copy has
     the header `holdfast-route` with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
     """
@@ -68,7 +68,7 @@ class RoutesStub:
                 _registered_method=True)
 
 
-class RoutesServicer:
+class RoutesServicer(object):
     """From feature level 4 on. Each matching record is copied exactly once, in the order of the log. A copy has
     the header `holdfast-route` with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
     """
@@ -156,7 +156,7 @@ def add_RoutesServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Routes:
+class Routes(object):
     """From feature level 4 on. Each matching record is copied exactly once, in the order of the log. A copy has
     the header `holdfast-route` with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
     """

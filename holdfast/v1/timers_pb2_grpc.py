@@ -6,7 +6,7 @@ import warnings
 from holdfast.v1 import bus_pb2 as holdfast_dot_v1_dot_bus__pb2
 from holdfast.v1 import timers_pb2 as holdfast_dot_v1_dot_timers__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -26,7 +26,7 @@ if _version_not_supported:
     )
 
 
-class DelaysStub:
+class DelaysStub(object):
     """Requires feature level 4. Below that level calls fail with FAILED_PRECONDITION, and older brokers answer
     UNIMPLEMENTED.
     """
@@ -49,7 +49,7 @@ class DelaysStub:
                 _registered_method=True)
 
 
-class DelaysServicer:
+class DelaysServicer(object):
     """Requires feature level 4. Below that level calls fail with FAILED_PRECONDITION, and older brokers answer
     UNIMPLEMENTED.
     """
@@ -90,7 +90,7 @@ def add_DelaysServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Delays:
+class Delays(object):
     """Requires feature level 4. Below that level calls fail with FAILED_PRECONDITION, and older brokers answer
     UNIMPLEMENTED.
     """
@@ -150,7 +150,7 @@ class Delays:
             _registered_method=True)
 
 
-class SchedulesStub:
+class SchedulesStub(object):
     """From feature level 4 on. Setting and deleting require `manage` on the topic.
     """
 
@@ -182,7 +182,7 @@ class SchedulesStub:
                 _registered_method=True)
 
 
-class SchedulesServicer:
+class SchedulesServicer(object):
     """From feature level 4 on. Setting and deleting require `manage` on the topic.
     """
 
@@ -245,7 +245,7 @@ def add_SchedulesServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Schedules:
+class Schedules(object):
     """From feature level 4 on. Setting and deleting require `manage` on the topic.
     """
 

@@ -107,7 +107,7 @@ class CreateTopicRequest(_message.Message):
     partitions: int
     limits: TopicLimits
     if_not_exists: bool
-    def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., limits: _Optional[_Union[TopicLimits, _Mapping]] = ..., if_not_exists: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., limits: _Optional[_Union[TopicLimits, _Mapping]] = ..., if_not_exists: bool = ...) -> None: ...
 
 class GetTopicRequest(_message.Message):
     __slots__ = ("name", "to_publish")
@@ -115,7 +115,7 @@ class GetTopicRequest(_message.Message):
     TO_PUBLISH_FIELD_NUMBER: _ClassVar[int]
     name: str
     to_publish: bool
-    def __init__(self, name: _Optional[str] = ..., to_publish: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., to_publish: bool = ...) -> None: ...
 
 class ListTopicsRequest(_message.Message):
     __slots__ = ()
@@ -171,4 +171,4 @@ class CompactTopicResponse(_message.Message):
     keyless_records: int
     offsets_done: int
     offsets_total: int
-    def __init__(self, done: _Optional[bool] = ..., term: _Optional[int] = ..., removed_records: _Optional[int] = ..., keyless_records: _Optional[int] = ..., offsets_done: _Optional[int] = ..., offsets_total: _Optional[int] = ...) -> None: ...
+    def __init__(self, done: bool = ..., term: _Optional[int] = ..., removed_records: _Optional[int] = ..., keyless_records: _Optional[int] = ..., offsets_done: _Optional[int] = ..., offsets_total: _Optional[int] = ...) -> None: ...

@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import topics_pb2 as holdfast_dot_v1_dot_topics__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class TopicsStub:
+class TopicsStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -66,7 +66,7 @@ class TopicsStub:
                 _registered_method=True)
 
 
-class TopicsServicer:
+class TopicsServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def CreateTopic(self, request, context):
@@ -149,7 +149,7 @@ def add_TopicsServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Topics:
+class Topics(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod
