@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
-from datetime import datetime
 from functools import cache
 from importlib.resources import files
-from itertools import count, islice
+from itertools import count
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
-from cronsim import CronSim, CronSimError
+from cronsim import CronSimError
 
+from holdfast.cluster.timers import cron
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import timers_pb2
 
@@ -108,42 +108,35 @@ def _before_newest(schedule: timers_pb2.Schedule, wanted: int, next_us: int, now
     """Return a tick that the newest ``wanted`` ticks follow closely, or ``next_us`` if there are fewer."""
     if not schedule.cron:
         return next_us + max(0, (now_us - next_us) // schedule.every_us - wanted) * schedule.every_us
-    earlier = next_us
-    # Iterating backwards only finds a starting point, with a margin for changes of daylight saving time.
-    for earlier in islice(_cron(schedule, now_us, reverse=True), wanted + 2):
-        if earlier <= next_us:
-            return next_us
-    return earlier
+    zone = _zone(schedule.timezone)
+    return cron.rewind(schedule.cron, zone, now_us // SECOND_US, wanted, next_us // SECOND_US) * SECOND_US
 
 
 def _ticks_after(schedule: timers_pb2.Schedule, after_us: int) -> Iterator[int]:
     if not schedule.cron:
         yield from count(after_us + schedule.every_us, schedule.every_us)
-    for tick in _cron(schedule, after_us):
-        # In a repeated hour the library may return a time of the first pass, and after a skipped hour it
-        # returns the end of the gap once for each time within the gap.
-        if tick > after_us:
-            yield tick
-            after_us = tick
-    raise _invalid("cron", f"cron {schedule.cron!r} never fires")
-
-
-def _cron(schedule: timers_pb2.Schedule, start_us: int, *, reverse: bool = False) -> Iterator[int]:
-    start = datetime.fromtimestamp(start_us // SECOND_US, _zone(schedule.timezone))
     try:
-        times = CronSim(schedule.cron, start, reverse)
+        for moment in cron.times_after(schedule.cron, _zone(schedule.timezone), after_us // SECOND_US):
+            yield moment * SECOND_US
     except CronSimError as error:
         text = f"cron {schedule.cron!r} is not valid, or never fires: {error}"
         hint = "; a range cannot end with SUN, so write SAT,SUN or 6-7" if "-SUN" in schedule.cron else ""
         raise _invalid("cron", text + hint) from error
-    return (int(time.timestamp()) * SECOND_US for time in times)
+    raise _invalid("cron", f"cron {schedule.cron!r} never fires")
 
 
 def _zone(name: str) -> ZoneInfo:
     known = _zone_names().get(name.lower())
     if known is None:
         raise _invalid("timezone", f"unknown time zone {name[:64]!r}; use an IANA name such as Europe/Berlin")
-    return ZoneInfo(known)
+    return _load_zone(known)
+
+
+@cache
+def _load_zone(name: str) -> ZoneInfo:
+    """Read a zone from the package. ``ZoneInfo(name)`` prefers the machine's files, which may be old."""
+    with files("tzdata").joinpath(f"zoneinfo/{name}").open("rb") as rules:
+        return ZoneInfo.from_file(rules, key=name)
 
 
 @cache

@@ -145,7 +145,7 @@ def _announce(broker: Broker) -> None:
     message = (
         f"holdfast {version('holdfast')} is serving: node {settings.node_id} of cluster "
         f"{settings.cluster_id}, clients {_ports(broker)}, peers {peers}, "
-        f"data {settings.data_path.absolute()}"
+        f"time zones of tzdata {version('tzdata')}, data {settings.data_path.absolute()}"
     )
     facts = {
         "event": "ready",
@@ -155,6 +155,7 @@ def _announce(broker: Broker) -> None:
         "certificate_address": broker.address_of(Port.CERTIFICATE) if settings.tls.cert else None,
         "peer_address": broker.peer_address,
         "data_dir": str(settings.data_path.absolute()),
+        "tzdata": version("tzdata"),
         "pid": os.getpid(),
     }
     logger.info(message, extra=facts)

@@ -104,6 +104,7 @@ def test_spellings_of_one_schedule_are_equal():
     [
         ({"cron": "0 0 30 2 *"}, "cron", "never fires"),
         ({"cron": "0 0 */20 * MON#2"}, "cron", "never fires"),
+        ({"cron": "* 2 * 3 0L"}, "cron", "never fires"),  # Berlin skips this hour every year.
         ({"cron": "61 * * * *"}, "cron", "Bad minute"),
         ({"cron": "* * * * * *"}, "cron", "five fields"),
         ({"cron": "@reboot"}, "cron", "'@reboot' needs five fields"),
