@@ -42,6 +42,8 @@ REDRIVE_APPEND_US = REDRIVE + "append-us"
 REDRIVE_COUNT = REDRIVE + "count"
 #: From the second redrive on: the copy that failed, as TOPIC/PARTITION/OFFSET/APPEND-US.
 REDRIVE_PREVIOUS = REDRIVE + "previous"
+#: From feature level 5 on, with an empty value: no broker compacts a key in favour of this copy.
+REDRIVE_KEEPS_KEY = REDRIVE + "keeps-key"
 
 #: Of the records of a schedule: its name.
 SCHEDULE = "holdfast-schedule"

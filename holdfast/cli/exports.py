@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import aclosing, contextmanager
 from pathlib import Path
-from typing import Any, BinaryIO, cast
+from typing import Any, BinaryIO, NamedTuple, cast
 
 import holdfast
 from holdfast.cli.events import Event
@@ -18,7 +18,7 @@ from holdfast.cli.output import to_json
 from holdfast.cli.progress import ProgressBar
 from holdfast.cli.reading import ReplayRequest, as_row, replay
 from holdfast.cli.text_input import utf8_lines
-from holdfast.errors import InvalidArgumentError
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.flushing import flush_file
 
 
@@ -67,19 +67,36 @@ def _content(row: dict[str, Any], name: str) -> bytes | None:
     return None if text is None else text.encode()
 
 
+class Exported(NamedTuple):
+    """Sums up an export: its records, the redriven copies among them, and whether delayed records wait."""
+
+    records: int
+    copies: int
+    lacks_delayed: bool
+
+
 async def export_records(
     bus: holdfast.Client, request: ReplayRequest, write: Callable[[bytes], object], bar: ProgressBar
-) -> int:
-    """Write all records that the request names, and return how many there are."""
+) -> Exported:
+    """Write all records that the request names."""
     assert isinstance(request.topic, str), "an export has one topic"
-    count = 0
+    count = copies = 0
+    lacks_delayed = request.end is None and await _has_delayed(bus, request.topic)
     # Every line has the number, so that any part of an export can be imported.
     about = {"partitions": (await bus.topic(request.topic)).partitions}
     async with aclosing(replay(bus, request, bar)) as records:
         async for record in records:
             write((to_json(as_row(record) | about) + "\n").encode())
             count += 1
-    return count
+            copies += record.redriven
+    return Exported(count, copies, lacks_delayed)
+
+
+async def _has_delayed(bus: holdfast.Client, topic: str) -> bool:
+    try:
+        return bool(await bus.delayed(topic, 1))
+    except FailedPreconditionError:
+        return False  # The brokers are too old to have delayed records.
 
 
 @contextmanager

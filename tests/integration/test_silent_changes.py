@@ -204,3 +204,19 @@ def test_an_import_from_a_pipe_publishes_everything_or_nothing(bus, command, exp
         values[record.key, record.partition].append(record.value)
     assert values.pop((None, 0)) == [b"keyless"]
     assert list(values.values()) == [[b"1", b"2"]] * len(KEYS)
+
+
+def test_an_export_names_redriven_copies_and_delayed_records(bus, command, tmp_path):
+    for topic in ("sales", "sales.dead"):
+        bus.create_topic(topic)
+    bus.publish("sales", b"hard")
+    definition = GroupDefinition(topics=["sales"], dead_letter="sales.dead")
+    (got,) = bus.receive("till", wait=20, definition=definition)
+    bus.settle(nacks=[holdfast.Nack(got.token, "a bug", "reject")])
+    assert bus.redrive_dead_letters("sales.dead").redriven == 1
+    said = command("export sales --file all")
+    assert ("has 1 redriven record" in said, "delayed" in said) == (True, False)
+    bus.publish_later("sales", b"later", delay=3600)
+    said = command("export sales --file once --skip-redriven")
+    assert ("redriven" in said, "lacks the delayed records" in said) == (False, True)
+    assert [len((tmp_path / name).read_text().splitlines()) for name in ("all", "once")] == [2, 1]

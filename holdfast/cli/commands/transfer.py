@@ -40,13 +40,16 @@ def export_topic(
             "--partition", "-p", min=0, metavar="N", help="Use only this partition. May be repeated."
         ),
     ] = None,
+    skip_redriven: Annotated[
+        bool, typer.Option("--skip-redriven", help="Leave out the copies that redrives published.")
+    ] = False,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     as_json: Json = False,
 ) -> None:
     """Write a topic's records to a file for `holdfast import`.
 
     Each record is one line of JSON. The file includes every record that was acknowledged before the export
-    started.
+    started, except for delayed records that are not due yet.
     """
     from holdfast.cli.exports import export_records, whole_file
     from holdfast.cli.output import note, print_json
@@ -63,19 +66,30 @@ def export_topic(
         limit=None,
         basis="record",
         linearizable=True,
+        skip_redriven=skip_redriven,
     )
     if file is None:
         out = sys.stdout.buffer
         with progress_bar(request) as bar:
-            count = with_client(endpoints, lambda bus: export_records(bus, request, out.write, bar))
+            done = with_client(endpoints, lambda bus: export_records(bus, request, out.write, bar))
         out.flush()
     else:
         with whole_file(file) as whole, progress_bar(request, to_stdout=False) as bar:
-            count = with_client(endpoints, lambda bus: export_records(bus, request, whole.write, bar))
+            done = with_client(endpoints, lambda bus: export_records(bus, request, whole.write, bar))
         if as_json:
-            print_json({"topic": topic, "exported": count, "file": str(file)})
+            print_json({"topic": topic, "exported": done.records, "file": str(file)})
     if not as_json:
-        note(f"exported {counted(count, 'record')} of {topic}")
+        note(f"exported {counted(done.records, 'record')} of {topic}")
+    if done.copies:
+        note(
+            f"holdfast: the export has {counted(done.copies, 'redriven record')}, which may repeat other "
+            "records; --skip-redriven leaves them out"
+        )
+    if done.lacks_delayed:
+        note(
+            "holdfast: the export lacks the delayed records that are not due yet; "
+            f"`holdfast delayed list {topic}` shows them"
+        )
 
 
 def import_topic(

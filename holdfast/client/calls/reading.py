@@ -86,7 +86,8 @@ class ReadingCalls(Calls):
                 call, or no end with ``follow``.
             where: a condition such as ``key == 'ada'``; only matching records are returned. The client
                 evaluates it, and logs a warning if it fails on a record.
-            skip_redriven: leave out the copies that redrives published; see ``Record.redriven``.
+            skip_redriven: leave out the copies that redrives published; see ``Record.redriven``. A pattern
+                then also leaves out the dead letters of records from the replay's other topics.
             partitions: partition numbers. The default is all partitions.
             follow: continue with new records as they are committed.
             linearizable: fail if no leader answers, instead of returning what one broker has. While there is
@@ -186,7 +187,7 @@ class ReadingCalls(Calls):
                         if on_caught_up is not None and isinstance(item, CaughtUp):
                             on_caught_up()
                         continue
-                    batch = without_redriven(item) if skip_redriven else item
+                    batch = without_redriven(item, topic) if skip_redriven else item
                     if chosen is not None:
                         batch = chosen.apply(batch)
                     if batch:

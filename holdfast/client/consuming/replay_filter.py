@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
 from itertools import repeat
 
 from holdfast.client.model.types import Batch
 from holdfast.conditions import Condition, EvaluationError, Subject
+from holdfast.redrives import is_copy, is_repeated_as_letter
 
 logger = logging.getLogger(__name__)
 
@@ -48,7 +51,20 @@ class ReplayFilter:
             logger.warning("the replay skipped %d records on which its condition failed", self._errors)
 
 
-def without_redriven(batch: Batch) -> Batch:
-    """Return the records of a batch that are not copies from a redrive, which may be none."""
-    kept = [at for at, record in enumerate(batch) if not record.redriven]
+def without_redriven(batch: Batch, topics: str | Sequence[str]) -> Batch:
+    """Return a batch without copies, and without the dead letters that repeat records of the replay.
+
+    Args:
+        topics: the names and patterns that the replay reads.
+    """
+    named = [topics] if isinstance(topics, str) else topics
+
+    def reads(topic: str) -> bool:
+        return any(fnmatchcase(topic, each) for each in named)
+
+    kept = [
+        at
+        for at, headers in enumerate(batch.headers)
+        if not (headers and (is_copy(headers) or is_repeated_as_letter(batch.topic, headers, named, reads)))
+    ]
     return batch if len(kept) == len(batch) else batch.select(kept)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from functools import partial
@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
 from holdfast.client.model import trace_headers as tracing
 from holdfast.client.model.times import from_us, moment
 from holdfast.errors import FailedPreconditionError
-from holdfast.headers import REDRIVE_COUNT, route_origin
+from holdfast.headers import route_origin
 from holdfast.records import DecodedBatch, Headers
+from holdfast.redrives import is_copy, may_have_copies
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context
@@ -127,7 +128,7 @@ class Record(NamedTuple):
     @property
     def redriven(self) -> bool:
         """Tell whether this is a copy that a redrive published; the original may be in the topic too."""
-        return self.header(REDRIVE_COUNT) is not None
+        return is_copy(self.headers)
 
     @property
     def replay(self) -> str | None:
@@ -341,6 +342,13 @@ class Batch:
         if isinstance(pick, range):
             return column if len(pick) == len(column) else column[pick.start : pick.stop]
         return [column[index] for index in pick]
+
+
+def select_copies(batch: Batch, keeps: Callable[[Headers], bool]) -> Batch:
+    """Return a batch without the redriven copies that a test of their headers rejects."""
+    if not may_have_copies(batch._columns):
+        return batch
+    return batch.select([at for at, headers in enumerate(batch.headers) if keeps(headers)])
 
 
 # -- topics and the cluster --------------------------------------------------------

@@ -6,17 +6,19 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
+from functools import partial
 from typing import Any
 from weakref import WeakSet
 
 from holdfast.client.consuming.replay import Replay
 from holdfast.client.consuming.resuming import CaughtUp, Heard
-from holdfast.client.model.types import Batch, TopicInfo
+from holdfast.client.model.types import Batch, TopicInfo, select_copies
 from holdfast.client.tables.changes import Changes
 from holdfast.client.tables.rows import Rows, apply, differences, has_keyless_values
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.connection import Connection
 from holdfast.errors import HistoryChangedError, HoldfastError, OffsetOutOfRangeError
+from holdfast.redrives import is_for
 
 logger = logging.getLogger(__name__)
 
@@ -119,6 +121,8 @@ class Follower:
             skips_blanks=True,
         )
         rows: Rows = {}
+        compacted = bool(topic.compact_after_ms) or any(each.removed for each in topic.partition_info)
+        is_for_table = partial(is_for, None, compacted=compacted)
         self._heard_us = self._connection.effects.wall_us()
         async with aclosing(self._replay.batches()) as items:
             async for item in items:
@@ -127,7 +131,7 @@ class Follower:
                 elif isinstance(item, CaughtUp):
                     self._replace_rows(rows)
                 else:
-                    self._apply(rows, item)
+                    self._apply(rows, select_copies(item, is_for_table))
                 self.wake()
 
     async def _check_gap(self, loaded: TopicInfo, heard: Heard) -> None:

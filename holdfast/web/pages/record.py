@@ -10,6 +10,7 @@ from fastapi.responses import HTMLResponse
 
 from holdfast import Client, FoundRecord, Record, headers
 from holdfast.errors import HoldfastError
+from holdfast.redrives import addressee
 from holdfast.web.pages import values
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.reading import read_one
@@ -55,6 +56,7 @@ async def record(request: Request, bus: Bus, topic: str, partition: int, offset:
         record=found,
         value=values.show(found.value, form["as"]),
         origin=_origin(found),
+        addressee=addressee(found.headers),
         may_publish=await may(bus, "publish", f"topic:{topic}"),
     )
 

@@ -305,6 +305,8 @@ async def test_dead_letters_are_grouped_and_each_action_covers_only_its_own(shop
     stream = events((await shop.http.post("/dead-letters/dead/redrive", data=form)).text)
     assert ("Redriven: 2 dead letters" in stream[-1]["data"], await left()) == (True, [2, 3, 4])
     assert "redriven as orders[0]@5" in words(await get(shop, "/topics/orders/0/0/trail"))
+    assert "Only for group billing" in words(await get(shop, "/topics/orders/0/5"))
+    assert words(await get(shop, "/topics/orders")).count("redriven copy") == 2
     page = await get(shop, next(each for each in links if "discard" in each and "user" in each))
     await shop.http.post("/dead-letters/dead/discard", data=hidden_fields(page))
     assert await left() == [2]

@@ -1,0 +1,72 @@
+"""Decides whom a redriven copy is for. Groups, named replays, routes, tables and compaction all ask here.
+
+A redrive appends a copy of a dead letter, and addresses it to the group in which the record failed. For
+every other reader the original stands for the event, so that reader skips the copy. Compaction ignores the
+copy too, and therefore never removes a record because of it.
+
+A copy that was redriven into a topic that its group does not read has no addressee. It is an ordinary record
+of that topic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+
+from holdfast.headers import DEAD_TOPIC, REDRIVE, REDRIVE_COUNT, REDRIVE_GROUP, REDRIVE_KEEPS_KEY
+from holdfast.records import DecodedBatch, Headers
+
+#: Uncompressed bytes that lack this mark hold no copy.
+MARK = REDRIVE.encode()
+
+
+def is_for(reader: str | None, headers: Headers, *, rereads: bool = False, compacted: bool = False) -> bool:
+    """Tell whether a reader gets the record with these headers.
+
+    Args:
+        reader: the name of a group, or None for a reader to which nothing is addressed.
+        rereads: the reader also gets the record that failed, because of a seek or a named replay.
+        compacted: compaction may have removed the record that failed.
+    """
+    group = addressee(headers)
+    if group is None:
+        return True
+    # Release 0.4 compacted a key in favour of its copy, so an old copy may be all that is left of the key.
+    if compacted and REDRIVE_KEEPS_KEY not in dict(headers):
+        return True
+    return group == reader and not rereads
+
+
+def addressee(headers: Headers) -> str | None:
+    """Return the group that a copy is addressed to, or None for any other record."""
+    group = _of_copy(headers, REDRIVE_GROUP)
+    return None if group is None else group.decode(errors="replace")
+
+
+def is_copy(headers: Headers) -> bool:
+    """Tell whether a redrive published a record, with or without an addressee."""
+    return _of_copy(headers, REDRIVE_COUNT) is not None
+
+
+def may_have_copies(batch: DecodedBatch) -> bool:
+    """Tell whether a batch may hold copies, without decoding its headers."""
+    column = batch.header_column
+    return column is not None and MARK in b"".join(column.bodies)
+
+
+def is_repeated_as_letter(
+    topic: str, headers: Headers, named: Container[str], reads: Callable[[str], bool]
+) -> bool:
+    """Tell whether a record is a dead letter that only a pattern brings to a reader of its original.
+
+    Args:
+        named: the topics that the reader names.
+        reads: tells whether the reader reads a topic, by its name or by a pattern.
+    """
+    origin = None if topic in named else dict(headers).get(DEAD_TOPIC)
+    return origin is not None and reads(origin.decode(errors="replace"))
+
+
+def _of_copy(headers: Headers, name: str) -> bytes | None:
+    found = dict(headers)
+    # A dead letter keeps the headers of an earlier redrive, but it is a new record in its own topic.
+    return None if DEAD_TOPIC in found else found.get(name)
