@@ -816,11 +816,15 @@ class BlockingCalls:
         timeout: float | timedelta | None = None,
         on_caught_up: Callable[[], None] | None = None,
         on_progress: Callable[[int, int], object] | None = None,
+        resume: Mapping[int, int] | None = None,
     ) -> Iterator[Batch]:
         """Like ``replay``, batch by batch and column by column: several times faster.
 
         ``on_caught_up`` is called once everything that was in the log at the
         time of the call has been read; a following replay then waits for more.
+
+        ``resume`` continues an earlier replay of one topic, at the next offset of each partition that it
+        names. Repeat ``start`` and ``end``, so that a time window selects the same records.
 
         Raises:
             HoldfastError: the errors of ``replay``.
@@ -839,6 +843,7 @@ class BlockingCalls:
                 timeout=timeout,
                 on_caught_up=on_caught_up,
                 on_progress=on_progress,
+                resume=resume,
             )
         )
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Collection, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from datetime import timedelta
 from types import UnionType
@@ -139,11 +139,15 @@ class ReadingCalls(Calls):
         timeout: float | timedelta | None = None,
         on_caught_up: Callable[[], None] | None = None,
         on_progress: Callable[[int, int], object] | None = None,
+        resume: Mapping[int, int] | None = None,
     ) -> AsyncGenerator[Batch, None]:
         """Like ``replay``, batch by batch and column by column: several times faster.
 
         ``on_caught_up`` is called once everything that was in the log at the
         time of the call has been read; a following replay then waits for more.
+
+        ``resume`` continues an earlier replay of one topic, at the next offset of each partition that it
+        names. Repeat ``start`` and ``end``, so that a time window selects the same records.
 
         Raises:
             HoldfastError: the errors of ``replay``.
@@ -162,9 +166,10 @@ class ReadingCalls(Calls):
                 linearizable=linearizable,
                 time_basis=time_basis,
                 timeout=timeout,
+                resume=resume,
             )
-        elif follow or partitions:
-            field = "follow" if follow else "partitions"
+        elif follow or partitions or resume:
+            field = "follow" if follow else "partitions" if partitions else "resume"
             raise InvalidArgumentError(
                 f"{field} needs the name of one topic, not a list or a pattern", metadata={"field": field}
             )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 from holdfast.client.consuming.resuming import ResumingReplay
 from holdfast.client.model.positions import Place, TimeBasis, to_basis, to_partitions, to_position
@@ -33,6 +33,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         timeout: float,
         heartbeat_ms: int = 0,
         skips_blanks: bool = False,
+        resume: Mapping[int, int] | None = None,
     ) -> None:
         now_us = connection.effects.wall_us()
         request = bus_pb2.ReplayRequest(
@@ -48,6 +49,8 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         )
         if end is not None:
             request.end.CopyFrom(to_position(end, "end", now_us))
+        if resume:
+            request.resume.CopyFrom(to_position(resume, "resume").offsets)
         super().__init__(connection, request, topic, timeout, follow=follow)
         self._next: dict[int, int] = {}
         #: Where the log ended at the time of the call, unless the replay follows.
@@ -71,6 +74,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         going = self._next if self._follow else {p: o for p, o in self._next.items() if o < self._stops[p]}
         # One partition must be named even when all are done: the broker then confirms the end.
         going = going or dict([next(iter(self._next.items()))])
+        request.ClearField("resume")
         del request.partitions[:]
         request.partitions.extend(sorted(going))
         request.start.CopyFrom(bus_pb2.Position(offsets=bus_pb2.PartitionOffsets(offsets=going)))
@@ -90,6 +94,9 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         self._next = {progress.partition: progress.next_offset for progress in response.rest.progress}
         for stored in reversed(response.batches):
             self._next[stored.facts.partition] = stored.facts.first_offset
+        # Brokers of release 0.1 ignore `resume`.
+        for partition, offset in self._request.resume.offsets.items():
+            self._next[partition] = max(self._next.get(partition, 0), offset)
         self._first_offsets = sum(self._next.values())
         observer = self._connection.effects.observer
         if observer is not None:

@@ -212,7 +212,8 @@ class ResumingReplay(ABC, Generic[_Request]):
         if self._history_changes == history.changes:
             return
         kinds = {request.start.WhichOneof("position"), request.end.WhichOneof("position")}
-        if self._begun or kinds & {"offset", "offsets"}:
+        resumes = isinstance(request, bus_pb2.ReplayRequest) and request.HasField("resume")
+        if self._begun or resumes or kinds & {"offset", "offsets"}:
             raise history.error(f"the replay of {self._name} cannot continue; start a new one by time")
         self._history_changes = history.changes
 
