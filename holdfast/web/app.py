@@ -14,7 +14,8 @@ from starlette.types import ASGIApp
 from holdfast.web import api, errors, metrics, pages, visitors
 from holdfast.web.api import openapi
 from holdfast.web.clients import Clients, Connect, connector
-from holdfast.web.guards import BoundedBodies, SameOrigin, SecurityHeaders, StreamLimit
+from holdfast.web.guards import BoundedBodies, HeadAsGet, SameOrigin, SecurityHeaders, StreamLimit
+from holdfast.web.prefix import PathPrefix
 from holdfast.web.sessions import Sessions
 from holdfast.web.settings import Settings
 
@@ -28,7 +29,7 @@ class _Console(FastAPI):
         # The guards wrap Starlette's handler of unexpected errors, so that its responses get the headers too.
         settings = self.state.settings
         inner = BoundedBodies(super().build_middleware_stack(), settings)
-        return SecurityHeaders(SameOrigin(inner, settings))
+        return PathPrefix(SecurityHeaders(SameOrigin(HeadAsGet(inner), settings)), settings.path_prefix)
 
 
 def create_app(settings: Settings, connect: Connect | None = None) -> FastAPI:

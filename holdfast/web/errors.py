@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
@@ -10,6 +11,7 @@ from typing import Any
 from fastapi import FastAPI, Request, Response
 from fastapi.exceptions import RequestValidationError
 from fastapi.responses import JSONResponse
+from fastapi.sse import format_sse_event
 from starlette.exceptions import HTTPException
 from starlette.routing import Match
 
@@ -17,6 +19,10 @@ from holdfast.errors import HoldfastError, InternalError, InvalidArgumentError
 
 ErrorPage = Callable[[Request, HoldfastError, int], Awaitable[Response]]
 
+#: The statuses of errors that pass by themselves.
+PASSING = (429, 503, 504)
+
+_EVENT_STREAM = "text/event-stream"
 _STATUS_OF_CODE = {
     "INVALID_ARGUMENT": 400,
     "UNAUTHENTICATED": 401,
@@ -90,6 +96,8 @@ def install(app: FastAPI, error_page: ErrorPage | None) -> None:
         if error_page is not None and _wants_page(request):
             response = await error_page(request, error, status_of(error))
             response.headers.update(_headers_of(error))
+        elif status_of(error) in PASSING and _is_event_source(request):
+            response = _ask_to_reconnect(request, error)
         else:
             response = error_response(error)
         if isinstance(error, MethodNotAllowedError):
@@ -123,6 +131,23 @@ def _allowed_methods(request: Request) -> list[str]:
 
 def _wants_page(request: Request) -> bool:
     return not request.url.path.startswith("/v1/") and "text/html" in request.headers.get("accept", "")
+
+
+def _is_event_source(request: Request) -> bool:
+    is_read = request.method == "GET" and request.url.path.startswith("/v1/")
+    return is_read and request.headers.get("accept") == _EVENT_STREAM
+
+
+def _ask_to_reconnect(request: Request, error: HoldfastError) -> Response:
+    """Return an error as a stream of one event, because an EventSource gives up at any status but 200."""
+    event = format_sse_event(
+        data_str=json.dumps({"error": describe(error)}),
+        event="error",
+        # By the standard, the first event of a stream clears the caller's position unless it has an id.
+        id=request.headers.get("last-event-id"),
+        retry=max(1000, error.retry_after_ms),
+    )
+    return Response(event, media_type=_EVENT_STREAM)
 
 
 def _translate(request: Request, raised: Exception) -> HoldfastError:

@@ -63,7 +63,8 @@ class SameOrigin:
         self._allowed = {_host_name(host) for host in settings.allowed_hosts} - {""}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        error = self._check(scope) if scope["type"] == "http" else None
+        # Load balancers probe under any name, and the answer reveals nothing.
+        error = self._check(scope) if scope["type"] == "http" and scope["path"] != "/healthz" else None
         await (self._app if error is None else error_response(error))(scope, receive, send)
 
     def _check(self, scope: Scope) -> HoldfastError | None:
@@ -90,6 +91,18 @@ def _host_name(authority: str) -> str:
     if parts.netloc != authority or "@" in authority:
         return ""
     return (parts.hostname or "").removesuffix(".")
+
+
+class HeadAsGet:
+    """Answers HEAD from the route for GET. The server leaves out the body."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope.get("method") == "HEAD":
+            scope = {**scope, "method": "GET", "headers_only": True}
+        await self._app(scope, receive, send)
 
 
 class BoundedBodies:

@@ -1,4 +1,4 @@
-"""Serves the console's own metrics as Prometheus text."""
+"""Serves the console's own health, and its metrics as Prometheus text."""
 
 from __future__ import annotations
 
@@ -18,6 +18,12 @@ DESCRIPTIONS = {
     "holdfast_console_clients": "Tokens that have a connection to the brokers",
     "holdfast_console_clients_limit": "Maximum number of tokens with a connection",
 }
+
+
+@router.get("/healthz")
+async def health() -> PlainTextResponse:
+    """Say that the console runs. It asks no broker, because people need the console most in an outage."""
+    return PlainTextResponse("ok\n")
 
 
 @router.get("/metrics")

@@ -12,10 +12,15 @@ import uvicorn
 from fastapi import FastAPI
 
 from holdfast.errors import ConfigurationError, PortInUseError
+from holdfast.web.certificate import RenewedCertificate
 
 #: Connections besides the open streams. Beyond this number uvicorn answers 503 and logs a warning.
 _MAX_CONNECTIONS = 2048
 _SHUTDOWN_SECONDS = 10
+#: Load balancers keep an idle connection for 60 s, and answer 502 if the console closes it as they reuse it.
+_IDLE_SECONDS = 75
+#: uvicorn calls ``on_tick`` so often.
+_TICKS_PER_SECOND = 10
 
 
 def listen(host: str, port: int) -> socket.socket:
@@ -40,7 +45,7 @@ class Server(uvicorn.Server):
 
     Args:
         on_ready: is called once requests are answered.
-        cert: with `key`, the files for HTTPS.
+        cert: with `key`, the files for HTTPS. They are read again every second.
 
     Raises:
         ConfigurationError: the certificate or the key cannot be used.
@@ -59,6 +64,7 @@ class Server(uvicorn.Server):
             server_header=False,
             limit_concurrency=app.state.settings.max_streams + _MAX_CONNECTIONS,
             timeout_graceful_shutdown=_SHUTDOWN_SECONDS,
+            timeout_keep_alive=_IDLE_SECONDS,
             ssl_certfile=cert,
             ssl_keyfile=key,
         )
@@ -69,6 +75,12 @@ class Server(uvicorn.Server):
         super().__init__(config)
         self._app = app
         self._on_ready = on_ready
+        self._certificate = RenewedCertificate(config.ssl, cert, key) if config.ssl and cert and key else None
+
+    async def on_tick(self, counter: int) -> bool:
+        if self._certificate is not None and counter % _TICKS_PER_SECOND == 0:
+            self._certificate.refresh()
+        return await super().on_tick(counter)
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         await super().startup(sockets)

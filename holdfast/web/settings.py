@@ -18,6 +18,7 @@ class Settings:
         tls: connect to the brokers with TLS, and ask visitors for a token.
         ca: the authorities of the brokers' certificates; None: the public ones.
         allowed_hosts: names by which the console may be addressed, besides those of loopback.
+        path_prefix: the path below which a proxy serves the console, such as ``/holdfast``.
         timeout: seconds for a call to the brokers.
         connect_timeout: seconds to find the first broker.
         max_body_bytes: the maximum size of one request's body.
@@ -33,6 +34,7 @@ class Settings:
     tls: bool = False
     ca: str | os.PathLike[str] | None = None
     allowed_hosts: Sequence[str] = ()
+    path_prefix: str = ""
     timeout: float = 5.0
     connect_timeout: float = 2.0
     max_body_bytes: int = 16 << 20

@@ -63,6 +63,9 @@ class EventStream(Response):
         async with aclosing(self._events):
             with state.streams.slot():
                 await send({"type": "http.response.start", "status": 200, "headers": self.raw_headers})
+                if scope.get("headers_only"):
+                    await send({"type": "http.response.body"})
+                    return
                 work = (keep_alive(), forward(), wait_for_disconnect(receive), state.stopping.wait())
                 signed_out = asyncio.ensure_future(wait_for_sign_out(Request(scope)))
                 tasks = [signed_out, *map(asyncio.ensure_future, work)]

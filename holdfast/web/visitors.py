@@ -14,7 +14,9 @@ from fastapi.responses import RedirectResponse
 
 from holdfast import Client
 from holdfast.errors import UnauthenticatedError
+from holdfast.tokens import PREFIX as TOKEN_PREFIX
 from holdfast.web.clients import Clients
+from holdfast.web.prefix import current_prefix
 from holdfast.web.sessions import Sessions
 
 #: A path of the console itself. Browsers read `//host` and `/\host` as another site.
@@ -40,8 +42,6 @@ class Visitor:
 
 async def _find_visitor(request: Request) -> AsyncIterator[Visitor]:
     token = _token_of(request)
-    if token is not None and "authorization" not in request.headers:
-        request.state.session_id = _session_id(request)
     clients: Clients = request.app.state.clients
     async with clients.use(token) as connected:
         request.state.visitor = visitor = Visitor(connected.bus, connected.identity, token is not None)
@@ -77,6 +77,7 @@ async def sign_in(request: Request) -> Response:
     response.set_cookie(
         _cookie_name(request),
         sessions.begin(token, identity),
+        path=current_prefix() or "/",
         httponly=True,
         samesite="lax",
         secure=request.url.scheme == "https" or request.headers.get("origin", "").startswith("https:"),
@@ -89,7 +90,7 @@ async def sign_out(request: Request) -> Response:
     """End the browser's session."""
     request.app.state.sessions.end(_session_id(request))
     response = RedirectResponse("/", 303)
-    response.delete_cookie(_cookie_name(request))
+    response.delete_cookie(_cookie_name(request), path=current_prefix() or "/")
     return response
 
 
@@ -100,14 +101,19 @@ async def wait_for_sign_out(request: Request) -> None:
 
 
 def _token_of(request: Request) -> str | None:
-    authorization = request.headers.get("authorization")
-    if authorization is None:
-        sessions: Sessions = request.app.state.sessions
-        return sessions.token_of(_session_id(request))
-    scheme, _, token = authorization.partition(" ")
-    if scheme.lower() != "bearer" or not token.strip():
+    """Return the token of the header or of the session. Proxies put their own credentials into the header."""
+    scheme, _, credentials = request.headers.get("authorization", "").partition(" ")
+    bearer = credentials.strip() if scheme.lower() == "bearer" else None
+    if bearer is not None and bearer.startswith(TOKEN_PREFIX):
+        return bearer
+    if bearer == "" or any(part.startswith(TOKEN_PREFIX) for part in (scheme, credentials)):
         raise UnauthenticatedError("the Authorization header must be `Bearer TOKEN`")
-    return token.strip()
+    sessions: Sessions = request.app.state.sessions
+    if (token := sessions.token_of(_session_id(request))) is not None:
+        request.state.session_id = _session_id(request)
+        return token
+    # A secure cluster must refuse a damaged token, and not take its sender for an anonymous visitor.
+    return bearer if request.app.state.settings.tls else None
 
 
 def _session_id(request: Request) -> str:

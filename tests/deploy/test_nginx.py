@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
-import subprocess
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -13,13 +11,11 @@ import pytest
 import holdfast
 from holdfast.chaos.processes import free_ports
 from tests.integration.brokers import three
+from tests.nginx import needs_nginx, running_nginx
 
 SETTINGS = (Path(__file__).parents[2] / "deploy/nginx/holdfast.conf").read_text()
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(shutil.which("nginx") is None, reason="nginx is missing: scripts/nginx.sh fetches it"),
-]
+pytestmark = [pytest.mark.slow, needs_nginx]
 
 
 @asynccontextmanager
@@ -28,17 +24,8 @@ async def nginx(folder, port, upstreams):
     settings = SETTINGS.replace("listen 7450 http2", f"listen 127.0.0.1:{port} http2")
     for number, address in enumerate(upstreams, 1):
         settings = settings.replace(f"host{number}:7450", address)
-    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-    temporary = " ".join(f"{kind}_temp_path {folder}/temporary;" for kind in kinds)
-    (folder / "nginx.conf").write_text(
-        f"daemon off; master_process off; pid {folder}/nginx.pid; events {{}}\n"
-        f"http {{ access_log {folder}/access.log; {temporary}\n{settings}}}"
-    )
-    with subprocess.Popen(["nginx", "-e", folder / "error.log", "-c", folder / "nginx.conf"]) as process:
-        try:
-            yield
-        finally:
-            process.kill()
+    with running_nginx(folder, settings):
+        yield
 
 
 async def test_batches_arrive_and_a_replay_outlasts_bad_gateways(tmp_path):

@@ -42,8 +42,19 @@ def console(
             help="Accept this host name in the console's URL. May be repeated.",
         ),
     ] = None,
+    path_prefix: Annotated[
+        str,
+        typer.Option(
+            "--path-prefix", metavar="PATH", help="The path below which a proxy serves the console."
+        ),
+    ] = "/",
     tls_cert: Annotated[
-        Path | None, typer.Option("--tls-cert", metavar="FILE", help="Serve HTTPS with this certificate.")
+        Path | None,
+        typer.Option(
+            "--tls-cert",
+            metavar="FILE",
+            help="Serve HTTPS with this certificate, and reload it when it changes.",
+        ),
     ] = None,
     tls_key: Annotated[
         Path | None, typer.Option("--tls-key", metavar="FILE", help="The private key for --tls-cert.")
@@ -78,6 +89,7 @@ def console(
     check_installed()
     from holdfast.web import server
     from holdfast.web.app import create_app
+    from holdfast.web.prefix import parse_prefix
     from holdfast.web.settings import Settings
 
     addresses, target = find_target(endpoints)
@@ -89,6 +101,7 @@ def console(
         tls=ca is not None or any(target.security.values()),
         ca=ca or target.ca,
         allowed_hosts=[host, *(allowed_hosts or ())],
+        path_prefix=parse_prefix(path_prefix, "--path-prefix"),
         max_body_bytes=max_body_bytes,
         max_buffered_bytes=16 * max_body_bytes,
         max_streams=max_streams,
@@ -101,6 +114,9 @@ def console(
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     # After its shutdown, uvicorn raises the signal again. A stop on request is a success.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if tls_cert is not None and hasattr(signal, "SIGHUP"):
+        # Renewal scripts send SIGHUP, and the server finds the new files by itself.
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
     with server.listen(host, port) as listener, suppress(KeyboardInterrupt):
         url = _url(host, listener.getsockname()[1], https=tls_cert is not None)
         ready = to_json({"url": url}) if as_json else f"console: {url}"

@@ -6,47 +6,65 @@ import asyncio
 import re
 import zlib
 from collections.abc import Collection
-from contextlib import aclosing
-from dataclasses import dataclass
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 
 from holdfast import Client, TopicInfo
 from holdfast.durations import relative_us
-from holdfast.errors import HistoryChangedError, UnknownPartitionError
+from holdfast.errors import FailedPreconditionError, HistoryChangedError, NoLeaderError, UnknownPartitionError
 from holdfast.web.api.bodies import invalid, parse_time
+from holdfast.web.offsets import format_offsets, parse_offsets
 
 _OFFSET = "[0-9]{1,18}"
-_PAIR = f"[0-9]{{1,9}}:{_OFFSET}"
-_CURSOR = re.compile(f"({_PAIR}(?:,{_PAIR})*)(?:@([0-9a-f]{{8}}))?")
+_CURSOR = re.compile(r"([^@]+)(?:@([0-9a-f]{8})(?:~([^~]*)(?:~([0-9a-f]{8})~([^~]+))?)?)?")
+#: Replaces the end in the last id of an event stream.
+FINISHED = "finished"
 #: So many partitions are searched for a time at once.
 _CONCURRENT_SEARCHES = 16
 
 
 @dataclass(slots=True)
 class Cursor:
-    """Holds the next offset of each partition, written as ``0:12,1:40@STAMP``.
+    """Holds the next offset of each partition and the window, as ``0:12,1:40@STAMP~SINCE~END_STAMP~END``.
 
     Attributes:
         stamp: changes when the topic is created again or the cluster is restored, because the offsets then
             mean other records.
+        since: the time at which the replay started, if any. Records behind the offsets may be older.
+        end_stamp: identifies the parameter `end` that ``end`` belongs to.
+        end: what a moving end such as `latest` meant at the first request, or ``FINISHED``.
     """
 
     offsets: dict[int, int]
     stamp: str
+    since: str = ""
+    end_stamp: str = ""
+    end: str = ""
 
     def __str__(self) -> str:
-        return (
-            ",".join([f"{partition}:{offset}" for partition, offset in self.offsets.items()])
-            + f"@{self.stamp}"
-        )
+        end = f"~{self.end_stamp}~{self.end}" if self.end else ""
+        return f"{format_offsets(self.offsets)}@{self.stamp}~{self.since}{end}".removesuffix("~")
+
+    @classmethod
+    def parse(cls, text: str) -> Cursor | None:
+        """Read a cursor, or offsets without a stamp; return None for any other text."""
+        found = _CURSOR.fullmatch(text)
+        if found is None or (offsets := parse_offsets(found[1])) is None:
+            return None
+        return cls(offsets, *found.groups("")[1:])
+
+    def end_for(self, asked: str | None) -> str:
+        """Return the cursor's end, unless the caller has changed the parameter `end` since."""
+        return self.end if self.end_stamp == _checksum(asked or "") else ""
 
 
 def parse_place(text: str, field: str) -> str | int | datetime | dict[int, int]:
     """Return what the client takes for a place; the client itself checks words and cuts."""
     if re.fullmatch(_OFFSET, text):
         return int(text)
-    if found := _CURSOR.fullmatch(text):
-        return {int(left): int(right) for left, right in (pair.split(":") for pair in found[1].split(","))}
+    if cursor := Cursor.parse(text):
+        return cursor.offsets
     if re.match("[0-9]{4}-", text):
         return parse_time(text, field)
     if (distance := relative_us(text)) is not None:
@@ -57,15 +75,18 @@ def parse_place(text: str, field: str) -> str | int | datetime | dict[int, int]:
     return text.lower()
 
 
-def check_window(start: str, end: str) -> None:
-    """Check the order of two times, which a replay from a cursor's offsets no longer can.
-
-    Raises:
-        InvalidArgumentError: the end lies before the start.
-    """
-    first, last = parse_place(start, "start"), parse_place(end, "end")
-    if isinstance(first, datetime) and isinstance(last, datetime) and last < first:
-        raise invalid("end", "lies before the start")
+async def fix_end(bus: Client, cursor: Cursor, asked: str | None) -> None:
+    """Note in a cursor what a moving end means now, unless the cursor has that from an earlier request."""
+    if cursor.end_for(asked) not in ("", FINISHED):
+        return
+    cursor.end_stamp, cursor.end = _checksum(asked or ""), ""
+    place = None if asked is None else parse_place(asked, "end")
+    if isinstance(place, datetime):
+        cursor.end = _format_time(place, "end")
+    elif place == "latest":
+        # A cluster that cannot make a cut can still be read, and each request then has its own `latest`.
+        with suppress(FailedPreconditionError, NoLeaderError):
+            cursor.end = str(await bus.cut())
 
 
 async def find_start(bus: Client, topic: str, start: str, partitions: Collection[int]) -> Cursor:
@@ -78,13 +99,14 @@ async def find_start(bus: Client, topic: str, start: str, partitions: Collection
     info = await bus.topic(topic)
     stamp = _stamp_of(info, (await bus.status()).history)
     place = parse_place(start, "start")
-    if isinstance(place, dict) and "@" in start:
-        if not start.endswith(stamp):
+    earlier = Cursor.parse(start)
+    if earlier is not None and earlier.stamp:
+        if earlier.stamp != stamp:
             raise HistoryChangedError(
                 "the cursor belongs to another topic, or the topic was created again or restored since; "
                 "start again from a time"
             )
-        partitions = partitions or place.keys()
+        partitions = partitions or earlier.offsets.keys()
     known = {each.partition: each for each in info.partition_info}
     if unknown := {*partitions, *(place if isinstance(place, dict) else ())} - known.keys():
         raise UnknownPartitionError(f"topic {topic!r} has no partition {min(unknown)}")
@@ -99,7 +121,9 @@ async def find_start(bus: Client, topic: str, start: str, partitions: Collection
         offsets = {each.partition: each.end_offset for each in chosen}
         if place != "latest":
             await _search(bus, topic, place, offsets)
-    return Cursor(offsets, stamp)
+    if earlier is not None:
+        return replace(earlier, offsets=offsets, stamp=stamp)
+    return Cursor(offsets, stamp, _format_time(place, "start") if isinstance(place, datetime) else "")
 
 
 async def _search(bus: Client, topic: str, place: str | datetime, offsets: dict[int, int]) -> None:
@@ -121,4 +145,16 @@ async def _search(bus: Client, topic: str, place: str | datetime, offsets: dict[
 
 
 def _stamp_of(topic: TopicInfo, history: str) -> str:
-    return f"{zlib.crc32(f'{history} {topic.name} {topic.created_at}'.encode()):08x}"
+    return _checksum(f"{history} {topic.name} {topic.created_at}")
+
+
+def _checksum(text: str) -> str:
+    return f"{zlib.crc32(text.encode()):08x}"
+
+
+def _format_time(time: datetime, field: str) -> str:
+    """Write a time without a plus sign, which a caller would have to escape in a query."""
+    try:
+        return time.astimezone(UTC).isoformat().replace("+00:00", "Z")
+    except OverflowError:
+        raise invalid(field, "is too far from now") from None

@@ -53,7 +53,11 @@ class Failure(Struct):
 
 
 def describe(
-    *, returns: Mapping[str, Any], takes: Mapping[str, Any] | None = None, optional: bool = False
+    *,
+    returns: Mapping[str, Any],
+    takes: Mapping[str, Any] | None = None,
+    optional: bool = False,
+    empty: Mapping[int, str] | None = None,
 ) -> dict[str, Any]:
     """Return the arguments of a route that describe its bodies and errors.
 
@@ -61,8 +65,10 @@ def describe(
         returns: by content type: a type, a tuple of alternatives, or a schema.
         takes: likewise, for the request.
         optional: the request may have no body.
+        empty: the meaning of each status of success that has no body.
     """
     responses: dict[int, Any] = {200: {"description": "Done.", "content": _content(returns)}}
+    responses |= {status: {"description": meaning} for status, meaning in (empty or {}).items()}
     for status, meaning in _ERRORS.items():
         responses[status] = {"description": meaning, "content": _content({JSON: Failure})}
     responses[429]["headers"] = _RETRY_AFTER

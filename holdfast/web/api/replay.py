@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Annotated, Any, Generic, Literal, TypeVar
 
 import msgspec
@@ -18,7 +18,7 @@ from holdfast.errors import HoldfastError, OffsetOutOfRangeError
 from holdfast.web.api import cloud_events
 from holdfast.web.api.bodies import JSON, Name, respond
 from holdfast.web.api.cloud_events import CloudEvent
-from holdfast.web.api.cursors import Cursor, check_window, find_start, parse_place
+from holdfast.web.api.cursors import FINISHED, Cursor, find_start, fix_end, parse_place
 from holdfast.web.api.openapi import BYTES, TEXT, describe
 from holdfast.web.api.records import StoredRecord, fields_of
 from holdfast.web.streams import EventStream, event
@@ -70,13 +70,21 @@ class Page(Struct, Generic[_R]):
     skipped: int
 
 
+class _AnsweredError(Exception):
+    """Ends a replay that was started only to see whether a broker accepts it."""
+
+
+def _stop_at_first_answer(*_: int) -> None:
+    raise _AnsweredError
+
+
 class _Reader:
     """Reads a topic from a cursor, and selects and formats its records."""
 
     def __init__(self, bus: Client, topic: str, query: ReplayQuery, cursor: Cursor) -> None:
         self._bus = bus
         self._topic = topic
-        self._end = None if query.end is None else parse_place(query.end, "end")
+        self._end = None if query.end is None else parse_place(cursor.end or query.end, "end")
         self._condition = Condition(query.where) if query.where else None
         self._format = cloud_events.to_structured if query.format == "cloudevents" else fields_of
         self.cursor = cursor
@@ -84,9 +92,16 @@ class _Reader:
 
     def batches(self, **options: Any) -> aclosing[AsyncGenerator[Batch]]:
         """Start a replay at the cursor."""
-        offsets = dict(self.cursor.offsets)
-        options = {"start": offsets, "end": self._end, "partitions": offsets.keys()} | options
+        offsets, since = dict(self.cursor.offsets), self.cursor.since
+        start = {"start": parse_place(since, "start"), "resume": offsets} if since else {"start": offsets}
+        options = {**start, "end": self._end, "partitions": offsets.keys()} | options
         return aclosing(self._bus.replay_batches(self._topic, **options))
+
+    async def check(self) -> None:
+        """Raise what the brokers have against the replay, while the response can still have a status."""
+        async with self.batches(follow=True, on_progress=_stop_at_first_answer) as batches:
+            with suppress(_AnsweredError):
+                await anext(batches, None)
 
     def take(self, record: Record) -> bytes | None:
         """Move the cursor past a record, and return the record as JSON if it matches the condition."""
@@ -104,7 +119,10 @@ class _Reader:
 
 @router.get(
     "/topics/{topic}/records",
-    **describe(returns={JSON: (Page[StoredRecord], Page[CloudEvent]), EventStream.media_type: TEXT}),
+    **describe(
+        returns={JSON: (Page[StoredRecord], Page[CloudEvent]), EventStream.media_type: TEXT},
+        empty={204: "`Last-Event-ID` is that of the `end` event."},
+    ),
 )
 async def replay(
     request: Request,
@@ -119,16 +137,17 @@ async def replay(
 
     `Accept: text/event-stream` has the effect of `follow`. An event's id is the position after it.
     """
-    if query.end is not None:
-        check_window(query.start, query.end)
-    reader = _Reader(
-        bus, topic, query, await find_start(bus, topic, last_event_id or query.start, query.partition)
-    )
-    if not query.follow and EventStream.media_type not in request.headers.get("accept", ""):
+    follows = query.follow or EventStream.media_type in request.headers.get("accept", "")
+    last = Cursor.parse(last_event_id or "")
+    if follows and last is not None and last.end_for(query.end) == FINISHED:
+        # An EventSource reconnects whenever its stream closes, until it gets this status.
+        return Response(status_code=204)
+    cursor = await find_start(bus, topic, last_event_id or query.start, query.partition)
+    await fix_end(bus, cursor, query.end)
+    reader = _Reader(bus, topic, query, cursor)
+    if not follows:
         return respond(await _read_page(reader, query.limit))
-    # An empty replay finds a missing grant or a wrong offset while the response can still have a status.
-    async with reader.batches(end=dict(reader.cursor.offsets)) as nothing:
-        await anext(nothing, None)
+    await reader.check()
     return EventStream(_follow(reader))
 
 
@@ -181,6 +200,9 @@ async def _read_page(reader: _Reader, limit: int) -> dict[str, Any]:
                     size += len(text)
             # Batches that have arrived already would otherwise keep other requests waiting.
             await asyncio.sleep(0)
+    if not more:
+        # A caller that goes on after the last page asks for what is new.
+        reader.cursor.end = ""
     return {"records": records, "next": str(reader.cursor), "more": more, "skipped": reader.skipped}
 
 
@@ -205,4 +227,5 @@ async def _follow(reader: _Reader) -> AsyncGenerator[bytes]:
             if text is None:
                 chunk += f"id: {reader.cursor}\n\n".encode()
             yield bytes(chunk)
-    yield event("{}", name="end")
+    reader.cursor.end = FINISHED
+    yield event("{}", name="end", event_id=str(reader.cursor))

@@ -7,6 +7,7 @@ from http import HTTPStatus
 from fastapi import APIRouter, Request, Response
 
 from holdfast.errors import HoldfastError
+from holdfast.web.errors import PASSING
 from holdfast.web.pages.rendering import page
 
 router = APIRouter()
@@ -34,8 +35,11 @@ async def error_page(request: Request, error: HoldfastError, status: int) -> Res
         asked = request.url.path + (f"?{request.url.query}" if request.url.query else "")
         target = getattr(request.state, "next", asked if request.method == "GET" else "/")
         refusal = error if request.url.path == "/sign-in" else None
+        if request.headers.get("authorization", "").lower().startswith("basic "):
+            # A browser would take 401 for a refusal of the proxy's password, and ask for it again.
+            status = HTTPStatus.FORBIDDEN
         return page(request, "sign_in.html", status, next=target, error=refusal)
-    passing = status in (429, 503, 504)
+    passing = status in PASSING
     return page(
         request,
         "error.html",

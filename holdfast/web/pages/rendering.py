@@ -16,6 +16,7 @@ from holdfast.plain_text import plain
 from holdfast.sizes import counted, human_bytes
 from holdfast.web.pages import values, wording
 from holdfast.web.pages.actions import DONE, command
+from holdfast.web.prefix import prefix_addresses
 
 _T = TypeVar("_T")
 
@@ -63,7 +64,7 @@ def page(request: Request, template: str, status: int = 200, **context: Any) -> 
 
 def fragment(template: str, **context: Any) -> str:
     """Return a part of a page."""
-    return _templates.get_template(template).render(context)
+    return prefix_addresses(_templates.get_template(template).render(context))
 
 
 async def attempt(call: Awaitable[_T]) -> _T | HoldfastError:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 import time
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
@@ -18,6 +17,7 @@ from datetime import datetime
 from holdfast import Client, Condition, Cut, Record, TopicInfo
 from holdfast.errors import HoldfastError
 from holdfast.sizes import counted
+from holdfast.web.offsets import format_offsets, parse_offsets
 from holdfast.web.pages.actions import command
 from holdfast.web.pages.forms import Fields, Position, invalid
 from holdfast.web.pages.reading import ends_of, read_newest
@@ -31,7 +31,6 @@ MAX_SECONDS = 20.0
 TAIL_SECONDS = 1.0
 _TAIL_ROWS = 50
 _PROGRESS_SECONDS = 0.2
-_CURSOR = re.compile(r"\d{1,4}:\d{1,18}(,\d{1,4}:\d{1,18})*", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,9 +54,9 @@ class Query:
         start, cursor = form.position("from"), form["resume"]
         if isinstance(start, Cut):
             raise invalid("from", "the console cannot search from a cut; use `holdfast replay --from`")
-        if cursor and not _CURSOR.fullmatch(cursor):
+        resume = parse_offsets(cursor) if cursor else {}
+        if resume is None:
             raise invalid("resume", "it is not a place where a search stopped")
-        resume = {int(partition): int(offset) for partition, offset in re.findall(r"(\d+):(\d+)", cursor)}
         end = form.position("to")
         if isinstance(start, int) and isinstance(end, int) and end < start:
             raise invalid("to", "the end lies before the start")
@@ -97,11 +96,6 @@ class Query:
         )
 
 
-def cursor_of(offsets: dict[int, int]) -> str:
-    """Return offsets by partition as the text that ``Query.resume`` is read from."""
-    return ",".join(f"{partition}:{offset}" for partition, offset in offsets.items())
-
-
 def progress(
     text: str, share: float | None = None, *, name: str = "progress", cursor: str | None = None
 ) -> bytes:
@@ -131,12 +125,13 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
     def status(prefix: str, name: str = "progress", *, complete: bool = False) -> bytes:
         text = f"{prefix} {found:,} of {counted(scanned, 'record')} matched."
         share = 1.0 if complete else 1 - (sum(ends.values()) - sum(at.values())) / max(total, 1)
-        return progress(text, share, name=name, cursor="" if complete else cursor_of(at))
+        return progress(text, share, name=name, cursor="" if complete else format_offsets(at))
 
     yield event(query.command(topic.name, follow=False), name="command")
     batches = bus.replay_batches(
         topic.name,
-        start=dict(at) if since is None or query.resume else since,
+        start=since or dict(at),
+        resume=dict(at) if query.resume else None,
         end=query.end if isinstance(query.end, datetime | Cut) else ends,
         partitions=list(at),
     )
@@ -146,7 +141,7 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
             for record in batch.records():
                 scanned += 1
                 at[record.partition] = record.offset + 1
-                if query.matches(record) and (since is None or record.timestamp >= since):
+                if query.matches(record):
                     rows.append(record)
                     if found + len(rows) == MAX_MATCHES:
                         break
@@ -186,7 +181,7 @@ async def tail(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[by
             if newest.records:
                 yield _rows(newest.records, at)
             note = f" The topic is busy, so {counted(skipped, 'record')} went by unseen." if skipped else ""
-            yield progress(f"Following new records.{note}", cursor=cursor_of(at))
+            yield progress(f"Following new records.{note}", cursor=format_offsets(at))
         await asyncio.sleep(TAIL_SECONDS)
 
 
@@ -198,4 +193,4 @@ def _clamp(position: Position | None, first: int, end: int, default: int) -> int
 
 
 def _rows(records: Iterable[Record], at: dict[int, int]) -> bytes:
-    return event(fragment("record_rows.html", records=records), name="rows", event_id=cursor_of(at))
+    return event(fragment("record_rows.html", records=records), name="rows", event_id=format_offsets(at))

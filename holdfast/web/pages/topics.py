@@ -6,11 +6,12 @@ import asyncio
 
 from fastapi import APIRouter, Request, Response
 
+from holdfast.web.offsets import format_offsets
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.reading import ends_of, read_newest
 from holdfast.web.pages.rendering import attempt, page
 from holdfast.web.pages.rights import may
-from holdfast.web.pages.searching import Query, cursor_of, search, tail
+from holdfast.web.pages.searching import Query, search, tail
 from holdfast.web.streams import EventStream
 from holdfast.web.visitors import Bus
 
@@ -39,7 +40,7 @@ async def records(request: Request, bus: Bus, name: str, form: Form) -> Response
         "topic.html",
         topic=topic,
         newest=await attempt(read_newest(bus, topic, PAGE_SIZE)) if may_read else None,
-        ends=cursor_of(ends_of(topic)),
+        ends=format_offsets(ends_of(topic)),
         may_publish=may_publish,
         form=form,
     )

@@ -14,15 +14,15 @@ from holdfast.web.settings import Settings
 
 
 @asynccontextmanager
-async def serve(endpoint, **settings):
+async def serve(endpoint, port=0, files=(), **settings):
     """Yield an HTTP client of a new console; its attribute `server` is the console's server."""
     patient = {"timeout": 30.0, "connect_timeout": 30.0}
     app = create_app(Settings(endpoints=endpoint.split(","), **patient | settings))
     ready = asyncio.Event()
-    server = Server(app, ready.set)
+    server = Server(app, ready.set, *files)
     server.capture_signals = nullcontext
-    with listen("127.0.0.1", 0) as listener:
-        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+    with listen("127.0.0.1", port) as listener:
+        url = f"{'https' if files else 'http'}://127.0.0.1:{listener.getsockname()[1]}"
         running = asyncio.create_task(server.serve([listener]))
         await ready.wait()
         try:

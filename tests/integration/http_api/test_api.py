@@ -153,6 +153,67 @@ async def test_pages_between_two_times(http, bus, topic):
     assert values(found) == list(range(5, 12))
 
 
+async def streamed(http, topic, last_id=None, **query):
+    """Return the events of a stream that ends."""
+    headers = {"accept": "text/event-stream"} | ({"last-event-id": last_id} if last_id else {})
+    async with http.stream("GET", f"/v1/topics/{topic}/records", params=query, headers=headers) as response:
+        lines, found = response.aiter_lines(), []
+        while response.status_code != 204 and not (found and "event" in found[-1]):
+            found.append(await next_event(lines))
+    return [each for each in found if "data" in each]
+
+
+async def test_a_time_window_has_the_records_of_python_on_every_page_and_after_a_reconnect(http, bus, topic):
+    def day(number):
+        return datetime(2020, 1, number, tzinfo=UTC)
+
+    for batch in ([1, 10, 2], [11], [20, 4, 12], [3]):
+        await bus.publish_many(
+            topic, list(map(str, batch)), ["k"] * len(batch), timestamps=list(map(day, batch))
+        )
+    python = [int(record.value) async for record in bus.replay(topic, start=day(9), end=day(15))]
+    start = day(9).isoformat()
+    for limit in (1, 100):
+        found = await pages(http, topic, limit=limit, start=start, end=day(15).isoformat())
+        assert values(found) == python == [10, 11, 12]
+    first, *rest = await streamed(http, topic, start=start, end="latest")
+    assert [each["data"].get("value") for each in rest] == ["11", "20", "12", None]
+    assert await streamed(http, topic, first["id"], start=start, end="latest") == rest
+    reversed_window = await http.get(f"/v1/topics/{topic}/records?start=-1m&end=-1h&follow=true")
+    assert refusal(reversed_window) == (400, "INVALID_ARGUMENT")
+
+
+@pytest.mark.parametrize("end", ["latest", "now"])
+async def test_the_end_stays_where_it_was_until_the_last_page(http, bus, topic, end):
+    await bus.publish_many(topic, ["1", "2"])
+    first = ok(await http.get(f"/v1/topics/{topic}/records", params={"end": end, "limit": 1}))
+    await bus.publish(topic, "3")
+    rest = await pages(http, topic, start=first["next"], end=end)
+    assert values([first, *rest]) == [1, 2]
+    assert values(await pages(http, topic, start=rest[-1]["next"], end=end)) == [3]
+
+
+async def test_a_stream_of_many_partitions_is_over_after_its_end_unless_the_end_changes(http, bus):
+    await bus.create_topic("wide", partitions=100)
+    await bus.publish("wide", "1")
+    _, end = await streamed(http, "wide", end="latest")
+    await bus.publish("wide", "2")
+    assert len(end["id"]) < 100
+    assert await streamed(http, "wide", end["id"], end="latest") == []
+    new, _ = await streamed(http, "wide", end["id"], end=str(await bus.cut()))
+    assert new["data"]["value"] == "2"
+
+
+async def test_head_probes_and_the_credentials_of_a_proxy(http, topic):
+    for path in (f"/v1/topics/{topic}/records?follow=true", "/", "/static/logo.svg"):
+        response = await http.head(path, headers={"authorization": "Bearer of-a-sign-in-proxy"})
+        assert (response.status_code, response.content) == (200, b"")
+    assert (await http.get("/healthz", headers={"host": "balancer.example"})).text == "ok\n"
+    assert (
+        await http.get("/", headers={"authorization": "Bearer hft_of_another_cluster"})
+    ).status_code == 401
+
+
 async def test_a_search_is_bounded_and_counts_failures_of_its_condition(http, bus, topic, monkeypatch):
     monkeypatch.setattr(replay, "MAX_EXAMINED", 4)
     await bus.publish_many(topic, [*map(str, range(11)), '"text"'], ["k"] * 12)

@@ -167,6 +167,27 @@ async def test_every_link_works_markup_stays_text_and_every_command_parses(shop)
     assert len(check_commands(pages)) >= 20
 
 
+async def test_below_a_path_prefix_every_address_has_it_and_values_stay_as_they_are(shop):
+    await shop.bus.publish("orders", '<a href="/home">')
+    async with browser(
+        create_app(Settings(endpoints=[], path_prefix="/bus"), lambda token: shop.bus)
+    ) as http:
+        for path in (
+            "",
+            "/topics/orders",
+            "/topics/orders/search",
+            "/topics/orders/publish",
+            "/topics/orders/0/0",
+        ):
+            page = (await http.get(f"/bus{path}")).raise_for_status().text
+            assert set(re.findall(r'="(/[^/"]*)', page)) == {"/bus"}, path
+        assert '<a href="/home">' in words(page)
+        assert (await http.get("/bus/static/logo.svg")).status_code == 200
+    for prefix, expected in (("/a/b/", "/a/b/"), ("//elsewhere.example", "/"), ('/"', "/")):
+        response = await shop.http.post("/sign-out", headers={"x-forwarded-prefix": prefix})
+        assert response.headers["location"] == expected
+
+
 async def test_a_search_selects_by_key_condition_offset_and_time(shop):
     for number in range(10):
         when = datetime(2020, 1, 1, number, tzinfo=UTC)
