@@ -8,7 +8,7 @@ import typer
 from typer.main import get_command
 
 from holdfast.cli.options import CONTEXT
-from holdfast.cli.repeated_options import given_twice
+from holdfast.cli.repeated_options import warn_overridden
 
 
 def with_context(app: typer.Typer) -> Any:
@@ -55,6 +55,6 @@ def _remember(name: str) -> str:
     # It may stand before the command or behind it.
     if name:
         if CONTEXT.get() not in (None, name):
-            raise given_twice(CONTEXT.get(), name)
+            warn_overridden("--context")
         CONTEXT.set(name)
     return name

@@ -1,35 +1,33 @@
-"""Refuses an option that is given twice with different values, where Typer would keep only the last."""
+"""Warns about an option that is given twice with different values, of which the last one counts."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any
 
-import typer
 from typer.core import TyperOption
 
+from holdfast.cli.output import note
 
-def refuse_repeats(command: Any) -> None:
-    """Make every single-valued option of a command and its subcommands refuse a second, different value."""
+
+def warn_of_repeats(command: Any) -> None:
+    """Make every single-valued option of a command and its subcommands warn when a value is overridden."""
     for param in command.params:
         takes_choice = isinstance(param, TyperOption) and (not param.is_flag or param.secondary_opts)
         if takes_choice and not param.multiple and not param.count:
             # Typer builds the options itself, and takes no class for them.
             param.__class__ = _SingleValueOption
     for inner in getattr(command, "commands", {}).values():
-        refuse_repeats(inner)
+        warn_of_repeats(inner)
 
 
-def given_twice(first: object, second: object, option: str | None = None) -> typer.BadParameter:
-    """Return the error for two values where only one can count."""
-    return typer.BadParameter(
-        f"it takes one value, but {first!r} and {second!r} are given.",
-        param_hint=None if option is None else f"'{option}'",
-    )
+def warn_overridden(option: str) -> None:
+    """Say that an option's earlier value is ignored. The values are left out, because they may be secret."""
+    note(f"warning: {option} is given more than once; the last value is used")
 
 
 class _SingleValueOption(TyperOption):
-    """Collects all values of an option from the command line, and accepts them only if they are equal."""
+    """Collects all values of an option from the command line, and uses the last one."""
 
     def add_to_parser(self, parser: Any, ctx: Any) -> None:
         if self.is_flag:
@@ -39,9 +37,7 @@ class _SingleValueOption(TyperOption):
             parser.add_option(obj=self, opts=self.opts, dest=self.name, action="append", nargs=self.nargs)
 
     def consume_value(self, ctx: Any, opts: Mapping[str, Any]) -> Any:
-        values = list(dict.fromkeys(opts.get(self.name) or [None]))
-        if len(values) > 1 and not ctx.resilient_parsing:
-            if self.is_flag:
-                raise typer.BadParameter(f"give {self.opts[0]} or {self.secondary_opts[0]}, not both.")
-            raise given_twice(values[0], values[1])
-        return super().consume_value(ctx, {**opts, self.name: values[0]})
+        values = opts.get(self.name) or [None]
+        if len(set(values)) > 1 and not ctx.resilient_parsing:
+            warn_overridden("/".join([max(self.opts, key=len), *self.secondary_opts]))
+        return super().consume_value(ctx, {**opts, self.name: values[-1]})

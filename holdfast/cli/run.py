@@ -21,7 +21,7 @@ from holdfast.cli.app import app
 from holdfast.cli.context_option import with_context
 from holdfast.cli.help_pages import use_help_pages
 from holdfast.cli.output import note
-from holdfast.cli.repeated_options import refuse_repeats
+from holdfast.cli.repeated_options import warn_of_repeats
 from holdfast.errors import HoldfastError, InternalError
 from holdfast.plain_text import plain
 
@@ -35,7 +35,7 @@ def command_tree(only: str | None = None) -> Any:
         only: if this names a command, the others are left out, because building them takes time.
     """
     tree = with_context(_narrowed(only))
-    refuse_repeats(tree)
+    warn_of_repeats(tree)
     use_help_pages(tree)
     return tree
 

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from holdfast.cli.options import Json, parse_size
-from holdfast.cli.repeated_options import given_twice
+from holdfast.cli.repeated_options import warn_overridden
 from holdfast.portability import require_broker_system
 
 
@@ -81,8 +81,9 @@ def serve(
         name, equals, value = assignment.partition("=")
         if not equals:
             raise typer.BadParameter(f"{assignment!r} is not name=value.", param_hint="'--set'")
-        if overrides.setdefault(name.strip(), value) != value:
-            raise given_twice(overrides[name.strip()], value, f"--set {name.strip()}")
+        if overrides.get(name.strip(), value) != value:
+            warn_overridden(f"--set {name.strip()}")
+        overrides[name.strip()] = value
     named = {
         "data_dir": data_dir,
         "listen": listen,

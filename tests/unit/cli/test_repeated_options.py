@@ -1,15 +1,14 @@
-"""No option of any command drops a value that is given a second time."""
+"""No option of any command drops a value without a warning."""
 
 from __future__ import annotations
 
 import pytest
-import typer
 from typer.core import TyperOption
 
 from holdfast.cli.app import app
 from holdfast.cli.context_option import with_context
-from holdfast.cli.repeated_options import refuse_repeats
-from holdfast.cli.run import USAGE, run
+from holdfast.cli.repeated_options import warn_of_repeats
+from holdfast.cli.run import FAILED, command_tree, run
 
 
 def options_of(command, path=()):
@@ -26,9 +25,9 @@ def value_of(command, option, *values):
     return option.consume_value(context, command.make_parser(context).parse_args(arguments)[0])[0]
 
 
-def test_every_option_keeps_both_values_or_refuses_them():
+def test_every_option_keeps_both_values_or_takes_the_last_with_a_warning(capsys):
     tree = with_context(app)
-    refuse_repeats(tree)
+    warn_of_repeats(tree)
     options = list(options_of(tree))
     assert len(options) > 200
     for path, command, option in options:
@@ -36,20 +35,29 @@ def test_every_option_keeps_both_values_or_refuses_them():
             assert value_of(command, option, "1", "2") == ["1", "2"], (path, option.opts)
         else:
             assert value_of(command, option, "1", "1") == "1", (path, option.opts)
-            with pytest.raises(typer.BadParameter, match="'1' and '2' are given"):
-                value_of(command, option, "1", "2")
+            assert not capsys.readouterr().err
+            for values in ("12", "121"):
+                assert value_of(command, option, *values) == values[-1], (path, option.opts)
+                assert "the last value is used" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "option"),
     [
-        ("restore b --data-dir one --data-dir=two", "'--data-dir': it takes one value, but 'one' and 'two'"),
-        ("import t -f one --file two", "'one' and 'two' are given"),
-        ("--context one topic list --context two", "'one' and 'two' are given"),
-        ("up --secure --plain --port x", "give --secure or --plain, not both"),
+        ("vacuum --data-dir first --data-dir=second", "--data-dir"),
+        ("serve --config first -c second", "--config"),
+        ("--context first topic list --context second", "--context"),
     ],
 )
-def test_the_command_line_refuses_them_in_any_spelling(line, said, capsys, tmp_path, monkeypatch):
+def test_the_last_value_counts_in_any_spelling(line, option, capsys, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert run(line.split()) == USAGE
-    assert said in capsys.readouterr().err
+    assert run(line.split()) == FAILED
+    warning, error = capsys.readouterr().err.splitlines()
+    assert warning == f"warning: {option} is given more than once; the last value is used"
+    assert "second" in error
+
+
+def test_the_last_of_two_opposite_flags_counts(capsys):
+    up = command_tree("up").commands["up"]
+    assert up.make_context("up", ["--secure", "--plain"]).params["secure"] is False
+    assert "--secure/--plain is given more than once" in capsys.readouterr().err

@@ -78,9 +78,9 @@ def test_what_is_still_open_is_named(
     assert "no caller can authenticate" in caplog.records[0].getMessage()
 
 
-def test_a_setting_with_two_values_is_refused(
+def test_a_setting_with_two_values_takes_the_last(
     started: list[Settings], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run(["serve", "--set", "auth.admins=ann", "--set", "auth.admins=bob"]) == 2
-    assert "'--set auth.admins': it takes one value, but 'ann' and 'bob' are given" in capsys.readouterr().err
-    assert not started
+    assert run(["serve", "--set", "auth.admins=ann", "--set", "auth.admins=bob"]) == 0
+    assert "--set auth.admins is given more than once" in capsys.readouterr().err
+    assert started[0].auth.admins == "bob"
