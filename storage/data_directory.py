@@ -9,6 +9,9 @@
 A snapshot is loaded into a fresh environment next to the one in use; switching
 is the replacement of CURRENT. Whatever CURRENT does not name is left over from
 a crash or a finished switch, and is removed at the next start.
+
+What root creates here belongs to the owner of LOCK, who is the broker's user. The
+directory itself may be a volume that belongs to somebody else.
 """
 
 from __future__ import annotations
@@ -21,7 +24,8 @@ from pathlib import Path
 
 from holdfast.errors import DataDirectoryError, StorageError
 from holdfast.flushing import flush_directory, flush_file, make_directory
-from holdfast.storage.directory_lock import DirectoryLock
+from holdfast.ownership import inherit_owner
+from holdfast.storage.directory_lock import LOCK_NAME, DirectoryLock
 from holdfast.storage.lmdb_store import Housing
 from holdfast.storage.write_ahead import AHEAD_NAME
 
@@ -122,6 +126,7 @@ class DataDirectory(Housing):
         number = int(taken[-1].name[4:]) + 1 if taken else 1
         path = self.path / f"env-{number:06d}"
         path.mkdir()
+        inherit_owner(path, sibling=LOCK_NAME)
         return path
 
     def switch(self, path: Path) -> None:
@@ -138,6 +143,7 @@ class DataDirectory(Housing):
             flush_directory(self.path)
             staged = self.path / _CURRENT_NEW
             with staged.open("w") as file:
+                inherit_owner(staged, sibling=LOCK_NAME)
                 file.write(path.name + "\n")
                 file.flush()
                 flush_file(file.fileno())

@@ -25,12 +25,13 @@ import lmdb
 
 from holdfast.errors import DataDirectoryError
 from holdfast.flushing import flush_file
+from holdfast.ownership import inherit_owner
 
 # TestBus imports this module on Windows too, where it opens no data directory.
 if sys.platform != "win32":
     import fcntl
 
-_NAME = "LOCK"
+LOCK_NAME = "LOCK"
 _HOLDER_BYTES = 32
 _STATE_BYTES = 64
 #: FS_IOC_GETVERSION of linux/fs.h, where a long has 8 bytes.
@@ -46,7 +47,7 @@ class DirectoryLock:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self._path = folder / _NAME
+        self._path = folder / LOCK_NAME
         try:
             self._file = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
         except OSError as error:
@@ -66,6 +67,8 @@ class DirectoryLock:
                 "stop it, or give this one a directory of its own",
                 metadata={"holder": holder or "unknown"},
             ) from error
+        if not os.fstat(self._file).st_size:  # The file is new.
+            inherit_owner(self._path)
 
     def check(self, environment: Path | None) -> None:
         """Refuse a directory that is not whole.
@@ -147,7 +150,7 @@ class DirectoryLock:
 def holds_restore(folder: Path) -> bool:
     """Whether a restore into a directory has begun and not ended."""
     try:
-        return _parse((folder / _NAME).read_bytes()) == ["restoring"]
+        return _parse((folder / LOCK_NAME).read_bytes()) == ["restoring"]
     except OSError:
         return False
 

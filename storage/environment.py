@@ -16,6 +16,7 @@ from typing import Any
 import lmdb
 
 from holdfast.errors import ClosedError, StorageError
+from holdfast.ownership import inherit_owner
 from holdfast.storage.port import Table
 
 #: Enough for every event-loop read and export of a broker at once.
@@ -52,12 +53,17 @@ class Environment:
                 max_spare_txns=16,
                 mode=0o640,
             )
+            for name in ("data.mdb", "lock.mdb"):
+                inherit_owner(path / name)
             self.dbs: dict[Table, Database] = {
                 table: self.env.open_db(table.value.encode()) for table in Table
             }
             self.page_size: int = self.env.stat()["psize"]
         except (lmdb.Error, OSError) as error:
-            raise StorageError(f"cannot open the environment {path}: {error}") from error
+            # The lmdb package reports EACCES as ReadonlyError.
+            denied = isinstance(error, lmdb.ReadonlyError | PermissionError)
+            cure = "; give the data directory to the broker's user with `chown -R`" if denied else ""
+            raise StorageError(f"cannot open the environment {path}: {error}{cure}") from error
 
     def enter(self) -> bool:
         """Count one reader in; False when the environment is on its way out."""

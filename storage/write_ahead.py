@@ -38,6 +38,7 @@ import google_crc32c
 
 from holdfast.errors import StorageError, StorageFullError
 from holdfast.flushing import flush_data, flush_directory, flush_file
+from holdfast.ownership import inherit_owner
 from holdfast.storage.damage import START_OVER
 from holdfast.storage.port import Table
 from holdfast.storage.seal import SEAL_BYTES
@@ -143,6 +144,7 @@ class WriteAhead:
             self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
         except OSError as error:
             raise StorageError(f"cannot open {self._path}: {error}") from error
+        inherit_owner(self._path)
 
     def recover(self, epoch: int, release: bytes = b"") -> list[Change]:
         """The changes that follow commit ``epoch``, in their order.

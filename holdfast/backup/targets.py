@@ -24,6 +24,7 @@ from holdfast.errors import (
     StorageFullError,
 )
 from holdfast.flushing import flush_directory, flush_file, make_directory
+from holdfast.ownership import inherit_owner
 from holdfast.portability import exclusive_lock
 
 _URL = re.compile(r"([a-z][a-z0-9+.-]+)://", re.IGNORECASE)
@@ -113,8 +114,11 @@ class Directory(Target):
         unfinished = path.with_name(path.name + _UNFINISHED)
         try:
             make_directory(path.parent)
+            for folder in reversed(Path(name).parents[:-1]):
+                inherit_owner(self._path / folder)
             try:
                 with open(unfinished, "wb", opener=_private) as file:
+                    inherit_owner(unfinished)
                     file.write(data)
                     file.flush()
                     flush_file(file.fileno())
@@ -145,6 +149,7 @@ class Directory(Target):
         try:
             make_directory(self._path)
             lock = os.open(self._path / _LOCK, os.O_RDWR | os.O_CREAT, 0o640)
+            inherit_owner(self._path / _LOCK)
         except OSError as error:
             raise self._failure("write to", "", error) from error
         with ExitStack() as stack:

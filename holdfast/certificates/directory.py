@@ -23,6 +23,7 @@ from holdfast.certificates import files
 from holdfast.certificates.authority import DAYS, Authority, Issued
 from holdfast.certificates.checks import ends_soon
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
+from holdfast.ownership import inherit_owner
 
 Kind = Literal["broker", "client"]
 
@@ -69,6 +70,7 @@ class CertificateDirectory:
         authority = Authority.create()
         path.mkdir(parents=True, exist_ok=True)
         staged = cls(Path(tempfile.mkdtemp(prefix=".new-", dir=path)))
+        inherit_owner(staged.path)
         try:
             files.make_folder(
                 staged.path / _AUTHORITY,

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from holdfast.errors import FailedPreconditionError
 from holdfast.flushing import flush_file
+from holdfast.ownership import inherit_owner
 
 #: As in the secrets of cert-manager and Kubernetes.
 CA, CERT, KEY = "ca.crt", "tls.crt", "tls.key"
@@ -26,9 +27,11 @@ def make_folder(folder: Path, contents: Mapping[str, bytes]) -> Path:
     """
     folder.parent.mkdir(parents=True, exist_ok=True)
     staged = Path(tempfile.mkdtemp(prefix=".new-", dir=folder.parent))
+    inherit_owner(staged)
     try:
         for name, content in contents.items():
             _write(staged / name, content)
+            inherit_owner(staged / name)
         staged.chmod(0o755)
         move_folder(staged, folder)
     finally:

@@ -15,6 +15,7 @@ from typing import Any, Self
 from holdfast.client.transport.target import Target
 from holdfast.errors import ConfigurationError, InvalidArgumentError
 from holdfast.flushing import flush_file
+from holdfast.ownership import inherit_owner
 from holdfast.portability import exclusive_lock, mode_allows
 
 MAX_CONTEXTS = 1_000
@@ -135,6 +136,7 @@ class ContextFile:
             raise ConfigurationError("this user has no home directory: set XDG_CONFIG_HOME to keep contexts")
         try:
             self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            inherit_owner(self.path.parent)
             with _locked(self.path.with_suffix(".lock")):
                 contexts = self.read()
                 yield contexts
@@ -148,6 +150,7 @@ class ContextFile:
         text = json.dumps({"current": contexts.current, "contexts": targets}, indent=2)
         place = self.path.resolve()  # a link leads to where somebody keeps their settings
         number, staged = tempfile.mkstemp(prefix=".contexts-", dir=place.parent)  # for its owner alone
+        inherit_owner(Path(staged))
         try:
             with open(number, "w", encoding="utf-8") as file:
                 file.write(text + "\n")
@@ -163,6 +166,7 @@ class ContextFile:
 def _locked(path: Path) -> Iterator[None]:
     """Let one process at a time change the file."""
     with path.open("a") as file, exclusive_lock(file.fileno(), wait=True):
+        inherit_owner(path)
         yield
 
 
