@@ -414,6 +414,13 @@ class Broker:
         # Last: a process says first that it serves, and programs wait for that line.
         state_log.start()
 
+    def reload_certificates(self) -> None:
+        """Read the TLS files now, and log the result. Any thread may call this."""
+        if self._certificates is None:
+            logger.info("there is no certificate to reload, because tls.cert is not set")
+        else:
+            self._certificates.reload()
+
     async def _look_at(self, certificates: Certificates) -> None:
         while True:
             await asyncio.sleep(_CERTIFICATES_S)

@@ -29,6 +29,7 @@ _DAY_S = 24 * 3600.0
 _PATIENCE_S = 10.0
 #: Python's `ssl` module refuses shorter keys on the links between brokers.
 _MIN_RSA_BITS = 2048
+_KEPT = "%s; the broker keeps the certificate it has, until %s"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -124,6 +125,17 @@ class Certificates:
                 self._read_again()
         return self._files
 
+    def reload(self) -> None:
+        """Read the files at an operator's request, and log the result at once."""
+        with self._lock:
+            self._read = ()
+            self._read_again()
+            error, ends = self._error, _time(self.expires_at)
+        if error is None:
+            logger.info("the TLS files were reloaded; the certificate is valid until %s", ends)
+        else:
+            logger.warning(_KEPT, error, ends)
+
     def look(self, now: float) -> None:
         """Read changed or refused files again, and log files that cannot be used and a certificate's end.
 
@@ -144,7 +156,7 @@ class Certificates:
             self._error_since = now
         elif not self._error_said and now - self._error_since >= _PATIENCE_S:
             self._error_said = True
-            logger.warning("%s; the broker keeps the certificate it has, until %s", error, ends, extra=facts)
+            logger.warning(_KEPT, error, ends, extra=facts)
         if files.expires_at - datetime.now(UTC) > _SOON:
             return
         if self._end_said_at is None or now - self._end_said_at >= _DAY_S:

@@ -58,12 +58,19 @@ async def _main(settings: Settings) -> bool:
         logger.info("%s: stopping", name)
         ended.set_result(None)
 
+    def on_hangup() -> None:
+        logger.info("SIGHUP: reloading certificates; changed settings need a restart")
+        loop.run_in_executor(None, broker.reload_certificates)
+
     def on_failure(error: BaseException) -> None:
         if not ended.done():
             ended.set_result(error)
 
     broker = Broker(settings, on_failure=on_failure)
+    # Opening the data can take long. A certificate that changes meanwhile is noticed without the signal.
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
     await broker.start()
+    loop.add_signal_handler(signal.SIGHUP, on_hangup)
     for signum in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(signum, on_signal, signum.name)
     collector = garbage.take_over(broker.engine.stand_still)

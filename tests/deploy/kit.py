@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -24,18 +25,28 @@ class Process:
         inherited = {
             name: text for name, text in os.environ.items() if not name.startswith(("HOLDFAST_", "OTEL_"))
         }
-        self._env = inherited | env
+        self.env = inherited | env
         self._log = log
         self._process = None
 
     def start(self):
         with self._log.open("ab") as log:
-            self._process = subprocess.Popen(self._command, env=self._env, stdout=log, stderr=log)
+            self._process = subprocess.Popen(self._command, env=self.env, stdout=log, stderr=log)
 
     def terminate(self, timeout):
         """Send SIGTERM, and return the exit status."""
         self._process.terminate()
         return self._process.wait(timeout)
+
+    def hang_up(self):
+        self._process.send_signal(signal.SIGHUP)
+
+    def wait_for_log(self, text):
+        deadline = time.monotonic() + 90
+        while text not in (log := self._log.read_text()):
+            assert self._process.poll() is None, log
+            assert time.monotonic() < deadline, log
+            time.sleep(0.05)
 
     def kill(self):
         if self._process is not None:

@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from holdfast.certificates import Authority
 from holdfast.chaos.processes import free_ports
 from holdfast.cli.run import run
 from holdfast.rpc import settings
@@ -58,9 +59,36 @@ def test_the_units_command_starts_a_broker_that_a_script_can_wait_for(tmp_path):
         probe = [sys.executable, "-m", "holdfast.cli.probe", broker.address]
         assert subprocess.run([*probe, "liveness"], check=False).returncode == 0
         assert run(["cluster", "found", "-e", broker.address]) == 0
+        broker.hang_up()
+        broker.wait_for_log("no certificate to reload")
         assert broker.terminate(int(service["TimeoutStopSec"])) == 0
         broker.start()
         assert run(["cluster", "status", "--wait", "-e", broker.address]) == 0
         assert broker.passes("readiness")
+    finally:
+        broker.kill()
+
+
+@pytest.mark.slow
+def test_sighup_reloads_certificates_and_reports_bad_ones(tmp_path):
+    authority = Authority.create()
+    folder = authority.issue_broker("n1").write(tmp_path / "tls")
+    files = {"CERT": "tls.crt", "KEY": "tls.key", "CA": "ca.crt"}
+    env = {f"HOLDFAST_TLS_{setting}": str(folder / name) for setting, name in files.items()}
+    (port,) = free_ports(1, run=4)
+    arguments = ["serve", "--data-dir", tmp_path / "data", "--listen", f"127.0.0.1:{port}"]
+    broker = Process(arguments, env, port, tmp_path / "log")
+    try:
+        broker.start()
+        broker.wait_for_log("is serving")
+        (folder / "tls.crt").write_text("half a file")
+        broker.hang_up()
+        broker.wait_for_log("the broker keeps the certificate it has")
+        renewed = authority.issue_broker("n1")
+        (folder / "tls.crt").write_bytes(renewed.cert)
+        (folder / "tls.key").write_bytes(renewed.key)
+        broker.hang_up()
+        broker.wait_for_log("the TLS files were reloaded")
+        assert broker.terminate(30) == 0
     finally:
         broker.kill()
