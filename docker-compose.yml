@@ -19,6 +19,8 @@ x-broker: &broker
 
 x-environment: &environment
   HOLDFAST_CLUSTER_ID: compose
+  # Docker does not restart an unhealthy container, so a broker that stays stuck exits.
+  HOLDFAST_WATCHDOG_EXIT_MS: 70000
   HOLDFAST_MEMBERS: n1=n1:7450/7451,n2=n2:7450/7451,n3=n3:7450/7451
 
 services:

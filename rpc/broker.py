@@ -10,6 +10,7 @@ import asyncio
 import logging
 import random
 import secrets
+import threading
 from collections.abc import Callable
 from functools import partial
 from importlib.metadata import version
@@ -45,6 +46,7 @@ from holdfast.rpc.process.engine_thread import EngineLike, EngineThread
 from holdfast.rpc.process.founding import check_start
 from holdfast.rpc.process.health import HealthReporter
 from holdfast.rpc.process.node_services import RULES, NodeServices
+from holdfast.rpc.process.watchdog import INTERVAL_S, Watchdog, WatchedThread
 from holdfast.rpc.process.wiring import engine_settings
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.consume.subscribe import SubscribeService
@@ -115,6 +117,7 @@ class Broker:
         self._telemetry: Telemetry | None = None
         self._open_calls: OpenCalls | None = None
         self._upkeep: asyncio.Task[None] | None = None
+        self._watchdog: Watchdog | None = None
         self._stopped = False
 
     # -- what others may look at ---------------------------------------------
@@ -176,6 +179,28 @@ class Broker:
             await self.stop()
             raise
 
+    def start_watchdog(self) -> None:
+        """Watch the event loop and the engine of a started broker that has its process to itself."""
+        if not self.settings.watchdog.stuck_ms or self.failed is not None:
+            return
+        assert self._thread is not None
+        assert self._transport is not None
+        assert self._health is not None
+        call_soon = asyncio.get_running_loop().call_soon_threadsafe
+        threads = (
+            WatchedThread("event loop", threading.current_thread(), call_soon),
+            WatchedThread("engine", self._thread.thread, self._transport.ping),
+        )
+        set_stuck = self._health.set_stuck
+        self._watchdog = Watchdog(
+            self.settings.watchdog, threads, self._step_down, lambda stuck: call_soon(set_stuck, stuck)
+        )
+        self._watchdog.start()
+
+    def _step_down(self) -> None:
+        if self.bridge.progress.role is Role.LEADER:
+            self.engine.hand_over("", INTERVAL_S)
+
     async def wait_ready(self, timeout: float = 10.0) -> None:
         """Return when a leader is known, so that calls succeed.
 
@@ -215,6 +240,8 @@ class Broker:
         if self._stopped:
             return
         self._stopped = True
+        if self._watchdog is not None:
+            self._watchdog.stop()
         if self._health is not None:
             await self._health.close()
         if self._state_log is not None:
@@ -484,6 +511,8 @@ class Broker:
         if self.failed is not None:
             return
         self.failed = error
+        if self._watchdog is not None:
+            self._watchdog.stop()
         if isinstance(error, RemovedError):
             self._say_farewell(error)
             return

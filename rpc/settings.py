@@ -51,6 +51,8 @@ _MAY_BE_ZERO = frozenset(
         "upgrade.wait_ms",
         "maintenance.clock_jump_wait_ms",
         "maintenance.scrub_mib_per_s",
+        "watchdog.stuck_ms",
+        "watchdog.exit_ms",
         "delivery.settle_delay_ms",
         "delivery.commit_delay_ms",
         "delivery.rejoin_ms",
@@ -186,6 +188,17 @@ class Maintenance(Section, frozen=True):
     compaction_memory_mib: int = 256
 
 
+class Watchdog(Section, frozen=True):
+    """What a broker does when its event loop or its engine is stuck."""
+
+    #: Time without progress after which a broker logs the stack, gives up leadership and fails its health
+    #: checks. 0 turns the watchdog off.
+    stuck_ms: int = 10_000
+    #: Time without progress after which a stuck broker exits with status 1, so that its supervisor restarts
+    #: it. With 0, the broker keeps running.
+    exit_ms: int = 0
+
+
 class Delivery(Section, frozen=True):
     """Times and bounds of groups and readers on one broker."""
 
@@ -308,6 +321,7 @@ class Settings(Section, frozen=True):
     raft: Raft = Raft()
     upgrade: Upgrade = Upgrade()
     maintenance: Maintenance = Maintenance()
+    watchdog: Watchdog = Watchdog()
     delivery: Delivery = Delivery()
     tls: Tls = Tls()
     auth: Auth = Auth()

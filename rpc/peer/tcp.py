@@ -19,7 +19,7 @@ import random
 import selectors
 import socket
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from holdfast.cluster.ports import (
     Clock,
@@ -120,6 +120,7 @@ class TcpTransport:
         self._opening = Opening(tls, clock)
         self._selector = selectors.DefaultSelector()
         self._events: list[TransportEvent] = []
+        self._ping: Callable[[], None] | None = None
         self._pending: list[Link] = []  # not ready yet
         self._listener: socket.socket | None = None
         self._listen_at: float | None = None  # while the listener rests
@@ -181,6 +182,11 @@ class TcpTransport:
             self._listener = sockets.listen(*self._listen)
             self._selector.register(self._listener, selectors.EVENT_READ, self._listener)
 
+    def ping(self, answer: Callable[[], None]) -> None:
+        """Have the engine's thread call ``answer`` when it next polls; from any thread, one at a time."""
+        self._ping = answer
+        self.wake()
+
     def poll(self, timeout: float) -> Sequence[TransportEvent]:
         now = self._clock.monotonic()
         next_timer = self._run_timers(now)
@@ -196,6 +202,9 @@ class TcpTransport:
                 self._accept()
             else:
                 self._drain_wakeups()
+        if self._ping is not None:
+            answer, self._ping = self._ping, None
+            answer()
         events, self._events = self._events, []
         return events
 

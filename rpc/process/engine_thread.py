@@ -61,7 +61,7 @@ class EngineThread:
         self._ended = self._loop.create_future()
         self._stopping = threading.Event()
         self._engine: EngineLike | None = None
-        self._thread = threading.Thread(target=self._main, name=name, daemon=True)
+        self.thread = threading.Thread(target=self._main, name=name, daemon=True)
 
     async def start(self) -> EngineLike:
         """The running engine.
@@ -69,7 +69,7 @@ class EngineThread:
         Raises:
             HoldfastError: it could not be made.
         """
-        self._thread.start()
+        self.thread.start()
         try:
             self._engine = await self._made
         except BaseException:
@@ -84,14 +84,14 @@ class EngineThread:
             # It may close its links between being told and being woken.
             with contextlib.suppress(OSError):
                 self._engine.stop()
-        if not self._thread.ident:
+        if not self.thread.ident:
             return True
         try:
             async with asyncio.timeout(timeout):
                 await asyncio.shield(self._ended)
         except TimeoutError:
             return False
-        self._thread.join()
+        self.thread.join()
         return True
 
     def _main(self) -> None:

@@ -66,12 +66,18 @@ class HealthReporter:
         self._services = ("", *services)
         self._changed = asyncio.Event()
         self._serving: bool | None = None
+        self._stuck = False
         self._unlisten = bridge.listen(self._on_progress)
         self._tasks = (
             asyncio.create_task(self._keep(), name="holdfast-health"),
-            asyncio.create_task(self._keep_probes(Readiness(bridge, status)), name="holdfast-readiness"),
+            asyncio.create_task(self._keep_readiness(Readiness(bridge, status)), name="holdfast-readiness"),
         )
         self._on_progress(bridge.progress)
+
+    def set_stuck(self, stuck: bool) -> None:
+        """Fail every check for as long as a thread of the broker is stuck."""
+        self._stuck = stuck
+        self._changed.set()
 
     def _on_progress(self, progress: Progress) -> None:
         serving = progress.leader_id is not None and not self._bridge.closed
@@ -83,16 +89,15 @@ class HealthReporter:
         while True:
             await self._changed.wait()
             self._changed.clear()
+            await self._set(LIVENESS, not self._stuck)
             for service in self._services:
-                await self._set(service, bool(self._serving))
+                await self._set(service, bool(self._serving) and not self._stuck)
 
-    async def _keep_probes(self, readiness: Readiness) -> None:
-        # A broker whose engine fails ends its process, so liveness never has to change.
-        await self._set(LIVENESS, True)
+    async def _keep_readiness(self, readiness: Readiness) -> None:
         ready = False
         await self._set(READINESS, ready)
         while True:
-            if await readiness.check() != ready:
+            if (not self._stuck and await readiness.check()) != ready:
                 ready = not ready
                 await self._set(READINESS, ready)
             await asyncio.sleep(_LOOK_S)

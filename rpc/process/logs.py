@@ -44,7 +44,9 @@ class TextFormatter(logging.Formatter):
 
     def formatMessage(self, record: logging.LogRecord) -> str:
         record.message = plain(record.message)
-        return super().formatMessage(record)
+        line = super().formatMessage(record)
+        stack = plain(getattr(record, "stack", ""), keep="\n")
+        return f"{line}\n{stack}" if stack else line
 
     def formatException(self, ei: Any) -> str:
         return plain(super().formatException(ei), keep="\n")

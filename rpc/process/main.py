@@ -74,6 +74,7 @@ async def _main(settings: Settings) -> bool:
     for signum in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(signum, on_signal, signum.name)
     collector = garbage.take_over(broker.engine.stand_still)
+    broker.start_watchdog()
     _announce(broker)
     tidier = asyncio.create_task(_tidy())
     failure = await ended

@@ -34,6 +34,7 @@ def test_systemd_accepts_the_unit(tmp_path):
 def test_the_settings_suit_each_machine():
     for node_id in ("n1", "n2", "n3"):
         loaded = settings.load(SETTINGS, env={"HOLDFAST_NODE_ID": node_id})
+        assert loaded.watchdog.exit_ms > loaded.watchdog.stuck_ms > 0
         assert loaded.members[node_id].client.endswith(f":{loaded.client_listen_address.port}")
         assert loaded.members[node_id].peer.endswith(f":{loaded.peer_listen_address.port}")
 

@@ -45,6 +45,7 @@ def test_settings_in_the_containers_are_valid() -> None:
     for node in nodes:
         loaded = settings.load(env=image | shared | {"HOLDFAST_NODE_ID": node})
         assert set(loaded.members) == set(nodes)
+        assert loaded.watchdog.exit_ms > loaded.watchdog.stuck_ms > 0
         assert loaded.members[node].client == f"{node}:{loaded.client_listen_address.port}"
         assert loaded.members[node].peer == f"{node}:{loaded.peer_listen_address.port}"
 
