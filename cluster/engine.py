@@ -24,10 +24,10 @@ from collections.abc import Callable, Collection, Sequence
 from holdfast.cluster import events
 from holdfast.cluster.configuration import Configuration, Member, founding
 from holdfast.cluster.ports import Clock, EventSink, Randomness, Transport
-from holdfast.cluster.raft.changes import Change
 from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.cures import ALL, Cures
 from holdfast.cluster.raft.host import MachineLike
+from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.raft.repair import RepairCounters
 from holdfast.cluster.raft.requests import Requests
 from holdfast.cluster.raft.settings import EngineSettings
@@ -293,7 +293,7 @@ class Engine:
             configuration_index=core.journal.configuration_index,
             level=core.automatic_changes.status(),
             has_room=not (core.leading and self._requests.refuses),
-            directory=core.greeting.own.directory,
+            directory=core.directory.name,
             history=core.journal.history,
             other_histories=core.histories.foreign,
             waits_for_founding=core.rejoin.waits_for_founding,
@@ -320,7 +320,7 @@ class Engine:
         """Open the links; ``run`` does it when it has not been done."""
         if not self._started:
             self._started = True
-            self.core.greeting.record_start()
+            self.core.directory.record_start()
             self.core.persist_store()
             self._transport.start()
 

@@ -47,7 +47,7 @@ class PeerConnected:
 
 @dataclass(frozen=True, slots=True)
 class PeerRefused:
-    """The peer wants no link with this node; ``reason`` is one of ``cluster.raft.greeting``."""
+    """The peer wants no link with this node; ``reason`` is one of ``cluster.raft.membership.greeting``."""
 
     node_id: str
     reason: str

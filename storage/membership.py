@@ -3,7 +3,7 @@
 A node that votes or confirms entries must never forget either. One that starts
 on an empty store cannot know whether it had a past, so it marks itself before
 it writes anything else, and the mark goes only once it is known that nothing
-is missing (``cluster/raft/rejoin.py``).
+is missing (``cluster/raft/membership/rejoin.py``).
 """
 
 from __future__ import annotations

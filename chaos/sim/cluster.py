@@ -16,9 +16,9 @@ from holdfast.cluster import events as engine_events
 from holdfast.cluster.configuration import Configuration, Member, founding
 from holdfast.cluster.engine import Engine, EngineSettings
 from holdfast.cluster.levels import FIRST
-from holdfast.cluster.raft.changes import Change
 from holdfast.cluster.raft.cures import ALL, Cures
 from holdfast.cluster.raft.host import AppliedLike, MachineLike
+from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Completed, Progress, ResultSink, Role
 from holdfast.errors import HoldfastError, StorageError
 from holdfast.storage import configuration, incarnation, journal
@@ -153,7 +153,7 @@ class SimNode:
         if found is None:
             return b""
         # The row may be damaged on purpose, also in part: it is the same directory, as its broker knows.
-        return found.directory if self.engine is None else self.engine.core.greeting.own.directory
+        return found.directory if self.engine is None else self.engine.core.directory.name
 
     def plan(self) -> None:
         """Find out when the engine has something to do next, though nothing arrives."""

@@ -9,11 +9,11 @@ from weakref import WeakKeyDictionary, WeakSet
 from holdfast.chaos.sim.planting import Planted, replaced, together
 from holdfast.cluster.configuration import Configuration, applied_level
 from holdfast.cluster.levels import FIRST, LATEST
-from holdfast.cluster.raft.changes import Changes
 from holdfast.cluster.raft.core import RaftCore
-from holdfast.cluster.raft.founding import Founding
-from holdfast.cluster.raft.histories import Histories
-from holdfast.cluster.raft.roster import Roster
+from holdfast.cluster.raft.membership.changes import Changes
+from holdfast.cluster.raft.membership.founding import Founding
+from holdfast.cluster.raft.membership.histories import Histories
+from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.state import machine
 from holdfast.cluster.state.machine import Applied, StateMachine
 from holdfast.storage.port import Writer
@@ -82,7 +82,7 @@ def _votes_of_old() -> AbstractContextManager[None]:
 
     def lead(self: RaftCore) -> None:
         update_stock(self.roster)
-        self.count_voters()
+        self.count_voters(self.roster.voters)
         lead_stock(self)
 
     return together(

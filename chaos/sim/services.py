@@ -19,7 +19,7 @@ from holdfast.client.transport.effects import Effects, Observer
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.engine import Engine
-from holdfast.cluster.raft.changes import Change
+from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Completed, EngineStatus, Progress, Role
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.topology import Topology

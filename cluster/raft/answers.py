@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from holdfast.cluster import events
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.raft.messages import forward_reply
 from holdfast.cluster.raft.proposals import Proposal, ProposalQueue, Waiting
 from holdfast.cluster.raft.reads import Read
+from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, NoLeaderError, OutcomeUnknownError
 from holdfast.v1 import log_pb2, peer_pb2
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 #: A deadline that passed before anything was appended, and one that passed after.
 TOO_LATE = "the deadline passed; nothing was done"
@@ -27,12 +23,12 @@ class Answers:
     def __init__(self, queue: ProposalQueue, emit: EventSink | None) -> None:
         self._queue = queue
         self._emit = emit
-        self._core: RaftCore
+        self._core: RaftState
         self._completed: list[Completed] = []
         self._answered: list[Proposal] = []
         self._replies: dict[str, list[peer_pb2.ForwardReply]] = {}
 
-    def attach(self, core: RaftCore) -> None:
+    def attach(self, core: RaftState) -> None:
         self._core = core
 
     def take(self) -> list[Completed]:

@@ -6,7 +6,8 @@ from holdfast.cluster import events
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION
-from holdfast.cluster.raft.state import LEADER, RaftState
+from holdfast.cluster.raft.parts import RaftParts
+from holdfast.cluster.raft.state import LEADER
 from holdfast.errors import InternalError
 from holdfast.storage import configuration
 from holdfast.storage.damage import DamagedRowError
@@ -17,7 +18,7 @@ from holdfast.v1 import log_pb2
 _TRIM_STEP = 256
 
 
-class Applying(RaftState):
+class Applying(RaftParts):
     """Commit index, state machine, trimming, and the jump that a snapshot makes."""
 
     _sweeping: bool

@@ -35,25 +35,26 @@ from holdfast.cluster.raft.adapter import (
     rebind,
 )
 from holdfast.cluster.raft.applying import Applying
-from holdfast.cluster.raft.automatic_changes import AutomaticChanges
-from holdfast.cluster.raft.changes import Changes
 from holdfast.cluster.raft.cures import Cures
-from holdfast.cluster.raft.departures import disconnect_removed
+from holdfast.cluster.raft.directory import OwnDirectory
 from holdfast.cluster.raft.election import PreVote
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.following import Following
-from holdfast.cluster.raft.founding import Founding
-from holdfast.cluster.raft.greeting import OLD_COPY, OTHER_HISTORY, REMOVED, Greeting
-from holdfast.cluster.raft.hand_over import HandOver
-from holdfast.cluster.raft.histories import Histories
 from holdfast.cluster.raft.host import Host, MachineLike
 from holdfast.cluster.raft.journal import StoreJournal
 from holdfast.cluster.raft.leading import Leading
+from holdfast.cluster.raft.membership.automatic_changes import AutomaticChanges
+from holdfast.cluster.raft.membership.changes import Changes
+from holdfast.cluster.raft.membership.departures import Departures
+from holdfast.cluster.raft.membership.founding import Founding
+from holdfast.cluster.raft.membership.greeting import OLD_COPY, OTHER_HISTORY, REMOVED, Greeting
+from holdfast.cluster.raft.membership.hand_over import HandOver
+from holdfast.cluster.raft.membership.histories import Histories
+from holdfast.cluster.raft.membership.rejoin import Rejoin
+from holdfast.cluster.raft.membership.roster import Roster, removed
 from holdfast.cluster.raft.messages import PeerFrame
 from holdfast.cluster.raft.outbox import Outbox
-from holdfast.cluster.raft.rejoin import Rejoin
 from holdfast.cluster.raft.repair import Repair
-from holdfast.cluster.raft.roster import Roster, removed
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.raft.shipping import Shipper
 from holdfast.cluster.raft.snapshots import Snapshots
@@ -101,19 +102,25 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.transport = transport
         #: The members but this node, and strangers with whom there is a link.
         self.followers = {}
-        self.greeting = Greeting(self)
-        self.journal.directory = self.greeting.own.directory
-        self.roster = Roster(self, founding)
-        self.shipper = Shipper(self)
-        self.snapshots = Snapshots(self)
+        self.directory = OwnDirectory(store, node_id, self.envelope.boot_id, settings.max_level)
+        self.journal.directory = self.directory.name
+        self.roster = roster = Roster(self, founding)
+        self.histories = Histories(self, roster)
+        self.rejoin = Rejoin(self, roster)
+        self.greeting = Greeting(self, self.histories, self.rejoin)
+        self.hand_over = HandOver(self, roster)
+        self.changes = Changes(self, roster, self.hand_over)
+        self.automatic_changes = AutomaticChanges(
+            self, roster, self.histories, self.rejoin, self.hand_over, self.changes, own
+        )
+        self.founding = Founding(
+            self, roster, self.histories, self.rejoin, self.changes, self.automatic_changes
+        )
+        self.departures = Departures(self, roster, self.greeting)
         self.repair = Repair(self)
+        self.snapshots = Snapshots(self, self.rejoin, self.hand_over, self.repair, replication=self)
+        self.shipper = Shipper(self, roster, self.departures, self.repair, self.snapshots)
         self.pre_vote = PreVote(settings, rng)
-        self.rejoin = Rejoin(self)
-        self.changes = Changes(self)
-        self.automatic_changes = AutomaticChanges(self, own)
-        self.founding = Founding(self)
-        self.histories = Histories(self)
-        self.hand_over = HandOver(self)
         #: What the engine found when it last looked at the store: no more log is
         #: taken as a follower, no more records as a leader, bytes until the former.
         self.no_room = False
@@ -175,7 +182,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         )
         # What is applied stays applied: a start costs the same however long the log is.
         self._SyncObj__raftLastApplied = self.journal.applied_index
-        self.count_voters()
+        self.count_voters(self.roster.voters)
         transport.attach(self.greeting)
         if self.journal.configuration is not None:
             transport.set_peers(self.roster.addresses())
@@ -321,7 +328,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         """
         if event.reason == OLD_COPY:
             # Under another name nothing counts that was promised under the old one.
-            self.greeting.renew()
+            self.directory.renew()
             self.rejoin.forget()
             self.commit_store()
             raise DataDirectoryError(
@@ -334,29 +341,6 @@ class RaftCore(Following, Leading, Voting, Applying):
             self.histories.note_foreign(event.node_id)
         if self.emit is not None:
             self.emit(events.LinkRefused(event.node_id, event.reason, event.message))
-
-    # -- members ----------------------------------------------------------------
-
-    def count_voters(self) -> None:
-        """Hand PySyncObj the other voters, by whom it counts, and whom else it should keep indexes for."""
-        now = self.clock.monotonic()
-        peers = self.followers.values()
-        self._SyncObj__otherNodes = {follower.node for follower in self.roster.voters}
-        self._SyncObj__readonlyNodes = {f.node for f in peers if f.fed} - self._SyncObj__otherNodes
-        for follower in peers:
-            self._SyncObj__raftNextIndex.setdefault(follower.node, self.journal.last_index + 1)
-            self._SyncObj__raftMatchIndex.setdefault(follower.node, 0)
-            self._SyncObj__lastResponseTime.setdefault(follower.node, now)
-
-    def forget_peer(self, follower: Follower) -> None:
-        """Drop all that is known of a peer: one of its name that comes later is another one."""
-        del self.followers[follower.node_id]
-        for known in (
-            self._SyncObj__raftNextIndex,
-            self._SyncObj__raftMatchIndex,
-            self._SyncObj__lastResponseTime,
-        ):
-            known.pop(follower.node, None)
 
     # -- the tick --------------------------------------------------------------
 
@@ -376,11 +360,12 @@ class RaftCore(Following, Leading, Voting, Applying):
         """After the commit and apply of this tick: append what waits, and send at once."""
         now = self.clock.monotonic()
         self.histories.tick(now)
-        disconnect_removed(self)
+        self.departures.disconnect_removed(self.snapshots.covered_index)
         self.founding.tick(now)
         self.changes.tick(now)
         self.hand_over.tick(now)
-        self.automatic_changes.tick(now)
+        if not self.founding.holds_appends:
+            self.automatic_changes.tick(now)
         self.host.append_proposals(now)
         if self._SyncObj__raftState == LEADER:
             self.shipper.ship(now)

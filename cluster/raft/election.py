@@ -36,9 +36,9 @@ class PreVote:
         if term == self.attempt:
             self.granted.add(voter)
 
-    def won(self, term: int, voters: int) -> bool:
-        """True when a majority of ``voters`` (self included) would vote for us in ``term``."""
-        return term == self.attempt and (len(self.granted) + 1) * 2 > voters
+    def won(self, term: int, majority: int) -> bool:
+        """Tell whether ``majority`` voters, including this node, would vote for it in ``term``."""
+        return term == self.attempt and len(self.granted) + 1 >= majority
 
     def clear(self) -> None:
         self.attempt = 0

@@ -10,13 +10,14 @@ from holdfast.cluster.raft import messages
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.inbound import LogConflictError, examine
 from holdfast.cluster.raft.messages import PeerFrame
+from holdfast.cluster.raft.parts import RaftParts
 from holdfast.cluster.raft.proposals import ENTRY_OVERHEAD
-from holdfast.cluster.raft.state import FOLLOWER, LEADER, RaftState
+from holdfast.cluster.raft.state import FOLLOWER, LEADER
 from holdfast.errors import StorageError
 from holdfast.v1 import peer_pb2
 
 
-class Following(RaftState):
+class Following(RaftParts):
     """Takes a leader's appends."""
 
     def _on_append(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from bisect import insort
-from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
@@ -12,11 +11,9 @@ from holdfast.cluster.raft.messages import error_from_proto
 from holdfast.cluster.raft.proposals import Proposal, ProposalQueue
 from holdfast.cluster.raft.queue_times import QueueClock
 from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.cluster.raft.state import RaftState
 from holdfast.errors import DeadlineExceededError, NoLeaderError, OutcomeUnknownError
 from holdfast.v1 import log_pb2, peer_pb2
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 #: Pause before the same leader is asked again, seconds.
 ASK_AGAIN = 0.005
@@ -32,13 +29,13 @@ class Forwarding:
         self._settings = settings
         self._queue = queue
         self._answers = answers
-        self._core: RaftCore
+        self._core: RaftState
         self._forwarded: dict[int, tuple[Proposal, str]] = {}
         self._next_id = 0
         #: Nothing is sent to the leader before.
         self.blocked_until = 0.0
 
-    def attach(self, core: RaftCore) -> None:
+    def attach(self, core: RaftState) -> None:
         self._core = core
         self._next_id = core.rng.getrandbits(62)
 

@@ -6,18 +6,18 @@ from typing import Any
 
 from holdfast.cluster import events
 from holdfast.cluster.raft.followers import Follower
-from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION, Command, PeerFrame
-from holdfast.cluster.raft.state import LEADER, RaftState
+from holdfast.cluster.raft.membership import quorum
+from holdfast.cluster.raft.messages import PeerFrame
+from holdfast.cluster.raft.parts import RaftParts
+from holdfast.cluster.raft.state import LEADER
 
 
-class Leading(RaftState):
+class Leading(RaftParts):
     """Counts what followers have. ``shipping.py`` sends it."""
 
     def confirmed_round(self) -> int:
         """The newest round that a majority (self included) has answered."""
-        rounds = sorted((f.answered_round for f in self.roster.voters), reverse=True)
-        others_needed = (len(rounds) + 1) // 2
-        return self.shipper.round if others_needed == 0 else rounds[others_needed - 1]
+        return quorum.reached_by_majority([self.round, *(f.answered_round for f in self.roster.voters)])
 
     def _on_append_reply(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         if self._SyncObj__raftState != LEADER:
@@ -97,28 +97,10 @@ class Leading(RaftState):
         self.set_next_index(follower, hint + 1)
         follower.refused()
 
-    def confirmed_index(self, follower: Follower) -> int | None:
-        """How far a follower has confirmed the log to this leader; None: it has not answered it yet.
-
-        The match index is 0 then, which would look like a log that has everything to come.
-        """
-        if not self.leading:
-            return None
-        same = follower.confirmed_directory == follower.hello.directory
-        if follower.confirmed_term == self.term and same:
-            return follower.confirmed_index
-        return 0 if follower.joining and follower.connected else None  # its disk is empty
-
-    @property
-    def quorum(self) -> int:
-        """How many voters are a majority."""
-        return (len(self.roster.voters) + 1) // 2 + 1
-
     def quorum_is_full(self) -> bool:
         """A leader's view: followers without room leave no majority that could take records."""
         low = [follower.storage_low for follower in self.roster.voters if follower.connected]
-        quorum = self.quorum
-        return self.leading and any(low) and 1 + low.count(False) < quorum
+        return self.leading and any(low) and 1 + low.count(False) < self.roster.majority
 
     def leave_to_room(self) -> str | None:
         """A leader without room lets a follower that has some take over, if a majority has; its id.
@@ -126,41 +108,15 @@ class Leading(RaftState):
         Then only a minority is full, and publishing goes on. Otherwise another leader could take no more.
         """
         roomy = [f for f in self.roster.voters if f.connected and not f.joining and not f.storage_low]
-        if not self.storage_low or len(roomy) < self.quorum:
+        if not self.storage_low or len(roomy) < self.roster.majority:
             return None
         return next((f.node_id for f in roomy if self.transfer_leadership(f.node_id)), None)
 
     def transfer_leadership(self, node_id: str | None = None) -> str | None:
         """Ask a follower that has everything to stand at once; returns its id, None when there is none."""
-        if not self.leading:
-            return None
-        last = self.journal.last_index
-        for follower in self.roster.voters:
-            if (
-                follower.connected
-                and follower.trusted
-                and not follower.joining
-                and self.match_index(follower) == last
-                and node_id in (None, follower.node_id)
-            ):
-                self.outbox.send(follower.node_id, self.envelope.timeout_now(self.term))
-                return follower.node_id
-        return None
+        return self.hand_over.tell_successor(node_id or "")
 
     def _SyncObj__sendAppendEntries(self) -> None:
         """PySyncObj's timer fired, or it has just become leader: everybody is due a message."""
         self._SyncObj__newAppendEntriesTime = self.clock.monotonic() + self.settings.heartbeat
         self.shipper.beat = True
-
-    def append(self, entry: bytes) -> int:
-        """Append one command of ours; returns its index. Leader only."""
-        return self._append(Command(COMMAND, entry))
-
-    def append_configuration(self, content: bytes) -> int:
-        """Append a configuration; returns its index. Leader only."""
-        return self._append(Command(CONFIGURATION, content))
-
-    def _append(self, command: Command) -> int:
-        index = self.journal.last_index + 1
-        self.journal.add(command, index, self._SyncObj__raftCurrentTerm)
-        return index

@@ -15,12 +15,10 @@ follower lags by so much, and a follower that stalls delays one commit by so muc
 from __future__ import annotations
 
 from operator import attrgetter
-from typing import TYPE_CHECKING
 
 from holdfast.cluster.raft.followers import Follower
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
+from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.state import RaftState
 
 #: A batch leaves with the first new entry after one interval, and by itself after so many intervals. Leaving
 #: with a new entry saves a turn, and lets the followers race for that entry, which shows the faster one.
@@ -32,8 +30,9 @@ _DECISIVE_INDEX = attrgetter("decisive_index")
 class Pacer:
     """Decides what ``Shipper`` may hold back from a follower."""
 
-    def __init__(self, core: RaftCore) -> None:
+    def __init__(self, core: RaftState, roster: Roster) -> None:
         self._core = core
+        self._roster = roster
         self._interval = core.settings.batch_interval
         self.enabled = self._interval > 0
 
@@ -55,10 +54,9 @@ class Pacer:
 
     def is_spare(self, follower: Follower) -> bool:
         """Tell whether faster voters make a majority without this follower."""
-        core = self._core
-        counted = [f for f in core.roster.voters if f.connected and f.trusted and not f.joining]
+        counted = [f for f in self._roster.voters if f.connected and f.trusted and not f.joining]
         counted.sort(key=_DECISIVE_INDEX, reverse=True)
-        return follower not in counted[: core.quorum - 1]
+        return follower not in counted[: self._roster.majority - 1]
 
     def note_update(self, follower: Follower, now: float) -> None:
         """Begin a follower's next interval: nothing is held back from the follower now."""

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING
 
 from holdfast.cluster.raft.answers import Answers
+from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.messages import PeerFrame
 from holdfast.cluster.raft.reads import Asked, Read, ReadBarriers, Round
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.errors import DeadlineExceededError
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 #: Pause before a leader that says it is none is asked again, seconds.
 _ASK_AGAIN = 0.005
@@ -48,7 +45,7 @@ class ReadRequests:
         reads = self._reads
         if reads.fresh and core.ready_to_read:
             if core.cures.confirm_reads:
-                number = core.shipper.start_round()
+                number = core.start_round()
                 taken: list[Read] = []
                 while reads.fresh:
                     taken.append(reads.fresh.popleft())

@@ -33,7 +33,6 @@ import logging
 import struct
 from collections import deque
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import google_crc32c
 
@@ -41,6 +40,7 @@ from holdfast.cluster import events
 from holdfast.cluster.erasure.stripping import stripped_at
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.messages import NO_OP, Command, PeerFrame
+from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, OverloadedError, StorageError
 from holdfast.storage import erasures, rewrites
@@ -49,9 +49,6 @@ from holdfast.storage.damage import REPAIRABLE, START_OVER, DamagedRowError
 from holdfast.storage.partitions import lacks_batch
 from holdfast.storage.port import Table
 from holdfast.v1 import peer_pb2
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 logger = logging.getLogger(__name__)
 
@@ -96,7 +93,7 @@ class _Wanted:
 class Repair:
     """What is damaged here and who has been asked for it. On the engine's thread, but for ``tell``."""
 
-    def __init__(self, core: RaftCore) -> None:
+    def __init__(self, core: RaftState) -> None:
         self._core = core
         self.counters = RepairCounters()
         self._wanted: dict[_Key, _Wanted] = {}

@@ -9,12 +9,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from datetime import timedelta
-from typing import TYPE_CHECKING
 
 from holdfast.cluster import events
 from holdfast.cluster.commands import carries_batches, check_op, encode_entry
 from holdfast.cluster.ports import Clock, EventSink
 from holdfast.cluster.raft.answers import TOO_LATE, UNKNOWN_BY_NOW, Answers
+from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.forwarding import ASK_AGAIN, Forwarding
 from holdfast.cluster.raft.log_clock import LogClock
 from holdfast.cluster.raft.messages import PeerFrame
@@ -34,9 +34,6 @@ from holdfast.errors import (
     StorageFullError,
 )
 from holdfast.v1 import log_pb2, peer_pb2
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 logger = logging.getLogger(__name__)
 

@@ -7,16 +7,17 @@ every ack (2) and slices the whole tail of the log for every message.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from holdfast.cluster.raft.departures import withholds_removal
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership.departures import Departures
+from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.messages import PeerFrame
 from holdfast.cluster.raft.pacing import Pacer
+from holdfast.cluster.raft.repair import Repair
+from holdfast.cluster.raft.snapshots import Snapshots
+from holdfast.cluster.raft.state import RaftState
 from holdfast.storage.damage import DamagedRowError
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 
 class _Made(NamedTuple):
@@ -31,22 +32,21 @@ class _Made(NamedTuple):
 class Shipper:
     """Sends what each follower lacks, as far as its window allows."""
 
-    def __init__(self, core: RaftCore) -> None:
+    def __init__(
+        self, core: RaftState, roster: Roster, departures: Departures, repair: Repair, snapshots: Snapshots
+    ) -> None:
         self._core = core
+        self._roster = roster
+        self._departures = departures
+        self._repair = repair
+        self._snapshots = snapshots
         #: Every follower is due a message, entries or not.
         self.beat = False
-        #: Grows with each round; echoed by followers, it dates their replies.
-        self.round = 1
         self._commit_since: float | None = None
-        self._pacer = Pacer(core)
+        self._pacer = Pacer(core, roster)
         self._batch_due: float | None = None
         #: The last index of the log at the previous ``ship``.
         self._last = 0
-
-    def start_round(self) -> int:
-        """A new round; it goes out with the next ``ship`` of the same turn."""
-        self.round += 1
-        return self.round
 
     def next_wakeup(self) -> float | None:
         """Return when a commit index or a batch that was held back has to go out."""
@@ -80,7 +80,7 @@ class Shipper:
         self._send_entries(hungry, last, now)
         for follower in idle:
             owed = (tell_commit or follower.unread) and follower.told_commit < commit
-            if beat or owed or follower.sent_round < self.round:
+            if beat or owed or follower.sent_round < core.round:
                 self.send_heartbeat(follower, core.next_index(follower), commit)
         self._plan_notices(prompt, paced, now)
 
@@ -98,10 +98,10 @@ class Shipper:
                 continue
             next_index = core.next_index(follower)
             if next_index <= core.journal.base_index:
-                core.snapshots.feed(follower, now, beat)
+                self._snapshots.feed(follower, now, beat)
                 continue
-            core.snapshots.not_needed(follower)
-            due = beat or follower.sent_round < self.round
+            self._snapshots.not_needed(follower)
+            due = beat or follower.sent_round < core.round
             if not due and self._pacer.may_wait(follower, next_index, now, appended=appended):
                 paced.append(follower)
                 continue
@@ -118,8 +118,8 @@ class Shipper:
             next_index <= last
             and now >= follower.paused_until
             and follower.can_send(core.settings)
-            and not core.repair.blocks(next_index)
-            and not withholds_removal(core, follower)
+            and not self._repair.blocks(next_index)
+            and not self._departures.withholds_entries(follower)
         )
 
     def _send_entries(self, hungry: dict[Follower, int], last: int, now: float) -> None:
@@ -148,7 +148,7 @@ class Shipper:
     def announce_pause(self, seconds: float) -> None:
         """Ask the voters that follow the log to wait so much longer for the next message."""
         core = self._core
-        for follower in core.roster.voters:
+        for follower in self._roster.voters:
             next_index = core.next_index(follower)
             if follower.connected and follower.fed and next_index > core.journal.base_index:
                 self.send_heartbeat(follower, next_index, core.commit_index, round(seconds * 1000))
@@ -165,7 +165,7 @@ class Shipper:
                 item = made[next_index, commit] = self._frame(next_index, last, commit)
             except DamagedRowError as damage:
                 # Nothing of it leaves; signs of life go on until it is repaired.
-                core.repair.want(damage, needed=True)
+                self._repair.want(damage, needed=True)
                 return False
         upto, size = item.upto, item.size
         if item.commands:
@@ -174,7 +174,7 @@ class Shipper:
             went = core.outbox.send(follower.node_id, item.frame)
         if not went:
             return False
-        follower.sent_round = self.round
+        follower.sent_round = core.round
         follower.told_commit = commit
         if follower.probing:
             # Next moves on when the probe is answered.
@@ -195,7 +195,7 @@ class Shipper:
             prev_index=first - 1,
             prev_term=core.journal.term(first - 1) or 0,
             commit_index=commit,
-            round_number=self.round,
+            round_number=core.round,
             entries=entries,
             apart=apart,
         )
@@ -210,10 +210,10 @@ class Shipper:
             prev_index=next_index - 1,
             prev_term=core.journal.term(next_index - 1) or 0,
             commit_index=commit,
-            round_number=self.round,
+            round_number=core.round,
         )
         if pause_ms:
             frame.append.pause_ms = pause_ms
         if core.outbox.send(follower.node_id, frame):
-            follower.sent_round = self.round
+            follower.sent_round = core.round
             follower.told_commit = commit

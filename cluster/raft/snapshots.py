@@ -18,21 +18,22 @@ import logging
 from collections import deque
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Protocol
 
 import google_crc32c
 
 from holdfast.cluster import events
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership.hand_over import HandOver
+from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.messages import PeerFrame
+from holdfast.cluster.raft.repair import Repair
+from holdfast.cluster.raft.state import RaftState
 from holdfast.errors import InternalError, StorageError, StorageFullError
 from holdfast.storage import erasures, journal, snapshot
 from holdfast.storage.damage import REPAIRABLE, DamagedRowError
 from holdfast.storage.port import Reader, Store
 from holdfast.v1 import peer_pb2
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 logger = logging.getLogger(__name__)
 
@@ -119,11 +120,31 @@ class _Receiving:
         self.next_offset = 0
 
 
+class Replication(Protocol):
+    """Takes the news of a transfer, which counts like an append or like the reply to one."""
+
+    def answered(self, follower: Follower, round_number: int, now: float) -> None: ...
+
+    def follower_has(self, follower: Follower, index: int, now: float, *, counts: bool) -> None: ...
+
+    def heed_leader(self, follower: Follower, term: int, now: float) -> bool: ...
+
+    def note_leader(self, follower: Follower, term: int, claimed_commit: int) -> None: ...
+
+    def replaced(self) -> None: ...
+
+
 class Snapshots:
     """Sending to several followers, receiving from one leader."""
 
-    def __init__(self, core: RaftCore) -> None:
+    def __init__(
+        self, core: RaftState, rejoin: Rejoin, hand_over: HandOver, repair: Repair, replication: Replication
+    ) -> None:
         self._core = core
+        self._rejoin = rejoin
+        self._hand_over = hand_over
+        self._repair = repair
+        self._replication = replication
         self._sending: dict[str, _Sending] = {}
         self._receiving: _Receiving | None = None
         self._retry_at: dict[str, float] = {}
@@ -139,17 +160,16 @@ class Snapshots:
         except DamagedRowError as damage:
             # Not handed on as good: repaired first, or read from another leader.
             self._abandon(follower, now, str(damage))
-            core = self._core
-            core.repair.want(damage)
+            self._repair.want(damage)
             if damage.table not in REPAIRABLE:
-                core.transfer_leadership()
+                self._hand_over.tell_successor()
             sent = False
         except StorageError as error:
             # 19: the follower keeps what it has and the log goes on to the
             # others; the state is read anew after a while.
             self._abandon(follower, now, str(error))
             sent = False
-        if not sent and (beat or follower.sent_round < self._core.shipper.round):
+        if not sent and (beat or follower.sent_round < self._core.round):
             self._sign_of_life(follower, self._sending.get(follower.node_id))
 
     def _feed(self, follower: Follower, now: float) -> bool:
@@ -209,23 +229,23 @@ class Snapshots:
             last=last,
             last_index=sending.covers.last_index,
             last_term=sending.covers.last_term,
-            round=core.shipper.round,
+            round=core.round,
             store_bytes=0 if offset else core.store.usage().used,
             stamp_us=sending.stamp_us if last else 0,
         )
         if not core.outbox.send(follower.node_id, core.envelope.snapshot_chunk(core.term, chunk)):
             return False
-        follower.sent_round = core.shipper.round
+        follower.sent_round = core.round
         follower.told_commit = core.commit_index
         return True
 
     def _sign_of_life(self, follower: Follower, sending: _Sending | None) -> None:
         core = self._core
-        chunk = peer_pb2.SnapshotChunk(round=core.shipper.round)
+        chunk = peer_pb2.SnapshotChunk(round=core.round)
         if sending is not None:
             chunk.snapshot_id = sending.snapshot_id
         if core.outbox.send(follower.node_id, core.envelope.snapshot_chunk(core.term, chunk)):
-            follower.sent_round = core.shipper.round
+            follower.sent_round = core.round
             follower.told_commit = core.commit_index
 
     def on_reply(self, follower: Follower, frame: PeerFrame, now: float) -> None:
@@ -236,7 +256,7 @@ class Snapshots:
         reply = frame.snapshot_reply
         counts = follower.trusted and not reply.uncounted
         if counts:
-            core.answered(follower, reply.round, now)
+            self._replication.answered(follower, reply.round, now)
         sending = self._sending.get(follower.node_id)
         if sending is None or reply.snapshot_id != sending.snapshot_id:
             return
@@ -249,7 +269,7 @@ class Snapshots:
                         follower.node_id, sending.covers.last_index, sending.taken, now - sending.began
                     )
                 )
-            core.follower_has(follower, sending.covers.last_index, now, counts=counts)
+            self._replication.follower_has(follower, sending.covers.last_index, now, counts=counts)
         elif reply.refused:
             self._abandon(follower, now, "refused")
         elif not sending.acked(reply.next_offset):
@@ -257,6 +277,11 @@ class Snapshots:
         elif reply.next_offset > sending.confirmed:
             sending.confirmed = reply.next_offset
             sending.progress_at = now
+
+    def covered_index(self, follower: Follower) -> int:
+        """Return the last index that a follower's present or next snapshot covers."""
+        backlog = self.backlog(follower)
+        return self._core.applied_index if backlog is None else backlog.start
 
     def backlog(self, follower: Follower) -> Backlog | None:
         """Return the log that a follower needs while it gets a snapshot and catches up; otherwise None."""
@@ -317,12 +342,12 @@ class Snapshots:
     def on_chunk(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         """Take a chunk in order; install after the last one."""
         core = self._core
-        if not core.heed_leader(follower, frame.term, now):
+        if not self._replication.heed_leader(follower, frame.term, now):
             return
         chunk = frame.snapshot_chunk
-        core.note_leader(follower, frame.term, chunk.last_index)
+        self._replication.note_leader(follower, frame.term, chunk.last_index)
         reply = peer_pb2.SnapshotReply(
-            snapshot_id=chunk.snapshot_id, round=chunk.round, uncounted=core.rejoin.uncounted
+            snapshot_id=chunk.snapshot_id, round=chunk.round, uncounted=self._rejoin.uncounted
         )
         if chunk.snapshot_id and chunk.last_index:
             if (
@@ -396,7 +421,7 @@ class Snapshots:
         core.commit_store()
         receiving.importer.install(chunk.stamp_us)
         self._receiving = None
-        core.replaced()
+        self._replication.replaced()
         if erasures.needs_vacuum(core.store.writer()):
             text = (
                 "the snapshot from %s may hold bytes of erased records; run `holdfast vacuum` on this broker"

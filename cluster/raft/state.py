@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from pysyncobj.node import Node
@@ -16,24 +16,14 @@ from holdfast.cluster.ports import (
     Transport,
 )
 from holdfast.cluster.raft import messages
-from holdfast.cluster.raft.automatic_changes import AutomaticChanges
-from holdfast.cluster.raft.changes import Changes
 from holdfast.cluster.raft.cures import Cures
-from holdfast.cluster.raft.election import PreVote
+from holdfast.cluster.raft.directory import OwnDirectory
 from holdfast.cluster.raft.followers import Follower
-from holdfast.cluster.raft.founding import Founding
-from holdfast.cluster.raft.greeting import Greeting
-from holdfast.cluster.raft.hand_over import HandOver
-from holdfast.cluster.raft.histories import Histories
 from holdfast.cluster.raft.host import Host, MachineLike
 from holdfast.cluster.raft.journal import StoreJournal
+from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION, Command
 from holdfast.cluster.raft.outbox import Outbox
-from holdfast.cluster.raft.rejoin import Rejoin
-from holdfast.cluster.raft.repair import Repair
-from holdfast.cluster.raft.roster import Roster
 from holdfast.cluster.raft.settings import EngineSettings
-from holdfast.cluster.raft.shipping import Shipper
-from holdfast.cluster.raft.snapshots import Snapshots
 from holdfast.cluster.results import Role
 from holdfast.storage.port import Store
 
@@ -42,7 +32,7 @@ ROLES = (Role.FOLLOWER, Role.CANDIDATE, Role.LEADER)
 
 
 class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
-    """Attributes are set by ``RaftCore``; the parts of the core are the subclasses beside this one."""
+    """Holds the term, the log and the peers of one node. ``RaftCore`` sets the attributes."""
 
     # PySyncObj's private state, as far as it is used here.
     _SyncObj__raftState: int
@@ -71,23 +61,12 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     machine: MachineLike
     host: Host
     emit: EventSink | None
+    directory: OwnDirectory
     journal: StoreJournal
     transport: Transport
     outbox: Outbox
     envelope: messages.Envelope
     followers: dict[str, Follower]
-    greeting: Greeting
-    roster: Roster
-    changes: Changes
-    automatic_changes: AutomaticChanges
-    founding: Founding
-    histories: Histories
-    hand_over: HandOver
-    shipper: Shipper
-    snapshots: Snapshots
-    repair: Repair
-    pre_vote: PreVote
-    rejoin: Rejoin
     #: What the engine found when it last looked at the store: no more log is
     #: taken as a follower, no more records as a leader, bytes until the former.
     no_room: bool
@@ -106,6 +85,8 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     entry_apply_s: float
     #: The commit index that a leader told last, which may lie beyond this node's log; 0: none has yet.
     heard_commit: int = 0
+    #: The present round of heartbeats. Followers echo the number, which dates their replies.
+    round: int = 1
     _heard_leader_at: float
     #: The election deadline has passed since.
     _leader_silent: bool
@@ -152,11 +133,6 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         noop = self._SyncObj__noopIDx
         return self.leading and noop is not None and self._SyncObj__raftCommitIndex >= noop
 
-    @property
-    def holds_appends(self) -> bool:
-        """Tell whether a leader lets operations wait: for its first configuration, or for its successor."""
-        return self.founding.holds_appends or self.hand_over.holds_appends
-
     def match_index(self, follower: Follower) -> int:
         return self._SyncObj__raftMatchIndex.get(follower.node, 0)
 
@@ -165,6 +141,63 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     def set_next_index(self, follower: Follower, index: int) -> None:
         self._SyncObj__raftNextIndex[follower.node] = index
+
+    def confirmed_index(self, follower: Follower) -> int | None:
+        """How far a follower has confirmed the log to this leader; None: it has not answered it yet.
+
+        The match index is 0 then, which would look like a log that has everything to come.
+        """
+        if not self.leading:
+            return None
+        same = follower.confirmed_directory == follower.hello.directory
+        if follower.confirmed_term == self.term and same:
+            return follower.confirmed_index
+        return 0 if follower.joining and follower.connected else None  # its disk is empty
+
+    def append(self, entry: bytes) -> int:
+        """Append one command of ours; returns its index. Leader only."""
+        return self._append(Command(COMMAND, entry))
+
+    def append_configuration(self, content: bytes) -> int:
+        """Append a configuration; returns its index. Leader only."""
+        return self._append(Command(CONFIGURATION, content))
+
+    def _append(self, command: Command) -> int:
+        index = self.journal.last_index + 1
+        self.journal.add(command, index, self._SyncObj__raftCurrentTerm)
+        return index
+
+    def block_vote(self) -> None:
+        """Grant no vote in the present term, as if it had been given to this node itself."""
+        if self._SyncObj__votedForNodeId is None:
+            self._SyncObj__votedForNodeId = self.node_id
+            self.journal.setCurrentTerm(self._SyncObj__raftCurrentTerm, self.node_id)
+
+    def count_voters(self, voters: Iterable[Follower]) -> None:
+        """Hand PySyncObj the other voters, by whom it counts, and whom else it should keep indexes for."""
+        now = self.clock.monotonic()
+        peers = self.followers.values()
+        self._SyncObj__otherNodes = {follower.node for follower in voters}
+        self._SyncObj__readonlyNodes = {f.node for f in peers if f.fed} - self._SyncObj__otherNodes
+        for follower in peers:
+            self._SyncObj__raftNextIndex.setdefault(follower.node, self.journal.last_index + 1)
+            self._SyncObj__raftMatchIndex.setdefault(follower.node, 0)
+            self._SyncObj__lastResponseTime.setdefault(follower.node, now)
+
+    def forget_peer(self, follower: Follower) -> None:
+        """Drop all that is known of a peer: one of its name that comes later is another one."""
+        del self.followers[follower.node_id]
+        for known in (
+            self._SyncObj__raftNextIndex,
+            self._SyncObj__raftMatchIndex,
+            self._SyncObj__lastResponseTime,
+        ):
+            known.pop(follower.node, None)
+
+    def start_round(self) -> int:
+        """Begin a round of heartbeats, which leaves in the same turn, and return its number."""
+        self.round += 1
+        return self.round
 
     def _drop(self, node_id: str, reason: str) -> None:
         if self.emit is not None:

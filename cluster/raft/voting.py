@@ -9,11 +9,12 @@ from pysyncobj.node import Node
 from holdfast.cluster import events
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.messages import PeerFrame
-from holdfast.cluster.raft.state import CANDIDATE, LEADER, ROLES, RaftState
+from holdfast.cluster.raft.parts import RaftParts
+from holdfast.cluster.raft.state import CANDIDATE, LEADER, ROLES
 from holdfast.errors import InternalError
 
 
-class Voting(RaftState):
+class Voting(RaftParts):
     """PySyncObj runs the election; this decides when it may, and carries its messages."""
 
     _votes: set[tuple[int, str]]
@@ -38,7 +39,7 @@ class Voting(RaftState):
         if not self.cures.pre_vote:
             return bool(self._SyncObj__connectedNodes)
         wanted = self._SyncObj__raftCurrentTerm + 1
-        majority = self.pre_vote.won(wanted, len(self.roster.voters) + 1)
+        majority = self.pre_vote.won(wanted, self.roster.majority)
         if majority and self.roster.pair_agrees(self.pre_vote.granted):
             return True
         now = self.clock.monotonic()
@@ -47,8 +48,7 @@ class Voting(RaftState):
         return False
 
     def _majority_connected(self) -> bool:
-        voters = self.roster.voters
-        return (sum(follower.connected for follower in voters) + 1) * 2 > len(voters) + 1
+        return sum(follower.connected for follower in self.roster.voters) + 1 >= self.roster.majority
 
     def _ask_pre_votes(self, term: int, now: float) -> None:
         leader = self.last_leader_id
@@ -166,12 +166,6 @@ class Voting(RaftState):
     def _on_timeout_now(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         if not self.rejoin.joining:
             self._stock_receive(follower.node, {"type": "timeout_now", "term": frame.term})
-
-    def block_vote(self) -> None:
-        """Grant no vote in the present term, as if it had been given to this node itself."""
-        if self._SyncObj__votedForNodeId is None:
-            self._SyncObj__votedForNodeId = self.node_id
-            self.journal.setCurrentTerm(self._SyncObj__raftCurrentTerm, self.node_id)
 
     def _send_stock(self, node: Node, message: dict[str, Any]) -> bool:
         """What PySyncObj sends itself: vote requests and votes. Both wait for the commit (6)."""

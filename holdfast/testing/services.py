@@ -9,7 +9,7 @@ from typing import NoReturn, cast
 
 from holdfast.cluster.delivery.group.claims import Claim
 from holdfast.cluster.levels import LATEST
-from holdfast.cluster.raft.changes import Change
+from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Completed, EngineStatus, LevelStatus, Progress, Role
 from holdfast.cluster.state.machine import Applied
 from holdfast.errors import FailedPreconditionError, HoldfastError, NoLeaderError

@@ -12,8 +12,8 @@ import pytest
 
 import holdfast
 from holdfast.chaos import released
-from holdfast.cluster.raft.automatic_changes import AutomaticChanges
-from holdfast.cluster.raft.founding import Founding
+from holdfast.cluster.raft.membership.automatic_changes import AutomaticChanges
+from holdfast.cluster.raft.membership.founding import Founding
 from holdfast.errors import InvalidArgumentError
 from holdfast.priorities import Priority
 from holdfast.rpc.node.feature_level import FeatureLevel

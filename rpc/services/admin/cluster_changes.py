@@ -14,8 +14,8 @@ from google.protobuf.message import Message
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST
-from holdfast.cluster.raft.changes import Change
 from holdfast.cluster.raft.log_clock import LARGE_JUMP_US
+from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Role
 from holdfast.errors import (
     BrokerExistsError,

@@ -9,7 +9,7 @@ from typing import Protocol
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.ports import Clock, EventSink
-from holdfast.cluster.raft.changes import Change
+from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import EngineStatus
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.errors import NoLeaderError

@@ -6,7 +6,7 @@ import pytest
 
 from holdfast.chaos.sim.cluster import SimCall, SimCluster
 from holdfast.cluster.levels import FIRST, LATEST
-from holdfast.cluster.raft.greeting import STRANGER
+from holdfast.cluster.raft.membership.greeting import STRANGER
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.v1 import peer_pb2
 

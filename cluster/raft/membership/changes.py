@@ -10,9 +10,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from holdfast.cluster.configuration import Configuration, check_step
+from holdfast.cluster.raft.membership.hand_over import HandOver
+from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import Completed
 from holdfast.errors import (
     DeadlineExceededError,
@@ -23,9 +25,6 @@ from holdfast.errors import (
     OverloadedError,
 )
 from holdfast.v1 import log_pb2
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 #: From the present configuration to the wanted one; raises a HoldfastError where there is no way.
 Change = Callable[[Configuration], Configuration]
@@ -47,8 +46,10 @@ class Changes:
     On the engine's thread, but for ``ask``.
     """
 
-    def __init__(self, core: RaftCore) -> None:
+    def __init__(self, core: RaftState, roster: Roster, hand_over: HandOver) -> None:
         self._core = core
+        self._roster = roster
+        self._hand_over = hand_over
         self._waiting: deque[_Asked] = deque()
         #: Log index and term of the change that is not committed yet, and who asked for it.
         self._appended: tuple[int, int, _Asked] | None = None
@@ -104,24 +105,24 @@ class Changes:
             HoldfastError: it may not, a connected peer could not follow it, or it could not be committed.
         """
         core = self._core
-        check_step(core.roster.configuration, new)
+        check_step(self._roster.configuration, new)
         for follower in core.followers.values():
             if follower.connected and follower.fed and max(follower.hello.max_level, 1) < new.level:
                 raise FailedPreconditionError(
                     f"{follower.node_id} is up and does not know feature level {new.level}; upgrade it first"
                 )
-        away = core.roster.out_of_reach(new)
+        away = self._roster.out_of_reach(new)
         if away:
             raise FailedPreconditionError(
                 f"the members would have no majority: {', '.join(away)} cannot be reached or lost its data"
             )
         index = core.append_configuration(new.encode())
-        core.roster.refresh()
+        self._roster.refresh()
         return index
 
     def _begin(self, asked: _Asked) -> None:
         core = self._core
-        old = core.roster.configuration
+        old = self._roster.configuration
         try:
             new = asked.change(old)
             if new == old:
@@ -132,7 +133,7 @@ class Changes:
             check_step(old, new)  # before a leader steps back for it
             if core.node_id not in new.voters:
                 # A leader counts itself: another one has to remove it.
-                core.hand_over.ask("", asked.deadline)
+                self._hand_over.ask("", asked.deadline)
                 raise NoLeaderError(
                     f"{core.node_id} is the leader and is being removed: another broker has to lead first"
                 )

@@ -19,19 +19,16 @@ have been added later. The broker admits such a peer if one of those members sho
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import xxhash
 
 from holdfast.cluster import events
 from holdfast.cluster.configuration import short_id
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.state import RaftState
 from holdfast.storage import incarnation
 from holdfast.storage.journal import FIRST_BASE_INDEX
 from holdfast.v1 import peer_pb2
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 #: A link is made anew at most this often to hear a leader's id, seconds.
 _ASK_AGAIN_AFTER = 1.0
@@ -44,8 +41,9 @@ class Histories:
         foreign: the members that had another history when they were last heard; for any thread.
     """
 
-    def __init__(self, core: RaftCore) -> None:
+    def __init__(self, core: RaftState, roster: Roster) -> None:
         self._core = core
+        self._roster = roster
         self._checked_with = b""
         #: A peer with a history was refused as a stranger since the last tick.
         self._stranger_called = False
@@ -62,9 +60,7 @@ class Histories:
     def new_id(self) -> bytes:
         """Return an id for a history that this leader begins; its data directory's name is random."""
         core = self._core
-        return xxhash.xxh3_128_digest(
-            b"%s %d %d" % (core.greeting.own.directory, core.term, core.journal.last_index)
-        )
+        return xxhash.xxh3_128_digest(b"%s %d %d" % (core.directory.name, core.term, core.journal.last_index))
 
     @property
     def commit_without_id(self) -> int:
@@ -96,11 +92,11 @@ class Histories:
     def past_is_known(self) -> bool:
         """Tell whether a member has shown committed entries that this node's empty log lacks."""
         last = self._core.journal.last_index
-        return any(peer.hello.history or peer.hello.commit_index > last for peer in self._core.roster.voters)
+        return any(peer.hello.history or peer.hello.commit_index > last for peer in self._roster.voters)
 
     def is_shared_by_member(self, hello: peer_pb2.Hello) -> bool:
         """Tell whether a peer and a member have shown the same id."""
-        voters = self._core.roster.voters
+        voters = self._roster.voters
         return bool(hello.history) and any(peer.hello.history == hello.history for peer in voters)
 
     def note_stranger(self, hello: peer_pb2.Hello) -> None:
@@ -125,7 +121,7 @@ class Histories:
         if leader.member is not None and leader.member.directory == leader.hello.directory:
             return True
         # The leader may need this voter to commit the first configuration again, and only then knows the id.
-        return not self._core.journal.history and self._core.roster.votes
+        return not self._core.journal.history and self._roster.votes
 
     def _note_source(self, history: bytes) -> None:
         """Store the id in the open transaction, so that it is durable no later than the entries."""
@@ -145,7 +141,7 @@ class Histories:
         core = self._core
         if core.leader_id is not None:
             return
-        for peer in core.roster.voters:
+        for peer in self._roster.voters:
             if peer.connected and not peer.hello.history and now - peer.connected_at >= _ASK_AGAIN_AFTER:
                 core.transport.disconnect(peer.node_id, "it may have a history that it has not shown")
 
@@ -165,7 +161,7 @@ class Histories:
     def note_foreign(self, node_id: str) -> None:
         """Count that a peer was refused or ignored for its history, and remember it if it is a member."""
         core = self._core
-        if node_id in core.roster.configuration:
+        if node_id in self._roster.configuration:
             self.foreign |= {node_id}
         if core.emit is not None:
             core.emit(events.FrameDropped(node_id, "other_history"))

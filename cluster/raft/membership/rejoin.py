@@ -71,18 +71,17 @@ log is ahead of that of every candidate at level 1.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from holdfast.cluster import events
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership import quorum
+from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.messages import PeerFrame
+from holdfast.cluster.raft.state import RaftState
 from holdfast.errors import FailedPreconditionError, UnavailableError
 from holdfast.storage import membership
 from holdfast.storage.journal import FIRST_BASE_INDEX
 from holdfast.storage.membership import Membership
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,8 +96,9 @@ class _Answer:
 class Rejoin:
     """This node's own joining, and its answers to others that join."""
 
-    def __init__(self, core: RaftCore) -> None:
+    def __init__(self, core: RaftState, roster: Roster) -> None:
         self._core = core
+        self._roster = roster
         with core.store.read() as reader:
             found = membership.read(reader)
         #: The mark is written with the first transaction of the engine's thread.
@@ -134,7 +134,7 @@ class Rejoin:
     def waits_for_founding(self) -> bool:
         """Tell whether this node is empty and may not be born before an operator asks for it."""
         core = self._core
-        return not core.settings.auto_found and self.joining and self.fresh and not core.roster.waits
+        return not core.settings.auto_found and self.joining and self.fresh and not self._roster.waits
 
     def found(self) -> None:
         """Become a voter of a new cluster at an operator's request; do nothing on a node that has joined.
@@ -146,7 +146,7 @@ class Rejoin:
         core = self._core
         if not self.joining:
             return
-        if core.roster.waits:
+        if self._roster.waits:
             raise FailedPreconditionError(
                 f"{core.node_id} was started with --join and waits to be added; only brokers with `members`, "
                 "or a single broker, can found a cluster"
@@ -157,7 +157,7 @@ class Rejoin:
                 f"the cluster was founded before, says {', '.join(with_data) or core.node_id}. If a "
                 "majority has lost its data, run `holdfast recover` on a broker that still has the data"
             )
-        silent = [f.node_id for f in core.roster.voters if not f.connected or f.node_id not in self._answers]
+        silent = [f.node_id for f in self._roster.voters if not f.connected or f.node_id not in self._answers]
         if silent:
             raise UnavailableError(
                 f"{core.node_id} cannot reach {', '.join(sorted(silent))}; a cluster is founded only when "
@@ -201,7 +201,7 @@ class Rejoin:
             return False
         own = configuration.member(core.node_id)
         # A leader of release 0.3 may promote a learner before its log names it, and then needs its vote.
-        return own is None or own.directory == core.greeting.own.directory
+        return own is None or own.directory == core.directory.name
 
     def forget(self) -> None:
         """The data directory is an older copy: mark it as one that has forgotten, in the open transaction."""
@@ -240,11 +240,11 @@ class Rejoin:
 
     def _settle(self, now: float) -> None:
         core = self._core
-        if core.roster.waits:
+        if self._roster.waits:
             return
         if self.waits_for_founding and not any(answer.joined for answer in self._answers.values()):
             return
-        if core.roster.alone or self._is_birth(now):
+        if self._roster.alone or self._is_birth(now):
             self._joined(born=True)
             return
         if self.uncounted and self._knows_all_terms():
@@ -271,13 +271,13 @@ class Rejoin:
         if fresh == members:
             return True
         waited = self._began_at is not None and now >= self._began_at + self._core.settings.birth_wait
-        return fresh * 2 > members and waited
+        return quorum.is_majority(fresh, members) and waited
 
     def _knows_all_terms(self) -> bool:
         """All others have answered, and every majority has somebody in it who forgot nothing."""
         members = len(self._core.followers) + 1
         remember = sum(answer.joined for answer in self._answers.values())
-        return len(self._answers) + 1 == members and remember > members - (members // 2 + 1)
+        return len(self._answers) + 1 == members and remember > members - quorum.majority(members)
 
     def _joined(self, *, born: bool) -> None:
         core = self._core

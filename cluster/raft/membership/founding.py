@@ -17,26 +17,40 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST, LATEST, level
-from holdfast.cluster.raft.changes import MAX_WAITING
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership.automatic_changes import AutomaticChanges
+from holdfast.cluster.raft.membership.changes import MAX_WAITING, Changes
+from holdfast.cluster.raft.membership.histories import Histories
+from holdfast.cluster.raft.membership.rejoin import Rejoin
+from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, OverloadedError
 from holdfast.storage.journal import FIRST_BASE_INDEX
 from holdfast.v1 import log_pb2
 
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
-
 
 class Founding:
     """Tracks whether the first configuration is due; on the engine's thread, but for ``ask``."""
 
-    def __init__(self, core: RaftCore) -> None:
+    def __init__(
+        self,
+        core: RaftState,
+        roster: Roster,
+        histories: Histories,
+        rejoin: Rejoin,
+        changes: Changes,
+        automatic_changes: AutomaticChanges,
+    ) -> None:
         self._core = core
+        self._roster = roster
+        self._histories = histories
+        self._rejoin = rejoin
+        self._changes = changes
+        self._automatic_changes = automatic_changes
         #: This node leads a log that has to get its first configuration before any operation.
         self.holds_appends = False
         self._has_operations = False
@@ -67,23 +81,23 @@ class Founding:
             self._answer(self._requests.popleft())
         number = self._level() if core.leading and self._log_is_empty() else FIRST
         self.holds_appends = number > FIRST
-        if not self.holds_appends or not core.changes.ready or core.histories.past_is_known():
+        if not self.holds_appends or not self._changes.ready or self._histories.past_is_known():
             self._waits_until = None
             return
         if self._waits_until is None:
             self._waits_until = now + core.settings.birth_wait
-        missing = [founder for founder in core.roster.voters if not self._has_confirmed(founder)]
+        missing = [founder for founder in self._roster.voters if not self._has_confirmed(founder)]
         if now < self._waits_until and any(founder.connected for founder in missing):
             return
-        if len(missing) * 2 >= len(core.roster.voters) + 1:
+        if len(self._roster.voters) + 1 - len(missing) < self._roster.majority:
             return
-        members = tuple(self._introduced(member) for member in core.roster.configuration.members)
-        core.changes.append(Configuration(members, number, level(number).release, core.histories.new_id()))
+        members = tuple(self._introduced(member) for member in self._roster.configuration.members)
+        self._changes.append(Configuration(members, number, level(number).release, self._histories.new_id()))
         self.holds_appends = False
 
     def _answer(self, token: object) -> None:
         try:
-            self._core.rejoin.found()
+            self._rejoin.found()
         except HoldfastError as error:
             self._ended.append(Completed(token, None, error, 0))
         else:
@@ -100,8 +114,8 @@ class Founding:
     def _level(self) -> int:
         """Return the highest level that all founders know, and knew when they made their data directories."""
         core = self._core
-        known = [core.settings.max_level, core.greeting.own.made_at_level]
-        for founder in core.roster.voters:
+        known = [core.settings.max_level, core.directory.made_at_level]
+        for founder in self._roster.voters:
             hello = founder.hello
             was_seen = founder.connected or hello.directory
             known.append(min(hello.max_level, hello.made_at_level) if was_seen else LATEST - 1)
@@ -112,7 +126,7 @@ class Founding:
         return founder.connected and not founder.joining and bool(self._core.confirmed_index(founder))
 
     def _introduced(self, member: Member) -> Member:
-        introduced = self._core.automatic_changes.introduced(member)
+        introduced = self._automatic_changes.introduced(member)
         founder = self._core.followers.get(member.node_id)
         if founder is None or self._has_confirmed(founder):
             return introduced

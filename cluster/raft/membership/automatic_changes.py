@@ -15,17 +15,19 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST, level
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership.changes import Changes
+from holdfast.cluster.raft.membership.hand_over import HandOver
+from holdfast.cluster.raft.membership.histories import Histories
+from holdfast.cluster.raft.membership.rejoin import Rejoin
+from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import LevelStatus
 from holdfast.errors import FailedPreconditionError, HoldfastError
 from holdfast.storage import incarnation
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 #: Between two looks, seconds.
 _INTERVAL = 0.1
@@ -38,8 +40,22 @@ _SET_BACK_US = 1_000_000
 class AutomaticChanges:
     """Finds a leader's next step; on the engine's thread."""
 
-    def __init__(self, core: RaftCore, own: Member) -> None:
+    def __init__(
+        self,
+        core: RaftState,
+        roster: Roster,
+        histories: Histories,
+        rejoin: Rejoin,
+        hand_over: HandOver,
+        changes: Changes,
+        own: Member,
+    ) -> None:
         self._core = core
+        self._roster = roster
+        self._histories = histories
+        self._rejoin = rejoin
+        self._hand_over = hand_over
+        self._changes = changes
         self._own = own
         self._next_look = 0.0
         with core.store.read() as reader:
@@ -54,11 +70,11 @@ class AutomaticChanges:
         if now < self._next_look or core.settings.max_level == FIRST:
             return
         self._next_look = now + _INTERVAL
-        old, highest = core.roster.configuration, core.settings.max_level
+        old, highest = self._roster.configuration, core.settings.max_level
         blocked = list(self._blockers(highest)) if old.level < highest else []
-        if old.level < highest and not core.roster.waits:
+        if old.level < highest and not self._roster.waits:
             self._note_ability(blocked)
-        if not core.leading or not core.changes.ready or core.founding.holds_appends:
+        if not core.leading or not self._changes.ready:
             return
         wanted = None
         if old.level < highest and not blocked and (self._has_waited() or self._is_new(highest)):
@@ -69,18 +85,18 @@ class AutomaticChanges:
         if wanted is None:
             return
         try:
-            core.changes.append(wanted)
+            self._changes.append(wanted)
         except HoldfastError as error:
             core.note_problem(f"members stay as they are: {error}")
 
     def _in_reach(self, wanted: Configuration | None) -> Configuration | None:
         """A member that is away is no problem to report: the step waits for it."""
-        return None if wanted is None or self._core.roster.out_of_reach(wanted) else wanted
+        return None if wanted is None or self._roster.out_of_reach(wanted) else wanted
 
     def status(self) -> LevelStatus:
         """How the feature level stands, as far as this node sees."""
         core = self._core
-        present = core.roster.configuration.level
+        present = self._roster.configuration.level
         highest = core.settings.max_level
         if present >= highest:
             return LevelStatus(present, highest)
@@ -110,14 +126,14 @@ class AutomaticChanges:
                 )
         # From level 2 on the log knows the members' directories: another one is another broker.
         members = tuple(map(self.introduced, old.members)) if old.level == FIRST else old.members
-        history = old.history or core.histories.new_id()
+        history = old.history or self._histories.new_id()
         return Configuration(members, highest, level(highest).release, history, old.removed)
 
     def introduced(self, member: Member) -> Member:
         """Return a member of the settings with the addresses and the data directory that it reports."""
         core = self._core
         if member.node_id == core.node_id:
-            present = replace(self._own, directory=core.greeting.own.directory)
+            present = replace(self._own, directory=core.directory.name)
         else:
             follower = core.followers[member.node_id]
             present = self._addressed(member, follower)
@@ -129,9 +145,9 @@ class AutomaticChanges:
 
     def _blockers(self, wanted: int) -> Iterator[tuple[str, str]]:
         core = self._core
-        if core.rejoin.joining:
+        if self._rejoin.joining:
             yield core.node_id, "has lost its data and does not vote yet"
-        for member in core.roster.configuration.members:
+        for member in self._roster.configuration.members:
             follower = core.followers.get(member.node_id)
             if follower is None:
                 continue  # this node
@@ -144,8 +160,8 @@ class AutomaticChanges:
 
     def _is_new(self, wanted: int) -> bool:
         """No release before that of the level has ever run this cluster: there is no way back to keep."""
-        made_at = [follower.hello.made_at_level for follower in self._core.roster.voters]
-        return min([self._core.greeting.own.made_at_level, *made_at]) >= wanted
+        made_at = [follower.hello.made_at_level for follower in self._roster.voters]
+        return min([self._core.directory.made_at_level, *made_at]) >= wanted
 
     def _has_waited(self) -> bool:
         core = self._core
@@ -188,7 +204,7 @@ class AutomaticChanges:
                 new = old.without(member.replaces).with_member(replace(member, replaces=""))
                 if self._core.node_id in new.voters:
                     return new
-                self._core.hand_over.ask("", self._core.clock.monotonic() + _INTERVAL * 10)
+                self._hand_over.ask("", self._core.clock.monotonic() + _INTERVAL * 10)
         return None
 
     def _with_new_directory(self, old: Configuration, now: float) -> Configuration | None:

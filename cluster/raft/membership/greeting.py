@@ -6,18 +6,14 @@ as the log is at the first feature level.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-import xxhash
-
 from holdfast.cluster.levels import FIRST, level
 from holdfast.cluster.ports import Refusal
-from holdfast.storage import incarnation, journal
+from holdfast.cluster.raft.membership.histories import Histories
+from holdfast.cluster.raft.membership.rejoin import Rejoin
+from holdfast.cluster.raft.state import RaftState
+from holdfast.storage import incarnation
 from holdfast.storage.incarnation import Incarnation
 from holdfast.v1 import peer_pb2
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 #: The peer's release does not know the rules of this log.
 OLD_RELEASE = "OLD_RELEASE"
@@ -34,52 +30,28 @@ OLD_COPY = "OLD_COPY"
 class Greeting:
     """This node's part in handshakes, and its memory of the data directories of others."""
 
-    def __init__(self, core: RaftCore) -> None:
+    def __init__(self, core: RaftState, histories: Histories, rejoin: Rejoin) -> None:
         self._core = core
+        self._histories = histories
+        self._rejoin = rejoin
         with core.store.read() as reader:
-            found = incarnation.read(reader)
-            blank = journal.is_blank(reader)
             self._seen = incarnation.read_seen(reader)
-            self._removed = incarnation.read_removed(reader)
         #: Runs of the peers' processes, as long as this one lasts.
         self._boots: dict[str, int] = {}
-        if found is None:
-            found = Incarnation(self._new_name(), 0, core.settings.max_level if blank else 0)
-        #: This node's data directory, the present start counted.
-        self.own = Incarnation(found.directory, found.starts + 1, found.made_at_level)
-
-    def record_start(self) -> None:
-        """Count the start, in the open transaction; nobody may be greeted before it is durable."""
-        incarnation.write(self._core.store.writer(), self.own)
-
-    def renew(self) -> None:
-        """Name the data directory anew: it has forgotten what it promised under the old name."""
-        self.own = Incarnation(self._new_name(), 1, self.own.made_at_level)
-        incarnation.write(self._core.store.writer(), self.own)
-
-    def note_removal(self) -> None:
-        """Remember that this directory was a member, because the log forgets the configurations before."""
-        self._removed = self.own.directory
-        incarnation.write_removed(self._core.store.writer(), self._removed)
-
-    def _new_name(self) -> bytes:
-        # The id of this run is drawn at random.
-        core = self._core
-        return xxhash.xxh3_128_digest(b"%s %d" % (core.node_id.encode(), core.envelope.boot_id))
 
     def hello(self) -> peer_pb2.Hello:
         """What this node says of itself."""
         core = self._core
         return peer_pb2.Hello(
             max_level=core.settings.max_level,
-            directory=self.own.directory,
-            starts=self.own.starts,
-            made_at_level=self.own.made_at_level,
-            history=core.histories.shown,
+            directory=core.directory.name,
+            starts=core.directory.starts,
+            made_at_level=core.directory.made_at_level,
+            history=self._histories.shown,
             configuration_index=core.journal.configuration_index if self._was_member() else 0,
             last_index=core.journal.durable_index,
-            commit_index=core.histories.commit_without_id,
-            joining=core.rejoin.joining,
+            commit_index=self._histories.commit_without_id,
+            joining=self._rejoin.joining,
             term=core.term,
         )
 
@@ -89,8 +61,8 @@ class Greeting:
         A new one that is catching up meets configurations of before its time, and is not to be taken for one
         that was removed by members that do not know it yet.
         """
-        own = (self._core.node_id, self.own.directory)
-        return self._removed == self.own.directory or any(
+        own = (self._core.node_id, self._core.directory.name)
+        return self._core.directory.was_removed or any(
             (member.node_id, member.directory) == own
             for configuration in self._core.journal.configurations()
             for member in configuration.members
@@ -107,13 +79,13 @@ class Greeting:
                 f"the cluster is at feature level {needed.number}; start {hello.node_id} with "
                 f"release {needed.release} or a newer one",
             )
-        if core.histories.differs(hello):
-            core.histories.note_foreign(hello.node_id)
-            return Refusal(OTHER_HISTORY, core.histories.explain(hello))
+        if self._histories.differs(hello):
+            self._histories.note_foreign(hello.node_id)
+            return Refusal(OTHER_HISTORY, self._histories.explain(hello))
         if self.was_removed(hello):
             return Refusal(REMOVED, f"{hello.node_id} was removed from the cluster")
         if self.is_stranger(hello.node_id, hello):
-            core.histories.note_stranger(hello)
+            self._histories.note_stranger(hello)
             return Refusal(STRANGER, _explain_stranger(core.node_id, hello))
         if self._is_old_copy(hello, boot_id):
             return Refusal(
@@ -139,9 +111,9 @@ class Greeting:
         node that has no data yet. A node that has missed the first configuration relies on its members.
         """
         core = self._core
-        if node_id in core.followers or core.journal.configuration is not None or core.rejoin.joining:
+        if node_id in core.followers or core.journal.configuration is not None or self._rejoin.joining:
             return False
-        return not core.histories.is_shared_by_member(hello)
+        return not self._histories.is_shared_by_member(hello)
 
     def met(self, hello: peer_pb2.Hello, boot_id: int) -> None:
         """Remember the data directory of a peer that a link is up to."""

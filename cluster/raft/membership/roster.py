@@ -8,17 +8,15 @@ majority is waiting for. They are counted by the configuration of the one that a
 from __future__ import annotations
 
 from collections.abc import Container
-from typing import TYPE_CHECKING
 
 from holdfast.cluster import events
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.raft.adapter import PeerNode
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership import quorum
+from holdfast.cluster.raft.state import RaftState
 from holdfast.errors import RemovedError
-
-if TYPE_CHECKING:
-    from holdfast.cluster.raft.core import RaftCore
 
 
 def removed(node_id: str) -> RemovedError:
@@ -39,7 +37,7 @@ class Roster:
         pair: while a third voter joins two: those of the two that are other nodes.
     """
 
-    def __init__(self, core: RaftCore, founding: Configuration) -> None:
+    def __init__(self, core: RaftState, founding: Configuration) -> None:
         self._core = core
         self._founding = founding
         self.configuration = founding
@@ -56,6 +54,11 @@ class Roster:
     def alone(self) -> bool:
         """This node is the only voter: it has nobody to wait for."""
         return self.votes and not self.voters
+
+    @property
+    def majority(self) -> int:
+        """Return how many voters decide, as a node that votes counts them."""
+        return quorum.majority(len(self.voters) + 1)
 
     @property
     def waits(self) -> bool:
@@ -87,9 +90,7 @@ class Roster:
                 self.forget_stranger(follower)
         own = configuration.member(core.node_id)
         self.votes = (
-            own is not None
-            and own.votes
-            and self.accepts_directory(own.directory, core.greeting.own.directory)
+            own is not None and own.votes and self.accepts_directory(own.directory, core.directory.name)
         )
         for follower in core.followers.values():
             self._identify(follower)
@@ -114,7 +115,7 @@ class Roster:
         before = self.voters
         self.update_voters()
         if self.voters != before:
-            self._core.count_voters()
+            self._core.count_voters(self.voters)
 
     def may_apply(self, applied: Configuration, before: Configuration | None, index: int) -> bool:
         """See whether a committed configuration removes this node.
@@ -130,9 +131,9 @@ class Roster:
         """
         core = self._core
         former = before.member(core.node_id) if before else None
-        if not former or former.directory != core.greeting.own.directory or core.node_id in applied:
+        if not former or former.directory != core.directory.name or core.node_id in applied:
             return True
-        core.greeting.note_removal()
+        core.directory.note_removal()
         if core.heard_commit == 0:
             self.holds_at = index
             return False
@@ -227,7 +228,7 @@ class Roster:
             for node_id in sorted(wanted.voters - {core.node_id})
             if (peer := core.followers.get(node_id)) is None or not peer.connected or not peer.trusted
         ]
-        return away if len(away) * 2 >= len(wanted.voters) else []
+        return [] if quorum.is_majority(len(wanted.voters) - len(away), len(wanted.voters)) else away
 
     def _former(self) -> Configuration:
         """Return the configuration before the newest one, or else the members of the settings.
@@ -256,7 +257,7 @@ class Roster:
     def _count(self) -> None:
         """Have PySyncObj count by the new voters."""
         core = self._core
-        core.count_voters()
+        core.count_voters(self.voters)
         core.transport.set_peers(self.addresses())
         if core.emit is not None:
             core.emit(

@@ -1,0 +1,1 @@
+"""Decides who belongs to the cluster, who votes, and how members and leaders are changed."""

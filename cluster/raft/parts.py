@@ -1,0 +1,41 @@
+"""Declares the parts of a node, for the classes that override PySyncObj's methods."""
+
+from __future__ import annotations
+
+from holdfast.cluster.raft.election import PreVote
+from holdfast.cluster.raft.membership.automatic_changes import AutomaticChanges
+from holdfast.cluster.raft.membership.changes import Changes
+from holdfast.cluster.raft.membership.departures import Departures
+from holdfast.cluster.raft.membership.founding import Founding
+from holdfast.cluster.raft.membership.greeting import Greeting
+from holdfast.cluster.raft.membership.hand_over import HandOver
+from holdfast.cluster.raft.membership.histories import Histories
+from holdfast.cluster.raft.membership.rejoin import Rejoin
+from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.repair import Repair
+from holdfast.cluster.raft.shipping import Shipper
+from holdfast.cluster.raft.snapshots import Snapshots
+from holdfast.cluster.raft.state import RaftState
+
+
+class RaftParts(RaftState):
+    """Holds the parts that ``RaftCore`` creates. A part knows the state, and only parts listed above it."""
+
+    roster: Roster
+    histories: Histories
+    rejoin: Rejoin
+    greeting: Greeting
+    hand_over: HandOver
+    changes: Changes
+    automatic_changes: AutomaticChanges
+    founding: Founding
+    departures: Departures
+    repair: Repair
+    snapshots: Snapshots
+    shipper: Shipper
+    pre_vote: PreVote
+
+    @property
+    def holds_appends(self) -> bool:
+        """Tell whether a leader lets operations wait: for its first configuration, or for its successor."""
+        return self.founding.holds_appends or self.hand_over.holds_appends
