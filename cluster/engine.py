@@ -269,6 +269,7 @@ class Engine:
                 core.match_index(follower) if core.leading else 0,
                 core.confirmed_index(follower),
                 follower.applied_index,
+                core.roster.has_lost_data(follower),
             )
             for follower in list(core.followers.values())
             if follower.member is not None

@@ -75,6 +75,7 @@ class PeerStatus:
 
     ``confirmed_index`` is what it has told this leader of its log; None: nothing yet.
     ``applied_index`` is how far it has told this leader that it has applied the log.
+    ``lost_data`` is set for a voter that is connected, but runs on an empty or outdated data directory.
     """
 
     node_id: str
@@ -82,6 +83,7 @@ class PeerStatus:
     match_index: int
     confirmed_index: int | None = None
     applied_index: int = 0
+    lost_data: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,14 +33,12 @@ class Applying(RaftParts):
     def _cap_commit(self) -> None:
         """9: the leader counted its own copy; it counts once it is durable.
 
-        And a third voter counts once both of the first two know it.
         An entry of an older term is committed only under one of the current
         term, so a cap that falls on one takes back the whole step.
         """
         commit = self._SyncObj__raftCommitIndex
         limit = self.journal.durable_index if self.cures.leader_counts_durable else commit
-        if self.roster.pair:
-            limit = min(limit, self.roster.commit_limit(self._commit_floor))
+        limit = min(limit, self.released_peers.commit_limit(self._commit_floor))
         if commit > limit and commit > self._commit_floor:
             floor = self._commit_floor
             if limit > floor and self.journal.term(limit) == self._SyncObj__raftCurrentTerm:
@@ -118,9 +116,8 @@ class Applying(RaftParts):
             self.topics_index = index
         configuration.write_applied(writer, entry)
         self.machine.reset()  # it reads its feature level anew
-        # That it is committed has to be known after a restart: the last one of two relies on it.
+        # Handshakes rest on the committed members and history, so a restart must not forget the commit.
         self.journal.needs_commit = True
-        self.roster.look_again()
         return True
 
     def _SyncObj__tryLogCompaction(self) -> None:

@@ -51,6 +51,7 @@ from holdfast.cluster.raft.membership.greeting import OLD_COPY, OTHER_HISTORY, R
 from holdfast.cluster.raft.membership.hand_over import HandOver
 from holdfast.cluster.raft.membership.histories import Histories
 from holdfast.cluster.raft.membership.rejoin import Rejoin
+from holdfast.cluster.raft.membership.released_peers import ReleasedPeers
 from holdfast.cluster.raft.membership.roster import Roster, removed
 from holdfast.cluster.raft.messages import PeerFrame
 from holdfast.cluster.raft.outbox import Outbox
@@ -105,6 +106,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.directory = OwnDirectory(store, node_id, self.envelope.boot_id, settings.max_level)
         self.journal.directory = self.directory.name
         self.roster = roster = Roster(self, founding)
+        self.released_peers = ReleasedPeers(self, roster)
         self.histories = Histories(self, roster)
         self.rejoin = Rejoin(self, roster)
         self.greeting = Greeting(self, self.histories, self.rejoin)
@@ -116,7 +118,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.founding = Founding(
             self, roster, self.histories, self.rejoin, self.changes, self.automatic_changes
         )
-        self.departures = Departures(self, roster, self.greeting)
+        self.departures = Departures(self, self.released_peers, self.greeting)
         self.repair = Repair(self)
         self.snapshots = Snapshots(self, self.rejoin, self.hand_over, self.repair, replication=self)
         self.shipper = Shipper(self, roster, self.departures, self.repair, self.snapshots)
@@ -287,7 +289,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         follower.joining = event.hello.joining
         self.greeting.met(event.hello, event.boot_id)
         self.histories.note_linked(event.node_id)
-        self.roster.greet(follower)
+        self.roster.identify(follower)
         follower.link_broken = False
         follower.link_fresh = True
         follower.reset()

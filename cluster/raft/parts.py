@@ -11,6 +11,7 @@ from holdfast.cluster.raft.membership.greeting import Greeting
 from holdfast.cluster.raft.membership.hand_over import HandOver
 from holdfast.cluster.raft.membership.histories import Histories
 from holdfast.cluster.raft.membership.rejoin import Rejoin
+from holdfast.cluster.raft.membership.released_peers import ReleasedPeers
 from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.repair import Repair
 from holdfast.cluster.raft.shipping import Shipper
@@ -22,6 +23,7 @@ class RaftParts(RaftState):
     """Holds the parts that ``RaftCore`` creates. A part knows the state, and only parts listed above it."""
 
     roster: Roster
+    released_peers: ReleasedPeers
     histories: Histories
     rejoin: Rejoin
     greeting: Greeting

@@ -40,7 +40,7 @@ class Voting(RaftParts):
             return bool(self._SyncObj__connectedNodes)
         wanted = self._SyncObj__raftCurrentTerm + 1
         majority = self.pre_vote.won(wanted, self.roster.majority)
-        if majority and self.roster.pair_agrees(self.pre_vote.granted):
+        if majority and self.released_peers.allow_election(self.pre_vote.granted):
             return True
         now = self.clock.monotonic()
         if now >= self.pre_vote.retry_at and self._majority_connected():
@@ -89,12 +89,13 @@ class Voting(RaftParts):
                 self.pre_vote.clear()
                 wait = 0.05 + 0.1 * self.rng.random()
                 self._SyncObj__raftElectionDeadline = max(self._SyncObj__raftElectionDeadline, now + wait)
-            self.outbox.send(
+            # A founder's first grant must not outrun the fsync that makes the founder a voter.
+            self.outbox.hold(
                 follower.node_id,
                 self.envelope.vote_reply(current, for_term=request.term, granted=granted, pre_vote=True),
             )
             return
-        if not self.rejoin.grants:
+        if self.rejoin.joining:
             return  # it may have voted in that term already
         if self.cures.leader_stickiness and not request.transfer and self._hears_leader(now):
             return
@@ -107,33 +108,22 @@ class Voting(RaftParts):
                 follower.node_id, self.envelope.vote_reply(current, for_term=request.term, granted=granted)
             )
             return
-        # PySyncObj compares the logs itself, so it gets this node's own log end if any log is accepted.
-        judged = self.journal if self._accepts_any_log() else request
         self._stock_receive(
             follower.node,
             {
                 "type": "request_vote",
                 "term": request.term,
-                "last_log_term": judged.last_term,
-                "last_log_index": judged.last_index,
+                "last_log_term": request.last_term,
+                "last_log_index": request.last_index,
             },
         )
 
-    def _accepts_any_log(self) -> bool:
-        """Tell whether this node votes for a candidate even if the candidate's log is shorter than its own.
-
-        At feature level 1, a node that is joining votes only in a cluster of two, where the candidate has
-        every committed entry. The candidate may have lost uncommitted entries in a crash. A joining node
-        cannot be a candidate itself, so its refusal would leave the cluster without a leader.
-        """
-        return self.rejoin.joining and self.journal.configuration is None
-
     def _up_to_date(self, request: Any) -> bool:
         theirs = (request.last_term, request.last_index)
-        return self._accepts_any_log() or theirs >= (self.journal.last_term, self.journal.last_index)
+        return theirs >= (self.journal.last_term, self.journal.last_index)
 
     def _would_vote(self, follower: Follower, request: Any, now: float) -> bool:
-        if not self.rejoin.grants:
+        if self.rejoin.joining:
             return False
         if request.term <= self._SyncObj__raftCurrentTerm or not self._up_to_date(request):
             return False
@@ -160,7 +150,7 @@ class Voting(RaftParts):
             return  # 11
         self._votes.add((current, follower.node_id))
         # Of three voters one other vote is a majority, so the votes that are held back are not needed later.
-        if self.roster.pair_agrees({voter for _, voter in self._votes}):
+        if self.released_peers.allow_election({voter for _, voter in self._votes}):
             self._stock_receive(follower.node, {"type": "response_vote", "term": current})
 
     def _on_timeout_now(self, follower: Follower, frame: PeerFrame, now: float) -> None:

@@ -11,9 +11,11 @@ import contextlib
 import logging
 from collections.abc import Callable
 
+from holdfast.advice import lost_majority_advice
 from holdfast.cluster.configuration import short_id
 from holdfast.cluster.delivery.events import CopiesSkipped, OffsetsTrimmed, RecordsDied, RecordsLost
 from holdfast.cluster.ports import Clock
+from holdfast.cluster.raft.membership import quorum
 from holdfast.cluster.results import EngineStatus, Progress, Role
 from holdfast.log_limit import LogLimit
 from holdfast.places import format_place
@@ -168,7 +170,8 @@ def _say_leaderless(status: EngineStatus, seconds: float) -> None:
     there = {peer.node_id for peer in status.peers if peer.connected} | {status.node_id}
     away = sorted(voters - there)
     fields["unreachable"] = away
-    needed = len(voters) // 2 + 1
+    needed = quorum.majority(len(voters))
+    emptied = {peer.node_id for peer in status.peers if peer.lost_data}
     if status.other_histories:
         what = (
             f"this broker has history {short_id(status.history) or 'without an id'}, and another one is on "
@@ -181,6 +184,8 @@ def _say_leaderless(status: EngineStatus, seconds: float) -> None:
             "this broker is empty, and auto_found is off. If the cluster is new, run "
             "`holdfast cluster found`. If it is not, check that its disk is mounted, and start the others"
         )
+    elif not status.joining and len(voters - emptied) < needed:
+        what = lost_majority_advice(emptied, voters)
     elif len(voters & there) < needed:
         what = (
             f"{_names(away)} cannot be reached, and {needed} of {len(voters)} brokers have to be connected. "
@@ -189,7 +194,8 @@ def _say_leaderless(status: EngineStatus, seconds: float) -> None:
     elif status.joining:
         what = (
             "this broker has an empty or old data directory, and may not vote before all others have "
-            f"answered. Start {_names(away) if away else 'the others'}"
+            f"answered. Start {_names(away) if away else 'the others'}. If this broker's volume is not "
+            "mounted, mount it and restart the broker. `holdfast cluster status` shows the next steps"
         )
     else:
         but = f" (not {_names(away)})" if away else ""

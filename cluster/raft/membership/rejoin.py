@@ -48,8 +48,8 @@ is refused.
 *What that means.* Of three nodes both others must answer, and remember. With one of them down the cluster
 stands until it is back; W is fed meanwhile. Of five all four answer, and three of them remember. With one
 down W is fed, and the other three go on; W votes when the missing one is back, or has itself been replaced.
-Two disks lost at once mend together. Of two nodes the other one has everything, for every commit needed both:
-W may vote for it in any later term, or nobody could be elected.
+Two disks lost at once mend together. Of two nodes the other one is no majority, so the cluster stops: the
+lost directory may return, and both nodes would then have gone on without each other.
 
 *Birth.* A node that is not fresh ends it: W then knows of a past, and stores that. No term grows before a
 majority of voters has been born (pre-vote), so one that is born late is not locked out. A majority of empty
@@ -124,11 +124,6 @@ class Rejoin:
             and self._core.term == 0
             and journal.last_index == journal.base_index == FIRST_BASE_INDEX
         )
-
-    @property
-    def grants(self) -> bool:
-        """May it vote for others? Of two members the other one has all that was ever committed."""
-        return not self.joining or (not self.uncounted and len(self._core.followers) == 1)
 
     @property
     def waits_for_founding(self) -> bool:
@@ -274,10 +269,10 @@ class Rejoin:
         return quorum.is_majority(fresh, members) and waited
 
     def _knows_all_terms(self) -> bool:
-        """All others have answered, and every majority has somebody in it who forgot nothing."""
+        """Tell whether all others have answered, and a majority of the members has forgotten nothing."""
         members = len(self._core.followers) + 1
         remember = sum(answer.joined for answer in self._answers.values())
-        return len(self._answers) + 1 == members and remember > members - quorum.majority(members)
+        return len(self._answers) + 1 == members and quorum.is_majority(remember, members)
 
     def _joined(self, *, born: bool) -> None:
         core = self._core

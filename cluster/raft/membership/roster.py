@@ -7,8 +7,6 @@ majority is waiting for. They are counted by the configuration of the one that a
 
 from __future__ import annotations
 
-from collections.abc import Container
-
 from holdfast.cluster import events
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.levels import FIRST
@@ -34,7 +32,6 @@ class Roster:
         configuration: the newest one; that of the settings as long as none is in the log.
         voters: the other nodes whose votes count.
         votes: this node votes.
-        pair: while a third voter joins two: those of the two that are other nodes.
     """
 
     def __init__(self, core: RaftState, founding: Configuration) -> None:
@@ -43,7 +40,6 @@ class Roster:
         self.configuration = founding
         self.voters: tuple[Follower, ...] = ()
         self.votes = False
-        self.pair: tuple[Follower, ...] = ()
         #: A configuration without this node, which waits until a leader has said how far the log goes.
         self.holds_at = 0
         #: Up to here it has to be seen whether this node, which was removed, has been added again.
@@ -93,29 +89,13 @@ class Roster:
             own is not None and own.votes and self.accepts_directory(own.directory, core.directory.name)
         )
         for follower in core.followers.values():
-            self._identify(follower)
+            self.identify(follower)
         self.update_voters()
-        former = self._former().voters
-        self.pair = ()
-        if len(former) == 2 and len(configuration.voters) == 3:
-            self.pair = tuple(f for f in core.followers.values() if f.node_id in former)
 
     def accepts_directory(self, expected: bytes, directory: bytes) -> bool:
         """Tell whether a node's data directory passes for the one that the configuration expects."""
         # The settings know no directories, and the rules for nodes that lost theirs are others (rejoin.py).
         return self.configuration.level == FIRST or expected == directory
-
-    def greet(self, follower: Follower) -> None:
-        """A link is up: see whether the peer is the member that it says it is."""
-        self._identify(follower)
-        self.look_again()
-
-    def look_again(self) -> None:
-        """A voter has come, or a configuration is committed: see who counts."""
-        before = self.voters
-        self.update_voters()
-        if self.voters != before:
-            self._core.count_voters(self.voters)
 
     def may_apply(self, applied: Configuration, before: Configuration | None, index: int) -> bool:
         """See whether a committed configuration removes this node.
@@ -154,68 +134,14 @@ class Roster:
                 raise removed(self._core.node_id)
 
     def update_voters(self) -> None:
-        """Set ``voters``. A removed voter that counts again is also marked to receive the log."""
-        voters = tuple(follower for follower in self._core.followers.values() if follower.votes)
-        if len(voters) == 1 and self.votes and voters[0].forgot:
-            # Of two voters one has lost its data. If every commit needed both, this one has everything, also
-            # if there was a third by then: see ``commit_limit``.
-            if self._was_always_needed():
-                voters = ()
-            elif (departing := self._departing_voter()) is not None:
-                # These two are a majority of the configuration before, so they can decide the newest one.
-                departing.leaving_at = self._core.journal.configuration_index
-                voters = (departing,)
-        self.voters = voters
+        """Take the voters from the configuration. A voter that lost its data still counts as a voter."""
+        self.voters = tuple(follower for follower in self._core.followers.values() if follower.votes)
 
-    def _departing_voter(self) -> Follower | None:
-        """Return the voter that the newest configuration removes, if it is connected and has its data."""
-        for member in self._former().members:
-            peer = self._core.followers.get(member.node_id)
-            if member.votes and peer is not None and peer.connected and peer.member is None:
-                return peer if peer.hello.directory == member.directory else None
-        return None
-
-    def _was_always_needed(self) -> bool:
-        """Tell whether nothing can have been committed without this node, which is one of two voters.
-
-        Until the newest configuration is known to be committed, others may have gone on under the one before
-        it. They cannot have done so if every majority of that one included this node, too.
-        """
-        core = self._core
-        if core.journal.configuration_index <= core.journal.getRaftCommitIndex():
-            return True
-        former = self._former().voters
-        return core.node_id in former and len(former) <= 2
-
-    def commit_limit(self, committed: int) -> int:
-        """Up to where a leader may commit, whatever has been counted.
-
-        When a third voter joins two, both have to know it first. Else one of the two could take itself for
-        the only one that has everything, when the other one loses its data. Until then the earlier entries
-        need both of them, too.
-
-        Args:
-            committed: so far everything is committed already. If that has the third voter, a leader before
-                this one has seen that both know it; one of them may have failed since.
-        """
-        core = self._core
-        index = core.journal.configuration_index
-        shared = min((core.match_index(f) for f in self.pair if not f.forgot), default=index)
-        if index > committed and shared < index:
-            return shared
-        self.pair = ()
-        return core.journal.last_index
-
-    def pair_agrees(self, granted: Container[str]) -> bool:
-        """Tell whether a candidate has the votes that it needs beyond a majority.
-
-        Until a third voter is decided, one of the first two may not know of it. That one would lead alone if
-        the other lost its data, perhaps in a term that the other two had given away. So both have to vote.
-        """
-        core = self._core
-        if core.journal.configuration_index <= core.commit_index:
-            return True
-        return all(follower.node_id in granted or follower.forgot for follower in self.pair)
+    def has_lost_data(self, peer: Follower) -> bool:
+        """Tell whether a voter is connected, but runs on an empty or outdated data directory."""
+        if self.configuration.level == FIRST:
+            return peer.connected and peer.joining and self._core.term > 0
+        return peer.connected and peer.forgot
 
     def out_of_reach(self, wanted: Configuration) -> list[str]:
         """The voters that a leader does not reach, if a configuration could not be committed without them.
@@ -230,7 +156,7 @@ class Roster:
         ]
         return [] if quorum.is_majority(len(wanted.voters) - len(away), len(wanted.voters)) else away
 
-    def _former(self) -> Configuration:
+    def former(self) -> Configuration:
         """Return the configuration before the newest one, or else the members of the settings.
 
         The log's first configuration follows those members. The journal forgets an older configuration
@@ -239,7 +165,8 @@ class Roster:
         known = list(self._core.journal.configurations())
         return known[-2] if len(known) > 1 else self._founding
 
-    def _identify(self, follower: Follower) -> None:
+    def identify(self, follower: Follower) -> None:
+        """Note whether a peer runs on the data directory that the configuration names for it."""
         member = follower.member
         follower.trusted = (
             member is None
@@ -251,8 +178,6 @@ class Roster:
         """Drop what is known of a peer that is neither a member nor connected."""
         if follower.member is None and not follower.connected:
             self._core.forget_peer(follower)
-            if follower in self.voters:
-                self.look_again()
 
     def _count(self) -> None:
         """Have PySyncObj count by the new voters."""

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from holdfast.advice import lost_majority_advice
 from holdfast.client.model.types import ClusterInfo
 from holdfast.errors import FailedPreconditionError, HoldfastError, NoLeaderError
 from holdfast.v1 import cluster_pb2
@@ -205,17 +206,12 @@ def health_fault(view: StatusView) -> HoldfastError | None:
 
 def _why_no_leader(view: StatusView) -> str:
     answers = [node.status for node in view.nodes if node.status is not None]
-    empty = [
-        node for node in view.nodes if node.role == "joining" and node.status and not node.status.history
-    ]
-    with_data = [
-        node for node in view.nodes if node.status and node.status.history and not node.status.joining
-    ]
-    if with_data and len(empty) * 2 >= len(view.nodes):
-        return (
-            f"{_names(empty)} started on empty data directories, and the only copy of the records is on "
-            f"{_names(with_data)}. Start them on their old disks, or run `holdfast recover`"
-        )
+    if with_data := [status for status in answers if not status.joining and (status.history or status.term)]:
+        newest = max(with_data, key=lambda status: status.configuration_index)
+        voters = {member.node_id for member in newest.members if not member.learner}
+        emptied = voters & {status.node_id for status in answers if status.joining and not status.history}
+        if emptied and len(emptied) * 2 >= len(voters):
+            return lost_majority_advice(emptied, voters)
     if any(status.waits_for_founding for status in answers):
         return (
             "the brokers are empty, and auto_found is off. If the cluster is new, run "

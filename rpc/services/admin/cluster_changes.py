@@ -15,6 +15,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.raft.log_clock import LARGE_JUMP_US
+from holdfast.cluster.raft.membership import quorum
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Role
 from holdfast.errors import (
@@ -147,7 +148,7 @@ class MembershipService(Service):
         if not left:
             raise FailedPreconditionError(f"{node_id} is the only broker that votes; a cluster needs one")
         up = {m.node_id for m in self._status().members if m.connected} & left
-        if len(up) * 2 <= len(left):
+        if not quorum.is_majority(len(up), len(left)):
             away = ", ".join(sorted(left - up))
             raise FailedPreconditionError(
                 f"without {node_id} the cluster has no majority that is up: {away} cannot be reached"

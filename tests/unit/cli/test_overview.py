@@ -110,6 +110,18 @@ def test_the_status_says_what_to_do_when_empty_brokers_wait_for_a_survivor(answe
         check_health(gather_status(["n1"], 1.0))
 
 
+@pytest.mark.parametrize("members", [(), ("n1", "n2")], ids=["--join", "members"])
+def test_the_status_advises_the_volume_and_then_a_recovery_if_one_of_two_voters_is_empty(answers, members):
+    answers["n1"] = status("n1", FOLLOWER, b"h", 3, "n1", "n2", "n3")
+    answers["n2"] = status("n2", FOLLOWER, b"", 0, *members)
+    answers["n3"] = status("n3", FOLLOWER, b"h", 3, "n1", "n2", "n3")
+    answers["n1"].members[2].learner = True
+    for node, answer in answers.items():
+        answer.leader_id, answer.joining = "", node != "n1"
+    with pytest.raises(NoLeaderError, match=r"mount the volume of n2.*recover` on n1.*keeps all records"):
+        check_health(gather_status(["n1"], 1.0))
+
+
 def test_a_removal_begins_with_the_dead_and_keeps_a_majority() -> None:
     five = status("n1", LEADER, b"h", 1, "n1", "n2", "n3", "n4", "n5")
     five.members[3].connected = five.members[4].connected = False

@@ -1,6 +1,8 @@
-"""A removed broker learns of its removal, but not while the last two voters may need its vote."""
+"""A removed broker learns of its removal, but not before the removal is committed."""
 
 from __future__ import annotations
+
+from dataclasses import replace
 
 import pytest
 
@@ -8,8 +10,8 @@ from holdfast.chaos.sim.cluster import SimCall
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 
-from .test_last_of_two import begin_removal, is_undecided
 from .test_members import add, born, configuration, remove, votes
+from .test_plain_majorities import begin_removal, is_undecided
 
 SHORT_LOG = EngineSettings(max_level=LATEST, keep_entries=4, keep_entries_for_laggards=16)
 
@@ -35,26 +37,29 @@ def test_the_leader_loses_its_disk_before_the_other_voter_has_a_removal():
     assert votes(cluster, *cluster.founders)
 
 
-@pytest.mark.parametrize("link_breaks", [False, True])
-def test_the_leader_loses_its_disk_before_the_other_voter_knows_that_a_removal_is_committed(link_breaks):
-    cluster, leader, other, departing = begin_removal()
-    assert cluster.run_until(lambda: is_undecided(leader))
+@pytest.mark.parametrize("only_its_directory", [False, True])
+def test_three_of_four_voters_elect_a_leader_after_a_removal_that_none_of_them_has(only_its_directory):
+    cluster = born(4, settings=EngineSettings(max_level=LATEST))
+    leader, departing = cluster.elect(), cluster.followers()[0].node_id
     cluster.network.taps.append(
-        lambda _, receiver, frame: None if receiver == other.node_id and not is_undecided(leader) else frame
+        lambda _, receiver, frame: frame if receiver in (departing, leader.node_id) else None
     )
-    assert cluster.run_until(lambda: not is_undecided(leader))
-    if link_breaks:
-        cluster.network.cut(leader.node_id, other.node_id, notice_after=0.0)
-    cluster.run_for(0.2)
-    assert is_undecided(other)
-    lose_leaders_disk(cluster, leader)
-    assert votes(cluster, leader.node_id, other.node_id)
-    assert cluster.run_until(lambda: not departing.up)
+
+    def change(old):
+        learner = replace(old.member(departing), directory=b"d" * 16, votes=False)
+        return old.with_member(learner) if only_its_directory else old.without(departing)
+
+    cluster.reconfigure(change, leader.node_id, 0.1)
+    assert is_undecided(leader)
+    cluster.crash(leader.node_id)
+    cluster.network.taps.pop()
+    cluster.elect()
+    assert cluster.publish(b"later").ok
 
 
 @pytest.mark.parametrize("records", [0, 60], ids=["within the log", "behind the log"])
 def test_a_removed_broker_exits_although_the_other_voter_applied_its_removal_late(records, monkeypatch):
-    cluster = born(3, settings=SHORT_LOG)
+    cluster = born(3, settings=replace(SHORT_LOG, max_level=4))
     other, departing = cluster.followers()
     # As with a damaged row that waits for its repair, this voter stores entries and applies none.
     monkeypatch.setattr(other.engine.core, "_SyncObj__applyLogEntries", lambda: False)
@@ -63,6 +68,7 @@ def test_a_removed_broker_exits_although_the_other_voter_applied_its_removal_lat
     for number in range(records):
         assert cluster.publish(b"%d" % number).ok
     cluster.run_for(3.0)
+    assert records or departing.up
     monkeypatch.undo()
     assert cluster.publish(b"later").ok
     assert cluster.run_until(lambda: not departing.up)

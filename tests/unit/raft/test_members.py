@@ -174,19 +174,6 @@ def test_the_leader_fails_after_a_lost_disk_was_made_good() -> None:
     cluster.check_nothing_lost()
 
 
-def test_the_other_one_of_two_that_starts_again_leads_alone() -> None:
-    cluster = born(2)
-    assert cluster.publish(b"kept").ok
-    cluster.settle()
-    cluster.wipe("n2")
-    cluster.restart("n1")
-    cluster.start("n2")
-    assert cluster.elect().node_id == "n1"
-    assert votes(cluster, "n1", "n2")
-    cluster.settle()
-    cluster.check_nothing_lost()
-
-
 def _outlives(cluster: SimCluster, lagging: str, lost: str, knows: str) -> None:
     """One voter of three loses its disk, and one that lags reaches nobody else: it must not lead."""
     assert cluster.publish(b"kept").ok
@@ -377,25 +364,6 @@ def test_a_clock_that_is_behind_for_a_moment_does_not_shorten_the_wait() -> None
     cluster.run_for(1.5)
     assert level(cluster) == 1
     assert cluster.run_until(lambda: level(cluster) == 2, 1.0)
-
-
-def test_a_lost_disk_of_two_is_made_good_before_the_level_rises() -> None:
-    """The level cannot rise without the vote of the one that has to be let vote again."""
-    settings = replace(NEWEST, max_level=3, upgrade_wait=3.0)
-    cluster = SimCluster(2, settings=settings, start=False)
-    for node_id in cluster.founders:
-        cluster.install(node_id, 2)
-    cluster.elect()
-    assert cluster.run_until(lambda: level(cluster) == 2)
-    for node_id in cluster.founders:
-        cluster.install(node_id, 3)
-    cluster.elect()
-    cluster.run_for(1.0)
-    cluster.wipe("n2")
-    cluster.run_for(3.0)
-    cluster.start("n2")
-    assert cluster.run_until(lambda: level(cluster) == 3, 30.0)
-    assert votes(cluster, "n1", "n2")
 
 
 @pytest.mark.slow

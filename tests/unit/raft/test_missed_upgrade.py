@@ -93,7 +93,7 @@ def test_a_broker_of_another_cluster_is_refused_and_ends_no_link(history):
     assert [cluster.network.connection("n1", other) for other in ("n2", "n3")] == links
 
 
-def test_an_undecided_rise_does_not_let_a_broker_with_a_lost_disk_vote():
+def test_an_undecided_rise_does_not_let_a_broker_with_a_lost_disk_vote(monkeypatch):
     cluster = SimCluster(5, settings=EngineSettings(max_level=FIRST))
     cluster.elect()
     assert cluster.publish(b"kept").ok
@@ -102,6 +102,8 @@ def test_an_undecided_rise_does_not_let_a_broker_with_a_lost_disk_vote():
     cluster.run_for(2.0)
     deposed = cluster.elect()
     old = deposed.node_id
+    # A released leader also sends an uncommitted configuration to a directory that it does not name.
+    monkeypatch.setattr(deposed.engine.core.departures, "withholds_entries", lambda _: False)
     cluster.network.taps.append(lambda sender, receiver, frame: None if old in (sender, receiver) else frame)
     deposed.engine.raise_level((), SimCall(b"", old, cluster.world.now), cluster.world.now + 1)
     assert cluster.run_until(

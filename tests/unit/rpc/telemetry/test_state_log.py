@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from dataclasses import replace
 from typing import Any, cast
 
 import msgspec
@@ -73,6 +74,13 @@ def test_a_lost_majority_is_said_at_its_start_and_at_its_end(caplog: pytest.LogC
     [
         (status("n2", leader=None), "enough brokers are connected (not n3), but they elect no leader. Look"),
         (status("n2", leader=None, joining=True), "may not vote before all others have answered. Start n3"),
+        (
+            replace(
+                status(leader=None, configuration=THREE.without("n3")),
+                peers=(PeerStatus("n2", True, 0, lost_data=True),),
+            ),
+            "First try to mount the volume of n2",
+        ),
         (status(leader=None, configuration=Configuration(())), "add it there with `holdfast cluster add`"),
     ],
 )

@@ -1,4 +1,4 @@
-"""A third voter joins two, and one of the two has not heard of it."""
+"""Below feature level 5, a third voter counts only once both of the first two have heard of it."""
 
 from __future__ import annotations
 
@@ -29,15 +29,11 @@ def promote_unheard(seed=1):
 
 @pytest.mark.parametrize("seed", range(4))
 def test_no_term_is_given_away_without_the_voter_that_may_lead_alone(seed):
-    cluster, leader, unaware = promote_unheard(seed)
+    cluster, leader, _ = promote_unheard(seed)
     cluster.restart(leader.node_id)
-    cluster.run_for(3.0)
-    cluster.wipe(leader.node_id)
-    cluster.network.partition([unaware.node_id, leader.node_id], ["n3"], notice_after=0.0)
-    cluster.start(leader.node_id)
-    # The simulator raises an error if two nodes lead in one term.
-    assert cluster.run_until(lambda: unaware.engine.core.leading)
+    assert not cluster.run_until(lambda: any(n.engine.core.leading for n in cluster.nodes.values()), 3.0)
     cluster.network.heal_all()
+    cluster.elect()
     assert cluster.publish(b"later").ok
     assert votes(cluster, "n1", "n2", "n3")
     assert cluster.run_until(lambda: all(n.values() == [b"kept", b"later"] for n in cluster.nodes.values()))
