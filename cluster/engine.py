@@ -40,8 +40,8 @@ __all__ = ["Engine", "EngineSettings"]
 
 # PySyncObj compares times strictly: wake just after a deadline, not at it.
 _TICK = 0.0001
-# A stopping leader waits at most so many turns of so many seconds for its successor.
-_HAND_OVER_TURNS = 50
+# A stopping leader waits at most so many seconds for its successor, in short turns.
+_HAND_OVER_LIMIT = 5.0
 _HAND_OVER_TURN = 0.005
 # Seconds between commits of a store that is full.
 _COMMIT_FULL = 1.0
@@ -344,16 +344,14 @@ class Engine:
             self._transport.close()
 
     def _hand_over(self) -> None:
-        """A leader that stops lets a follower take over first, rather than be missed."""
-        core = self.core
-        asked = None
-        for _ in range(_HAND_OVER_TURNS):
-            if not core.leading:
-                return
-            if asked is None:
-                asked = core.transfer_leadership()
-                if asked is None and not any(f.connected for f in core.roster.voters):
-                    return
+        """Let another voter take over from a leader that stops, and stay to vote for that voter."""
+        core, clock = self.core, self._clock.monotonic
+        if not core.leading:
+            return
+        # Catching up, standing and winning may each take up to an election timeout.
+        deadline = clock() + min(3 * self._settings.election_min, _HAND_OVER_LIMIT)
+        core.hand_over.ask("", deadline)
+        while core.leader_id in (None, core.node_id) and core.hand_over.successors() and clock() < deadline:
             self.turn(_HAND_OVER_TURN)
 
     def next_wakeup(self, now: float) -> float:

@@ -217,7 +217,7 @@ class Rebalance:
 
     # -- the operator -------------------------------------------------------------------------
 
-    def _ask(self, what: str, change: Callable[[Client], Awaitable[None]], leaving: str = "") -> None:
+    def _ask(self, what: str, change: Callable[[Client], Awaitable[object]], leaving: str = "") -> None:
         """Have it done through any broker, as ``holdfast cluster`` does."""
         self._asked += 1
         self._leaving.append(leaving)

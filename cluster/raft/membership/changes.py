@@ -74,7 +74,8 @@ class Changes:
     def ready(self) -> bool:
         """A leader may begin a change."""
         core = self._core
-        return core.ready_to_read and core.journal.configuration_index <= core.commit_index
+        settled = core.ready_to_read and core.journal.configuration_index <= core.commit_index
+        return settled and not self._hand_over.holds_appends
 
     @property
     def busy(self) -> bool:

@@ -1,61 +1,87 @@
-"""Hands leadership over to another voter, once that voter has the whole log."""
+"""Transfers leadership to another voter, as the Raft dissertation describes it.
+
+The leader stops appending, waits until the successor has the whole log, and tells the successor to stand for
+election. The leader appends nothing until the term changes, because voters refuse a candidate that lacks
+their newest entry. If a step takes longer than an election timeout, the leader resumes and tries again later.
+"""
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
+from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 
-#: How long a leader that hands over appends nothing, seconds.
-_HOLD = 0.2
+
+class _Request(NamedTuple):
+    term: int
+    deadline: float
+    #: An empty id stands for any voter.
+    node_id: str
+
+
+class _Attempt(NamedTuple):
+    term: int
+    holds_until: float
+    #: The voter that was told to stand; None while the successor catches up.
+    told: str | None = None
 
 
 class HandOver:
-    """Tracks the successor that a leader was asked for; on the engine's thread, but for ``ask``."""
+    """Runs a leader's side of a transfer; on the engine's thread, except for ``ask``."""
 
     def __init__(self, core: RaftState, roster: Roster) -> None:
         self._core = core
         self._roster = roster
-        #: Who is to lead instead of this node (empty: anybody), since when it is tried, and until when.
-        self._successor: tuple[str, float, float] | None = None
+        # Both belong to one term, and nobody leads in term 0.
+        self._request = _Request(0, 0.0, "")
+        self._attempt = _Attempt(0, 0.0)
 
     def ask(self, node_id: str, deadline: float) -> None:
-        """Let another voter lead as soon as it has the whole log; from any thread."""
-        self._successor = (node_id, self._core.clock.monotonic(), deadline)
+        """Let a voter lead as soon as it has the whole log; any voter if ``node_id`` is empty."""
+        self._request = _Request(self._core.term, deadline, node_id)
 
     @property
     def holds_appends(self) -> bool:
-        """Tell whether appends wait for a moment, so that the successor can get the whole log."""
-        successor = self._successor
-        return successor is not None and 0 <= self._core.clock.monotonic() - successor[1] < _HOLD
+        """Tell whether the log must not grow, because a successor is catching up or standing."""
+        attempt = self._attempt
+        return attempt.term == self._core.term and self._core.clock.monotonic() < attempt.holds_until
+
+    def successors(self, node_id: str = "") -> list[Follower]:
+        """Return the voters that could take over once they have the whole log."""
+        return [
+            voter
+            for voter in self._roster.voters
+            if voter.connected and voter.trusted and not voter.joining and node_id in ("", voter.node_id)
+        ]
 
     def tick(self, now: float) -> None:
-        """Ask the successor to stand for election if it has caught up."""
-        successor = self._successor
-        if successor is None:
+        """Take the next step of the requested transfer."""
+        core, request, attempt = self._core, self._request, self._attempt
+        if request.term != core.term or now >= request.deadline or not core.leading:
             return
-        node_id, began, deadline = successor
-        if not self._core.leading or now >= deadline:
-            self._successor = None
-        elif now < began:
-            return  # one that was asked may be about to win
-        elif self.tell_successor(node_id) is not None or now >= began + _HOLD:
-            # Appends go on until the next try.
-            pause = now + self._core.settings.election_max
-            self._successor = (node_id, pause, deadline) if pause < deadline else None
+        may_begin = attempt.term != core.term or now >= attempt.holds_until + core.settings.election_max
+        if may_begin and self.successors(request.node_id):
+            self._hold(told=None)
+        if self._attempt.told is None:
+            self.tell_successor(request.node_id)
 
     def tell_successor(self, node_id: str = "") -> str | None:
-        """Tell a voter that has the whole log to stand for election, and return its id."""
-        if not self._core.leading:
+        """Tell a voter that has the whole log to stand for election; return its id, or None without one."""
+        core = self._core
+        if not core.leading:
             return None
-        last = self._core.journal.last_index
-        for follower in self._roster.voters:
-            if (
-                follower.connected
-                and follower.trusted
-                and not follower.joining
-                and self._core.match_index(follower) == last
-                and node_id in ("", follower.node_id)
-            ):
-                self._core.outbox.send(follower.node_id, self._core.envelope.timeout_now(self._core.term))
-                return follower.node_id
+        if self.holds_appends and self._attempt.told is not None:
+            # A second candidate would split the votes.
+            return self._attempt.told
+        for voter in self.successors(node_id):
+            if core.match_index(voter) == core.journal.last_index:
+                core.outbox.send(voter.node_id, core.envelope.timeout_now(core.term))
+                self._hold(told=voter.node_id)
+                return voter.node_id
         return None
+
+    def _hold(self, *, told: str | None) -> None:
+        core = self._core
+        self._attempt = _Attempt(core.term, core.clock.monotonic() + core.settings.election_min, told)

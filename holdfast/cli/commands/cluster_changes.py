@@ -213,8 +213,7 @@ def lead(
 ) -> None:
     """Make another broker the leader, for example before maintenance."""
     with _connect(endpoints, timeout) as bus:
-        bus.transfer_leadership(node_id)
-        leader = bus.status().leader_id or node_id
+        leader = bus.transfer_leadership(node_id)
     print_result(f"{leader} leads", {"leader": leader}, as_json=as_json)
 
 

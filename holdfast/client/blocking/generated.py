@@ -1288,8 +1288,8 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.topics(timeout=timeout))
 
-    def transfer_leadership(self, node_id: str = "", *, timeout: float | timedelta | None = None) -> None:
-        """Make another broker the leader, for example before maintenance.
+    def transfer_leadership(self, node_id: str = "", *, timeout: float | timedelta | None = None) -> str:
+        """Make another broker the leader, for example before maintenance, and return the new leader's id.
 
         Args:
             node_id: the new leader. The default is the first broker that is ready.
@@ -1298,7 +1298,7 @@ class BlockingCalls:
             UnknownBrokerError: the broker is not in the cluster.
             FailedPreconditionError: the broker does not vote yet.
         """
-        self._inner.run(self._client.transfer_leadership(node_id, timeout=timeout))
+        return self._inner.run(self._client.transfer_leadership(node_id, timeout=timeout))
 
     def update_topic(
         self,

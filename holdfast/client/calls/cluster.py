@@ -113,8 +113,8 @@ class ClusterCalls(Calls):
 
     async def transfer_leadership(
         self, node_id: str = "", *, timeout: float | timedelta | None = None
-    ) -> None:
-        """Make another broker the leader, for example before maintenance.
+    ) -> str:
+        """Make another broker the leader, for example before maintenance, and return the new leader's id.
 
         Args:
             node_id: the new leader. The default is the first broker that is ready.
@@ -123,7 +123,8 @@ class ClusterCalls(Calls):
             UnknownBrokerError: the broker is not in the cluster.
             FailedPreconditionError: the broker does not vote yet.
         """
-        await self._change(_TRANSFER, cluster_pb2.TransferLeadershipRequest(node_id=node_id), timeout)
+        request = cluster_pb2.TransferLeadershipRequest(node_id=node_id)
+        return (await self._change(_TRANSFER, request, timeout)).leader_id
 
     async def upgrade_cluster(
         self, *, without: Collection[str] = (), timeout: float | timedelta | None = None
@@ -167,9 +168,9 @@ class ClusterCalls(Calls):
 
     async def _change(
         self,
-        method: Method[Any, Any],
+        method: Method[Any, cluster_pb2.ChangeClusterResponse],
         request: Any,
         timeout: float | timedelta | None,
         tries: Tries | None = None,
-    ) -> None:
-        await self._connected.call(method, request, timeout, tries, try_seconds=_TRY_SECONDS)
+    ) -> cluster_pb2.ChangeClusterResponse:
+        return await self._connected.call(method, request, timeout, tries, try_seconds=_TRY_SECONDS)

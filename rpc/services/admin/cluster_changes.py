@@ -163,6 +163,7 @@ class MembershipService(Service):
             UnknownBrokerError: it is no member.
             FailedPreconditionError: it does not vote.
             DeadlineExceededError: it has not taken over in time.
+            NoLeaderError: another broker has won. Clients repeat the call at that broker.
         """
         own = self._topology.node_id
         wanted = request.node_id
@@ -180,7 +181,12 @@ class MembershipService(Service):
             return leader is not None and leader != own
 
         if not await self._comes_about(taken, timeout):
-            raise DeadlineExceededError(f"{wanted or 'no other broker'} has not taken over in time")
+            raise DeadlineExceededError(f"{wanted or 'another broker'} has not taken over in time")
+        winner = self._bridge.progress.leader_id or ""
+        if wanted not in ("", winner):
+            raise NoLeaderError(
+                f"{winner} has won the election instead of {wanted}", metadata={"leader": winner}
+            )
 
     @_cluster_change("RaiseLevel", "raise feature level")
     async def raise_level(self, request: cluster_pb2.RaiseLevelRequest, timeout: float) -> None:

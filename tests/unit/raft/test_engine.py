@@ -67,30 +67,6 @@ def test_run_raises_what_the_store_raised(monkeypatch: pytest.MonkeyPatch) -> No
     assert node.transport.closed
 
 
-def test_stop_hands_leadership_over() -> None:
-    sim = SimCluster(3, seed=3)
-    leader = sim.elect()
-    sim.settle()
-    engine = leader.engine
-    assert engine is not None
-    engine.stop()
-    asked = []
-
-    def watch(sender: str, receiver: str, frame: object) -> object:
-        if frame.WhichOneof("body") == "timeout_now":  # type: ignore[attr-defined]
-            asked.append(receiver)
-        return frame
-
-    sim.network.taps.append(watch)  # type: ignore[arg-type]
-    engine.run()
-    assert len(asked) == 1
-    sim.run_for(0.005)
-    sim.crash(leader.node_id)
-    at = sim.world.now
-    assert sim.elect().node_id == asked[0]
-    assert sim.world.now - at < 0.05
-
-
 def test_what_was_applied_is_durable_once_the_engine_has_stopped() -> None:
     sim = SimCluster(3, seed=6)
     sim.elect()

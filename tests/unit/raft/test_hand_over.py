@@ -1,0 +1,72 @@
+"""A transfer of leadership takes one term, while records arrive and the brokers are 25 ms apart."""
+
+import pytest
+
+from holdfast.cluster.levels import LATEST
+from holdfast.cluster.raft.settings import EngineSettings
+
+from .test_members import born
+
+
+def publish_for(cluster, node, seconds):
+    """Publish 200 records a second at one broker, and return the calls."""
+    calls = []
+    for _ in range(round(seconds * 200)):
+        calls.append(cluster.propose(b"%d" % len(cluster.calls), node.node_id))
+        cluster.run_for(0.005)
+    return calls
+
+
+def busy(size=3, seed=1):
+    cluster = born(size, seed=seed, settings=EngineSettings(max_level=LATEST))
+    cluster.network.latency = (0.024, 0.026)
+    publish_for(cluster, cluster.leader(), 0.1)
+    return cluster, cluster.leader()
+
+
+@pytest.mark.parametrize("size", [2, 3, 5])
+def test_the_chosen_voter_wins_the_next_term_and_no_publish_fails(size):
+    cluster, leader = busy(size)
+    term, successor = leader.engine.core.term, cluster.followers()[-1]
+    leader.engine.hand_over(successor.node_id, 5.0)
+    calls = publish_for(cluster, leader, 0.3)
+    assert cluster.leader() is successor
+    assert cluster.run_until(lambda: all(call.ok for call in calls))
+    assert successor.engine.core.term == term + 1
+    cluster.settle()
+    cluster.check_nothing_lost()
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_leader_that_stops_stays_until_its_successor_has_won_the_next_term(seed, monkeypatch):
+    cluster, leader = busy(seed=seed)
+    engine, forwarder = leader.engine, cluster.followers()[0]
+    term, turn = engine.core.term, engine.turn
+    # The simulator turns an engine without waiting. A wait of the stopping engine lets virtual time pass.
+    monkeypatch.setattr(
+        engine, "turn", lambda wait: publish_for(cluster, forwarder, wait) if wait else turn(0)
+    )
+    engine.stop()
+    engine.run()
+    assert cluster.leader() not in (None, leader)
+    assert cluster.leader().engine.core.term == term + 1
+
+
+def test_a_leader_resumes_and_tries_again_if_its_successor_does_not_stand():
+    cluster, leader = busy()
+    successor = cluster.followers()[0]
+    cluster.network.taps.append(lambda _, __, frame: None if frame.HasField("timeout_now") else frame)
+    leader.engine.hand_over(successor.node_id, 5.0)
+    assert cluster.publish(b"held for a moment", leader.node_id, timeout=0.7).ok
+    assert cluster.leader() is leader
+    cluster.network.taps.pop()
+    assert cluster.run_until(lambda: cluster.leader() is successor, 2.0)
+
+
+def test_a_successor_that_is_down_delays_no_publish():
+    cluster, leader = busy()
+    down = cluster.followers()[0].node_id
+    cluster.crash(down)
+    cluster.run_for(0.2)
+    leader.engine.hand_over(down, 5.0)
+    assert cluster.publish(b"at once", leader.node_id, timeout=0.1).ok
