@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.fetching.record_filter import RecordFilter
 from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.conditions.budget import Budget
 
 #: What publishers draw from; the empty key stands for records without one.
 _KEYS = ("", *(f"k{number}" for number in range(6)))
@@ -45,8 +46,11 @@ class Filtered(Work):
 def _first_unjudged() -> AbstractContextManager[None]:
     stock = RecordFilter.judge
 
-    def judge(self: RecordFilter, topic: str, columns: Columns, first: int, end: int) -> bytes:
-        return b"\0" + stock(self, topic, columns, first, end)[1:]
+    def judge(
+        self: RecordFilter, topic: str, columns: Columns, first: int, end: int, budget: Budget
+    ) -> bytes:
+        verdicts = stock(self, topic, columns, first, end, budget)
+        return verdicts and b"\0" + verdicts[1:]
 
     return replaced(RecordFilter, "judge", judge)
 
@@ -54,9 +58,11 @@ def _first_unjudged() -> AbstractContextManager[None]:
 def _whole_batch_skipped() -> AbstractContextManager[None]:
     stock = RecordFilter.judge
 
-    def judge(self: RecordFilter, topic: str, columns: Columns, first: int, end: int) -> bytes:
-        verdicts = stock(self, topic, columns, first, end)
-        return verdicts[:1] * len(verdicts) if verdicts[0] else verdicts
+    def judge(
+        self: RecordFilter, topic: str, columns: Columns, first: int, end: int, budget: Budget
+    ) -> bytes:
+        verdicts = stock(self, topic, columns, first, end, budget)
+        return verdicts[:1] * len(verdicts) if any(verdicts[:1]) else verdicts
 
     return replaced(RecordFilter, "judge", judge)
 

@@ -12,6 +12,7 @@ from holdfast.cluster.routing.cursor import Cursor
 from holdfast.cluster.routing.draft import Draft
 from holdfast.cluster.routing.source import SourceBatch, Sources
 from holdfast.cluster.state import route_ops
+from holdfast.conditions.budget import Evaluator
 from holdfast.storage.partitions import IndexRow
 
 
@@ -33,8 +34,10 @@ def _by_partition() -> AbstractContextManager[None]:
 def _copies_errors() -> AbstractContextManager[None]:
     stock = Draft.add
 
-    def add(self: Draft, batch: SourceBatch, index: int, error: object, now_us: int) -> bool:
-        return stock(self, batch, index, None, now_us)
+    def add(
+        self: Draft, batch: SourceBatch, index: int, error: object, now_us: int, evaluator: Evaluator
+    ) -> bool:
+        return stock(self, batch, index, None, now_us, evaluator)
 
     return replaced(Draft, "add", add)
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from heapq import heappop, heappush
-from itertools import compress
+from itertools import compress, repeat
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.routing.draft import Draft
@@ -16,15 +16,14 @@ from holdfast.cluster.routing.source import Key, SourceBatch, Sources
 from holdfast.cluster.state.backlog_limits import from_stored
 from holdfast.cluster.state.route_view import offsets_of
 from holdfast.conditions import EvaluationError
+from holdfast.conditions.budget import TURN_WORK, Budget, Evaluator, UnfinishedError
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: Work is counted in records that are judged by a cached result. One turn takes a few milliseconds.
-TURN_WORK = 20_000
-#: The work of a record whose condition is evaluated, of one that is copied, of a batch, and of a KiB.
-_EVALUATED, _COPIED, _BATCH, _KIB = 40, 40, 100, 5
+#: The work of a record that gets a closer look, of one that is copied, of a batch, and of a KiB.
+_LOOKED_AT, _COPIED, _BATCH, _KIB = 10, 40, 100, 5
 _MAX_STEP_RECORDS = 8_192
 _MAX_CACHED_RESULTS = 1_024
 
@@ -71,8 +70,9 @@ class Cursor:
         self.unstored_since = math.inf
         self._max_step_bytes = max_step_bytes
         self._topics = {topic.id: topic for topic in binding.sources}
-        #: By the values of the headers that the condition names: whether the record needs a closer look.
+        #: By the values of the headers that the condition names: False if the record does not match.
         self._results: dict[Hashable, bool] = {}
+        self._evaluator = Evaluator()
         self.rewind()
 
     def rewind(self) -> None:
@@ -93,38 +93,40 @@ class Cursor:
         """Tell whether the route may have unread records that were appended up to a log index."""
         return bool(self._touched or (self._heads and self._heads[0][0] <= horizon))
 
-    def turn(self, reader: Reader, sources: Sources, horizon: int, now: float, now_us: int) -> int:
-        """Judge the oldest unread records up to a log index, and return the work that this took.
+    def turn(
+        self, reader: Reader, sources: Sources, horizon: int, now: float, now_us: int, budget: Budget
+    ) -> None:
+        """Judge the oldest unread records up to a log index, until the budget is spent.
 
         Raises:
             DamagedRowError: the next batch is damaged. The draft is still valid.
         """
-        work = _BATCH * len(self._touched)
+        touched = len(self._touched)
         try:
             for key in sorted(self._touched):
                 self._enqueue(reader, sources, key)
             while self._heads and self._heads[0][0] <= horizon and not self.draft.is_full:
+                if not self._evaluator.resume(budget):
+                    break
                 appended_at, key = self._heads[0]
                 row = self._head(reader, sources, key)
                 # After retention the partition's next batch is a later one, which waits for its turn.
                 if row is not None and row.is_hole:
                     self.draft.move(key, row.next_offset)
-                    work += _BATCH
+                    budget.spend(_BATCH)
                 elif row is not None and row.appended_at == appended_at:
                     batch = sources.batch(reader, self._topics[key[0]].name, row)
-                    work += self._judge(batch, key, now_us)
+                    self._judge(batch, key, now_us, budget)
                 heappop(self._heads)
                 self._queued.remove(key)
                 self._touched.add(key)
                 self._enqueue(reader, sources, key)
-                if work >= TURN_WORK:
-                    break
         finally:
+            budget.spend(_BATCH * touched)
             if self.draft.reached:
                 self.unstored_since = min(self.unstored_since, now)
         if not (self._heads or self.draft.records):
             self.waiting_reason = ""
-        return work
 
     def step(self) -> Step:
         """Turn the draft into a step. Call ``stored`` or ``rewind`` before the next turn."""
@@ -179,50 +181,52 @@ class Cursor:
     def _offset(self, key: Key) -> int:
         return self.draft.reached.get(key, self._stored[key[0]][key[1]])
 
-    def _judge(self, batch: SourceBatch, key: Key, now_us: int) -> int:
-        """Judge records of a batch until the turn or the draft is full, and return the work."""
-        condition, draft, row = self.rule.condition, self.draft, batch.row
+    def _judge(self, batch: SourceBatch, key: Key, now_us: int, budget: Budget) -> None:
+        """Judge records of a batch until the budget is spent or the draft is full."""
+        row = batch.row
         first = self._offset(key) - row.base_offset
         record_work = max(1, _KIB * batch.size // row.count // 1024)
         end = min(row.count, first + max(1, TURN_WORK // record_work))
-        work = _BATCH + (end - first) * record_work
-        for index in self._candidates(batch, first, end):
-            if work >= 2 * TURN_WORK and index > first:
-                end = index
-                break
+        column = self._header_values(batch)
+        candidates: Iterable[int] = range(first, end)
+        if column is not None:
+            candidates = compress(candidates, map(self._results.get, column[first:end], repeat(True)))
+        self._evaluator.partition = key
+        for index in candidates:
             if row.removed >> index & 1:
                 continue
-            subject, error = batch.subject(index), None
-            try:
-                if condition is not None and not condition.test(subject):
-                    continue
-            except EvaluationError as failure:
-                error = failure
-            finally:
-                work += _EVALUATED + (0 if condition is None else subject.steps)
-            if not draft.add(batch, index, error, now_us):
+            if (budget.is_spent and index > first) or not self._pass(batch, index, column, now_us, budget):
                 end = index
                 break
-            work += _COPIED
+        budget.spend(_BATCH + (end - first) * record_work)
         if end > first:
-            draft.move(key, row.base_offset + end)
-        return work
+            self.draft.move(key, row.base_offset + end)
 
-    def _candidates(self, batch: SourceBatch, first: int, end: int) -> Iterable[int]:
-        """Return the indexes of the records that may match or fail; for header conditions from a cache."""
+    def _pass(
+        self, batch: SourceBatch, index: int, column: Sequence[Hashable] | None, now_us: int, budget: Budget
+    ) -> bool:
+        """Judge one record and add it to the draft if it belongs there; False: the record has to wait."""
+        evaluator, error = self._evaluator, None
+        evaluator.offset = batch.row.base_offset + index
+        try:
+            try:
+                if not self.rule.matches(batch.subject(index), evaluator):
+                    if column is not None:
+                        self._results[column[index]] = False
+                    budget.spend(_LOOKED_AT)
+                    return True
+            except EvaluationError as failure:
+                error = failure
+            budget.spend(_LOOKED_AT + _COPIED)
+            return self.draft.add(batch, index, error, now_us, evaluator)
+        except UnfinishedError:
+            return False
+
+    def _header_values(self, batch: SourceBatch) -> Sequence[Hashable] | None:
+        """Return the keys of the records' cached results; None: the condition reads more than headers."""
         condition = self.rule.condition
         if condition is None or condition.variables != {"headers"} or condition.header_names is None:
-            return range(first, end)
-        column, results = batch.header_values(condition.header_names)[first:end], self._results
-        if len(results) > _MAX_CACHED_RESULTS:
-            results.clear()
-        try:
-            return list(compress(range(first, end), map(results.__getitem__, column)))
-        except KeyError:
-            for index, values in enumerate(column, first):
-                if values not in results:
-                    try:
-                        results[values] = condition.test(batch.subject(index))
-                    except EvaluationError:
-                        results[values] = True
-            return compress(range(first, end), map(results.__getitem__, column))
+            return None
+        if len(self._results) > _MAX_CACHED_RESULTS:
+            self._results.clear()
+        return batch.header_values(condition.header_names)

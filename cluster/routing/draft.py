@@ -8,6 +8,7 @@ from holdfast.cluster.routing.events import TracedCopy
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.routing.source import Key, SourceBatch
 from holdfast.conditions import EvaluationError
+from holdfast.conditions.budget import Evaluator
 from holdfast.places import format_place
 from holdfast.storage.retries import cut
 from holdfast.storage.topics import TopicRow
@@ -52,8 +53,14 @@ class Draft:
         self.reached[key] = offset
         self.is_full |= len(self.reached) >= _MAX_MOVES
 
-    def add(self, batch: SourceBatch, index: int, error: EvaluationError | None, now_us: int) -> bool:
-        """Add a record that matches, or for which the condition gave an error; False: the step is full."""
+    def add(
+        self, batch: SourceBatch, index: int, error: EvaluationError | None, now_us: int, evaluator: Evaluator
+    ) -> bool:
+        """Add a record that matches, or for which the condition gave an error; False: the step is full.
+
+        Raises:
+            UnfinishedError: the new key needs more turns, and nothing was added.
+        """
         record = record_format.column(batch.columns, index)
         if self._rule.passes_over(batch.topic, record):
             return True
@@ -65,7 +72,7 @@ class Draft:
         origin = batch.topic, batch.row.partition, batch.row.base_offset + index
         try:
             if error is None:
-                copy = self._rule.copy(record, batch.subject(index))
+                copy = self._rule.copy(record, batch.subject(index), evaluator)
                 headers = (*copy.headers, self._rule.header(*origin))
                 self._place(self._target, Plain(copy.key, copy.value, copy.timestamp_us, headers), origin[1])
                 self.counts.routed += 1

@@ -6,10 +6,11 @@ import math
 from collections import deque
 from collections.abc import Iterable
 
-from holdfast.cluster.routing.cursor import TURN_WORK, Binding, Cursor, Step
+from holdfast.cluster.routing.cursor import Binding, Cursor, Step
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.routing.source import Key, Sources
 from holdfast.cluster.state.route_view import NO_SOURCE, progress_of, scan_routes
+from holdfast.conditions.budget import TURN_WORK, Budget
 from holdfast.errors import HoldfastError, InvalidArgumentError, StaleGroupError, UnknownTopicError
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage import topics
@@ -18,12 +19,12 @@ from holdfast.storage.port import Reader
 
 MAX_STEP_BYTES = 4 << 20
 #: A round ends when each route has had so many turns, or when all drafts together have so many bytes.
-_ROUND_TURNS = 16
+_ROUND_TURNS = 48
 _ROUND_BYTES = 32 << 20
 #: A step that appends nothing waits for this long, and for the second time once more for each route.
 _QUIET_S, _QUIET_PER_ROUTE_S = 0.1, 0.002
 #: After a round with so much work, records gather for a while. Many small steps would slow down publishing.
-_BUSY_WORK, _GATHER_S = TURN_WORK // 2, 0.05
+_BUSY_WORK, _GATHER_S = TURN_WORK, 0.05
 #: A route that waits retries after this time, unless the refusal names another.
 _RETRY_S = 1.0
 _CONFLICT_RETRY_S = 0.01
@@ -102,8 +103,8 @@ class Router:
             for cursor in self._by_topic.get(key[0], ()):
                 cursor.touch(key)
 
-    def scan(self, reader: Reader, now: float, now_us: int) -> bool:
-        """Give routes their turns for a few milliseconds, and tell whether the round has more turns.
+    def scan(self, reader: Reader, now: float, now_us: int, budget: Budget) -> bool:
+        """Give routes their turns until the budget is spent, and tell whether the round has more turns.
 
         Args:
             now: the monotonic time, in seconds.
@@ -115,17 +116,17 @@ class Router:
             ready = [cursor for cursor in self._cursors.values() if self._may_read(cursor, now)]
             self._round = deque((cursor, _ROUND_TURNS) for cursor in ready)
         self._sources.begin()
-        until = self._round_work + TURN_WORK
         while self._round and self._round_bytes < _ROUND_BYTES:
-            if self._round_work >= until:
+            if budget.is_spent:
                 return True
             cursor, turns = self._round.popleft()
-            before = cursor.draft.bytes
+            before, left = cursor.draft.bytes, budget.left
             try:
-                self._round_work += cursor.turn(reader, self._sources, self._horizon, now, now_us)
+                cursor.turn(reader, self._sources, self._horizon, now, now_us, budget)
             except DamagedRowError as error:
                 self.damage.append(error)
                 cursor.waiting_reason, cursor.not_before = error.message, now + _RETRY_S
+            self._round_work += left - budget.left
             self._round_bytes += cursor.draft.bytes - before
             if turns > 1 and self._may_read(cursor, now):
                 self._round.append((cursor, turns - 1))

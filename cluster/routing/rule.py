@@ -5,6 +5,7 @@ from __future__ import annotations
 from holdfast import headers as names
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, failed_place
 from holdfast.conditions import Condition, EvaluationError, KeyExpression, Subject
+from holdfast.conditions.budget import Evaluator
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import routes_pb2
@@ -39,16 +40,21 @@ class Rule:
         self._max_key_bytes = limits.max_key_bytes
         self._max_record_bytes = (target and target.max_record_bytes) or limits.max_record_bytes
 
-    def judge(self, topic: str, record: Plain) -> Plain | None:
+    def judge(self, topic: str, record: Plain, evaluator: Evaluator) -> Plain | None:
         """Return the copy of a single record without the route's header, or None if it is not copied.
 
         Raises:
             EvaluationError: an expression fails, or the copy is too large.
+            UnfinishedError: an expression needs more turns.
         """
         subject = Subject(topic, record.key, record.value, record.headers, record.timestamp_us)
-        if self.passes_over(topic, record) or not (self.condition is None or self.condition.test(subject)):
+        if self.passes_over(topic, record) or not self.matches(subject, evaluator):
             return None
-        return self.copy(record, subject)
+        return self.copy(record, subject, evaluator)
+
+    def matches(self, subject: Subject, evaluator: Evaluator) -> bool:
+        """Tell whether a record meets the condition. Raises the errors of ``Evaluator.evaluate``."""
+        return self.condition is None or evaluator.evaluate(self.condition, subject)
 
     def passes_over(self, topic: str, record: Plain) -> bool:
         """Tell whether a record was redriven for someone else, and this route has judged its original."""
@@ -61,15 +67,16 @@ class Rule:
             return False
         return found[names.REDRIVE_GROUP] != self.group.encode()
 
-    def copy(self, record: Plain, subject: Subject) -> Plain:
+    def copy(self, record: Plain, subject: Subject, evaluator: Evaluator) -> Plain:
         """Return the copy of a matching record without the route's header.
 
         That header counts toward no limit, so a target with the source's limits takes every record.
 
         Raises:
             EvaluationError: the expression for the key fails, or the copy is too large.
+            UnfinishedError: the expression for the key needs more turns.
         """
-        key = record.key if self._new_key is None else self._new_key.key(subject)
+        key = record.key if self._new_key is None else evaluator.evaluate(self._new_key, subject)
         if len(key) > self._max_key_bytes:
             raise EvaluationError(f"the key has {len(key)} bytes, and the limit is {self._max_key_bytes}")
         # With the headers of a redrive, the target's handlers would skip the copy.

@@ -9,6 +9,7 @@ from holdfast.cluster.delivery.dead_letters.whereabouts import Place, StoredReco
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.state.route_view import StoredRoute, offsets_of
 from holdfast.conditions import EvaluationError
+from holdfast.conditions.budget import Evaluator
 from holdfast.records import BatchLimits
 from holdfast.storage import topics
 from holdfast.storage.port import Reader
@@ -26,6 +27,9 @@ class RouteTrail:
     Attributes:
         answer: what is known if no search finds anything.
         searches: each with its topic. The caller runs them in order, and passes the first hit to ``found``.
+
+    Raises:
+        UnfinishedError: an expression of the route needs more turns.
     """
 
     def __init__(
@@ -35,6 +39,7 @@ class RouteTrail:
         place: Place,
         record: StoredRecord | None,
         limits: BatchLimits,
+        evaluator: Evaluator,
     ) -> None:
         self.answer = groups_pb2.RecordInRoute(route=route.name, stage=groups_pb2.ROUTE_STAGE_PENDING)
         self.searches: list[tuple[TopicRow, Search]] = []
@@ -53,7 +58,7 @@ class RouteTrail:
             self._search(target, None)
         elif record.append_time_us <= route.row.defined_at_us:
             # An earlier version may have judged the record, or the route may have started behind it.
-            self._predict(record, target, dead)
+            self._predict(record, target, dead, evaluator)
             if self.answer.stage == groups_pb2.ROUTE_STAGE_NOT_FOUND:
                 self.answer.detail = "the record may lie before the route's start or its last change"
             else:
@@ -61,7 +66,7 @@ class RouteTrail:
             for topic in (target, *dead) if route.row.version > 1 else ():
                 self._search(topic, None)
         else:
-            self._predict(record, target, dead)
+            self._predict(record, target, dead, evaluator)
 
     def found(self, topic: TopicRow, hit: Hit) -> None:
         """Put the copy or the dead letter that a search has found into the answer."""
@@ -73,9 +78,11 @@ class RouteTrail:
             errors = record_format.read(hit.record).death.errors
             answer.stage, answer.detail = groups_pb2.ROUTE_STAGE_FAILED, errors[-1][1] if errors else ""
 
-    def _predict(self, stored: StoredRecord, target: TopicRow, dead: list[TopicRow]) -> None:
+    def _predict(
+        self, stored: StoredRecord, target: TopicRow, dead: list[TopicRow], evaluator: Evaluator
+    ) -> None:
         try:
-            copy = self._rule.judge(self._place.topic.name, stored.record)
+            copy = self._rule.judge(self._place.topic.name, stored.record, evaluator)
         except EvaluationError as error:
             self.answer.stage, self.answer.detail = groups_pb2.ROUTE_STAGE_FAILED, cut(str(error))
             for topic in dead:

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from bisect import bisect
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from contextlib import suppress
 from heapq import heapify, heappop, heappush, heapreplace
-from itertools import accumulate
 
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, column
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.state.route_view import StoredRoute
 from holdfast.conditions import EvaluationError
+from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
 from holdfast.places import format_place
 from holdfast.records import BatchLimits, DecodedBatch, decode_batch
 from holdfast.storage import partitions, topics
@@ -22,32 +22,52 @@ from holdfast.v1 import routes_pb2
 
 _MAX_VERDICTS = 1_000
 _MAX_EXAMPLES = 5
-#: One step of a trial judges this many records, or fewer if their values have this many bytes.
-_STEP, _STEP_BYTES = 500, 32 << 10
+#: A trial goes back through a partition by this many records at a time.
+_STEP = 500
+#: The work of looking at a batch and at a record, and the bytes of a value that cost one more unit.
+_BATCH_WORK, _RECORD_WORK, _BYTES_PER_WORK = 100, 40, 256
 
 
-def explain(
-    reader: Reader, routes: Sequence[StoredRoute], topic: str, record: Plain, limits: BatchLimits
-) -> Iterator[routes_pb2.RouteVerdict]:
-    """Yield what each route would do with a record, and then with its copies, up to 1,000 verdicts."""
-    waiting = deque((route, topic, record) for route in routes if route.reads(topic))
-    for count in range(1, _MAX_VERDICTS + 1):
-        if not waiting:
-            return
-        route, topic, record = waiting.popleft()
+class Explanation:
+    """Works out what each route would do with a record, and then with its copies, up to 1,000 verdicts.
+
+    Attributes:
+        verdicts: those that were found so far.
+    """
+
+    def __init__(self, routes: Sequence[StoredRoute], topic: str, record: Plain, limits: BatchLimits) -> None:
+        self.verdicts: list[routes_pb2.RouteVerdict] = []
+        self._routes = routes
+        self._limits = limits
+        self._waiting = deque((route, topic, record) for route in routes if route.reads(topic))
+
+    def step(self, reader: Reader, evaluator: Evaluator) -> bool:
+        """Add the next verdict; return False if none was left.
+
+        Raises:
+            UnfinishedError: an expression needs more turns.
+        """
+        waiting = self._waiting
+        if not waiting or len(self.verdicts) == _MAX_VERDICTS:
+            return False
+        route, topic, record = waiting[0]
         definition = route.definition
-        rule = Rule(route.name, definition, topics.find(reader, definition.target), limits)
+        rule = Rule(route.name, definition, topics.find(reader, definition.target), self._limits)
         verdict = routes_pb2.RouteVerdict(route=route.name, topic=topic, where=definition.where)
         try:
-            copy = rule.judge(topic, record)
+            copy = rule.judge(topic, record, evaluator)
         except EvaluationError as error:
             verdict.error, verdict.target, copy = cut(str(error)), definition.dead_letter_topic, None
         if copy is not None:
             verdict.matches, verdict.target, verdict.key = True, definition.target, copy.key
             copy = Plain(copy.key, copy.value, copy.timestamp_us, (*copy.headers, rule.header(topic, 0, 0)))
-            if count + len(waiting) < _MAX_VERDICTS:
-                waiting += [(each, verdict.target, copy) for each in routes if each.reads(verdict.target)]
-        yield verdict
+            if len(self.verdicts) + len(waiting) < _MAX_VERDICTS:
+                waiting += [
+                    (each, verdict.target, copy) for each in self._routes if each.reads(verdict.target)
+                ]
+        waiting.popleft()
+        self.verdicts.append(verdict)
+        return True
 
 
 class Trial:
@@ -62,6 +82,9 @@ class Trial:
         self._topic = topic
         self._rule = rule
         self._left = last
+        self._evaluator = Evaluator()
+        #: Records that were read and are not judged yet, with their partitions and offsets.
+        self._unjudged: deque[tuple[Plain, int, int]] = deque()
         self._errors: set[str] = set()
         self._decoded: tuple[partitions.IndexRow, DecodedBatch] | None = None
         #: For each partition: the negated append time of its last untried record, and that record's end.
@@ -71,40 +94,51 @@ class Trial:
         ]
         heapify(self._ends)
 
-    def step(self, reader: Reader) -> bool:
-        """Judge the next records, and tell whether more are left.
+    def step(self, reader: Reader, budget: Budget) -> bool:
+        """Judge records until the budget is spent, and tell whether more are left.
 
         Raises:
             DamagedRowError: a batch is damaged on this node; the next step begins with it.
         """
-        if not self._ends or not self._left:
-            return False
+        while self._evaluator.resume(budget):
+            if self._unjudged:
+                with suppress(UnfinishedError):
+                    self._judge(*self._unjudged[0])
+                    record, _, _ = self._unjudged.popleft()
+                    budget.spend(_RECORD_WORK + len(record.value) // _BYTES_PER_WORK)
+            elif self._ends and self._left:
+                self._read(reader)
+                budget.spend(_BATCH_WORK)
+            else:
+                return False
+        return True
+
+    def _read(self, reader: Reader) -> None:
+        """Read the newest records that were not read yet, from one batch."""
         _, number, end = self._ends[0]
         row = partitions.index_at(reader, self._topic.id, number, end - 1)
         if row is None:  # The partition is empty, or retention has removed the rest.
             heappop(self._ends)
-            return True
+            return
         if row.is_hole:
             heapreplace(self._ends, (-row.append_time_us, number, row.base_offset))
-            return True
+            return
         if self._decoded is None or self._decoded[0] != row:
             self._decoded = row, decode_batch(partitions.read_batch(reader, row, verify=True))
         first = max(row.base_offset, end - min(self._left, _STEP))
-        values = self._decoded[1].values[first - row.base_offset : end - row.base_offset]
-        first = end - max(1, bisect(list(accumulate(map(len, reversed(values)))), _STEP_BYTES))
         before = partitions.index_at(reader, self._topic.id, number, first - 1)
         for offset in range(first, end):
             if not row.is_removed(offset):
-                self._judge(column(self._decoded[1], offset - row.base_offset), number, offset)
+                self._unjudged.append((column(self._decoded[1], offset - row.base_offset), number, offset))
                 self._left -= 1
         heappop(self._ends)
         if before is not None:
             heappush(self._ends, (-before.append_time_us, number, first))
-        return True
 
     def _judge(self, record: Plain, partition: int, offset: int) -> None:
+        self._evaluator.partition, self._evaluator.offset = partition, offset
         try:
-            if self._rule.judge(self._topic.name, record) is None:
+            if self._rule.judge(self._topic.name, record, self._evaluator) is None:
                 self.result.others += 1
             else:
                 self.result.matches += 1

@@ -50,6 +50,8 @@ def compile_tree(node: Node) -> Evaluate:
             return _path(compile_tree(base), [(compile_tree(index), text) for index, text in steps])
         case Call("&&" | "||" as symbol, operands):
             return _logical(symbol, [compile_tree(each) for each in operands])
+        case Call("string", [operand]):
+            return _string(compile_tree(operand))
         case Call(name, [operand]):
             function, inner = _UNARY[name], compile_tree(operand)
             return lambda subject: function(inner(subject))
@@ -76,6 +78,18 @@ def _header(wanted: str, text: str) -> Evaluate:
                 except UnicodeDecodeError:
                     raise EvaluationError(f"{text} is not UTF-8") from None
         raise EvaluationError(f"{text} is missing")
+
+    return evaluate
+
+
+def _string(operand: Evaluate) -> Evaluate:
+    """Return ``string()``, which counts its work because an integer in JSON can have thousands of digits."""
+
+    def evaluate(subject: Subject) -> Any:
+        value = operand(subject)
+        if type(value) is int:
+            subject.spend(0, value.bit_length() // 8)
+        return _UNARY["string"](value)
 
     return evaluate
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Protocol
+from typing import Generic, Protocol, TypeVar
 
+from holdfast.conditions import stepwise
 from holdfast.conditions.compiler import compile_tree
 from holdfast.conditions.lexer import MistakeError
 from holdfast.conditions.parser import Call, Constant, Node, Path, Variable, parse
@@ -13,12 +15,14 @@ from holdfast.conditions.values import EvaluationError, type_name
 from holdfast.errors import InvalidArgumentError
 from holdfast.plain_text import plain
 
+_T = TypeVar("_T")
+
 #: An error shows this many characters on each side of a mistake.
 _CONTEXT = 36
 _TOO_DEEP = "the value is nested too deeply"
 
 
-class _Record(Protocol):
+class RecordLike(Protocol):
     """Describes ``holdfast.Record``, which this package must not import."""
 
     @property
@@ -33,7 +37,7 @@ class _Record(Protocol):
     def timestamp_us(self) -> int: ...
 
 
-class _Expression:
+class Expression(ABC, Generic[_T]):
     """Holds a compiled expression.
 
     Attributes:
@@ -53,6 +57,27 @@ class _Expression:
         self.text = text
         self.header_names = _header_names(tree)
         self._evaluate = compile_tree(tree)
+        self._tree = tree
+
+    def evaluate(self, subject: Subject) -> _T:
+        """Return the result for a record, or raise ``EvaluationError``."""
+        subject.steps = 0
+        try:
+            return self._convert(self._evaluate(subject))
+        except RecursionError:
+            raise EvaluationError(_TOO_DEEP) from None
+
+    def evaluate_stepwise(self, subject: Subject) -> stepwise.Pieces:
+        """Do what ``evaluate`` does, as a generator that yields after each small piece of work."""
+        subject.steps = 0
+        try:
+            return self._convert((yield from stepwise.evaluate(self._tree, subject)))
+        except RecursionError:
+            raise EvaluationError(_TOO_DEEP) from None
+
+    @abstractmethod
+    def _convert(self, result: object) -> _T:
+        """Turn the value of the tree into the result, or raise ``EvaluationError``."""
 
     def __str__(self) -> str:
         return self.text
@@ -64,7 +89,7 @@ class _Expression:
         return type(self), (self.text,)
 
 
-class Condition(_Expression):
+class Condition(Expression[bool]):
     """Selects records by their key, headers, topic, event time and JSON fields, in a subset of CEL.
 
     ::
@@ -81,7 +106,7 @@ class Condition(_Expression):
     def __init__(self, text: str, field: str = "where") -> None:
         super().__init__(text, field)
 
-    def matches(self, record: _Record) -> bool:
+    def matches(self, record: RecordLike) -> bool:
         """Tell whether the condition is true for a record. An error, such as a missing field, is no match."""
         try:
             return self.test(
@@ -96,17 +121,15 @@ class Condition(_Expression):
         Raises:
             EvaluationError: the condition is neither, for example because a field is missing.
         """
-        subject.steps = 0
-        try:
-            result = self._evaluate(subject)
-        except RecursionError:
-            raise EvaluationError(_TOO_DEEP) from None
+        return self.evaluate(subject)
+
+    def _convert(self, result: object) -> bool:
         if type(result) is not bool:
             raise EvaluationError(f"the condition gives {type_name(result)}, not true or false")
         return result
 
 
-class KeyExpression(_Expression):
+class KeyExpression(Expression[bytes]):
     """Computes a new key from a record. Arguments and errors are those of ``Condition``."""
 
     def __init__(self, text: str, field: str = "new_key") -> None:
@@ -118,11 +141,9 @@ class KeyExpression(_Expression):
         Raises:
             EvaluationError: the expression gives neither.
         """
-        subject.steps = 0
-        try:
-            result = self._evaluate(subject)
-        except RecursionError:
-            raise EvaluationError(_TOO_DEEP) from None
+        return self.evaluate(subject)
+
+    def _convert(self, result: object) -> bytes:
         if type(result) not in (str, int):
             raise EvaluationError(f"the new key is {type_name(result)}, not a string or an integer")
         return str(result).encode()

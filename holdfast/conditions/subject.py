@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
@@ -14,9 +15,18 @@ from holdfast.conditions.values import EvaluationError, Timestamp
 #: One evaluation may take this many steps. A list in a record of 1 MiB has half as many items or fewer.
 MAX_STEPS = 1_000_000
 
+#: Decoding JSON costs one unit of work for this many bytes. In a large value, its items are counted too.
+_JSON_BYTES_PER_WORK, _LARGE_JSON = 32, 2_048
+_HEADER_WORK = 4
+_NOT_BEFORE_ITEMS = bytes(set(range(256)) - set(b"[{,:"))
+
 _UNDECODED: Any = object()
 _NOT_JSON: Any = object()
 _decode_json = msgspec.json.Decoder().decode
+
+
+class TooLongError(Exception):
+    """An evaluation would exceed ``Subject.max_work``."""
 
 
 class Subject:
@@ -24,9 +34,22 @@ class Subject:
 
     Attributes:
         steps: how many steps the running evaluation has taken. Each evaluation sets it to 0 first.
+        work: the steps, and whatever else takes time, in the units of ``budget``. It changes no result.
+        max_work: an evaluation is interrupted before it does more work, apart from decoding the value.
     """
 
-    __slots__ = ("_json", "_key_text", "headers", "key", "steps", "timestamp_us", "topic", "value")
+    __slots__ = (
+        "_json",
+        "_key_text",
+        "headers",
+        "key",
+        "max_work",
+        "steps",
+        "timestamp_us",
+        "topic",
+        "value",
+        "work",
+    )
 
     def __init__(
         self,
@@ -41,23 +64,34 @@ class Subject:
         self.value = value
         self.headers = headers
         self.timestamp_us = timestamp_us
-        self.steps = 0
+        self.steps = self.work = 0
+        self.max_work = math.inf
         self._json = self._key_text = _UNDECODED
 
-    def spend(self, steps: int) -> None:
+    def spend(self, steps: int, extra_work: int = 0) -> None:
         """Count steps before they are taken. They measure work, not time, so that every leader decides alike.
 
         Raises:
             EvaluationError: the evaluation would exceed its maximum.
+            TooLongError: the evaluation would exceed ``max_work``.
         """
         if self.steps + steps > MAX_STEPS:
             raise EvaluationError(f"the evaluation needs more than {MAX_STEPS:,} steps")
+        work = self.work + steps + extra_work
+        if work > self.max_work:
+            raise TooLongError
         self.steps += steps
+        self.work = work
 
     def json(self) -> Any:
         """Return the value, decoded as JSON. A byte order mark, as Windows tools write it, is ignored."""
         found = self._json
         if found is _UNDECODED:
+            work = len(self.value) // _JSON_BYTES_PER_WORK
+            if len(self.value) > _LARGE_JSON:
+                work += len(self.value.translate(None, _NOT_BEFORE_ITEMS))
+            self.work += work
+            self.max_work += work
             try:
                 found = _decode_json(self.value.removeprefix(BOM_UTF8))
             except (msgspec.DecodeError, ValueError, RecursionError):
@@ -66,6 +100,10 @@ class Subject:
         if found is _NOT_JSON:
             raise EvaluationError("the value is not JSON")
         return found
+
+    def forget_json(self) -> None:
+        """Free the decoded value, which can take many times the memory of the record."""
+        self._json = _UNDECODED
 
     def key_text(self) -> str:
         """Return the key as a string, which is empty for a record without a key."""
@@ -82,6 +120,7 @@ class Subject:
 
     def header_map(self) -> dict[str, str | bytes]:
         """Return the first header of each name. A value that is not UTF-8 stays bytes."""
+        self.spend(0, _HEADER_WORK * len(self.headers))
         found: dict[str, str | bytes] = {}
         for name, value in self.headers:
             try:

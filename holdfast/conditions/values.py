@@ -9,17 +9,18 @@ import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from itertools import repeat
-from typing import Any
+from typing import Any, Protocol
 
 from holdfast.plain_text import plain
 
 INT_MIN, INT_MAX = -(1 << 63), (1 << 63) - 1
 
-#: Counts steps of an evaluation, and raises ``EvaluationError`` when they are too many.
-Spend = Callable[[int], None]
-
+#: Beginning to compare two lists or maps is this much work, also if they are empty.
+_CONTAINER_WORK = 4
 #: A search in a string costs one step for this many characters.
 _CHARACTERS_PER_STEP = 64
+#: In a short string, Python's search may compare most of the wanted part at every position.
+_SHORT_TEXT, _SHORT_PART = 30_000, 128
 #: A longer string is no number, so that a conversion takes little time whatever a record holds.
 _MAX_NUMBER_LENGTH = 400
 
@@ -29,6 +30,12 @@ _DOUBLE = re.compile(
     r"\s*[+-]?((\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?|inf|infinity|nan)\s*", re.ASCII | re.IGNORECASE
 )
 _RFC_3339 = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d)", re.ASCII)
+
+
+class Spend(Protocol):
+    """Describes ``Subject.spend``."""
+
+    def __call__(self, steps: int, extra_work: int = 0) -> None: ...
 
 
 class EvaluationError(Exception):
@@ -89,12 +96,12 @@ def equal(left: Any, right: Any, spend: Spend) -> bool:
     if kind is list:
         if len(left) != len(right):
             return False
-        spend(len(left))
+        spend(len(left), _CONTAINER_WORK)
         return all(map(equal, left, right, repeat(spend)))
     if kind is dict:
         if len(left) != len(right):
             return False
-        spend(len(left))
+        spend(len(left), _CONTAINER_WORK)
         return all(name in right and equal(value, right[name], spend) for name, value in left.items())
     same: bool = left == right
     return same
@@ -116,13 +123,18 @@ def is_in(item: Any, container: Any, spend: Spend) -> bool:
     """Tell whether a list has an item, or a map has a key."""
     if type(container) is list:
         spend(len(container))
-        if type(item) is str:
-            # Only a string equals a string, so Python's faster search gives CEL's answer.
-            return item in container
-        return any(map(equal, repeat(item), container, repeat(spend)))
+        return has_item(container, item, spend)
     if type(container) is dict and type(item) in (str, int, float, bool):
         return item in container
     raise unsupported("'in'", item, container)
+
+
+def has_item(items: list[Any], item: Any, spend: Spend) -> bool:
+    """Tell whether a list has an item. The caller counts the steps for the list's own length."""
+    if type(item) is str:
+        # Only a string equals a string, so Python's faster search gives CEL's answer.
+        return item in items
+    return any(map(equal, repeat(item), items, repeat(spend)))
 
 
 def element(container: Any, at: Any, name: str) -> Any:
@@ -193,7 +205,11 @@ def _of_strings(name: str, method: Callable[[str, str], bool]) -> Callable[[Any,
     def call(text: Any, part: Any, spend: Spend) -> bool:
         if type(text) is not str or type(part) is not str:
             raise unsupported(f"{name}()", text, part)
-        spend(len(text if name == "contains" else part) // _CHARACTERS_PER_STEP)
+        if name == "contains":
+            comparisons = min(len(text), _SHORT_TEXT) * min(len(part), _SHORT_PART)
+            spend(len(text) // _CHARACTERS_PER_STEP, comparisons // (2 * _CHARACTERS_PER_STEP))
+        else:
+            spend(len(part) // _CHARACTERS_PER_STEP)
         return method(text, part)
 
     return call

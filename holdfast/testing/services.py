@@ -12,6 +12,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Completed, EngineStatus, LevelStatus, Progress, Role
 from holdfast.cluster.state.machine import Applied
+from holdfast.conditions.pacer import Pacer
 from holdfast.errors import FailedPreconditionError, HoldfastError, NoLeaderError
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.node.bridge import EngineBridge
@@ -258,6 +259,7 @@ class _LocalHost:
     """Stands in for the ``GroupHost`` of one term. The broker itself tells its groups of each log entry."""
 
     def __init__(self, broker: LocalBroker) -> None:
+        self.pacer = Pacer()
         self._broker = broker
         self.live = broker.live
         self.term = broker.live.term

@@ -76,9 +76,9 @@ class Routing(Job):
         node, router = self.node, self._router
         while True:
             with node.store.read() as reader:
-                if not router.scan(reader, node.clock.monotonic(), node.clock.wall_us()):
+                if not router.scan(reader, node.clock.monotonic(), node.clock.wall_us(), node.pacer):
                     break
-            await asyncio.sleep(0)
+            await node.pacer.wait()
         steps = router.steps(node.clock.monotonic())
         # The engine merges the steps of a round into one log entry.
         await asyncio.gather(*map(self._commit, steps))

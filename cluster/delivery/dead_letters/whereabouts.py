@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.group_view import definition_of, stored
 from holdfast.conditions import Condition, EvaluationError, Subject
+from holdfast.conditions.budget import Evaluator
 from holdfast.headers import REDRIVE_GROUP, REDRIVE_PREVIOUS
 from holdfast.records import decode_batch
 from holdfast.storage import acks, flow_keys, groups, partitions, retries, topics
@@ -74,11 +75,16 @@ def read_record(reader: Reader, place: Place) -> StoredRecord | None:
     )
 
 
-def find(reader: Reader, group: str, place: Place, record: StoredRecord | None) -> Whereabouts | None:
+def find(
+    reader: Reader, group: str, place: Place, record: StoredRecord | None, evaluator: Evaluator
+) -> Whereabouts | None:
     """Read the state of a record in a group; None: the group does not read its partition.
 
     Args:
         record: None: retention, compaction or an erase has removed it.
+
+    Raises:
+        UnfinishedError: the group's filter needs more turns.
     """
     row = groups.read(reader, group)
     if row is None:
@@ -96,7 +102,7 @@ def find(reader: Reader, group: str, place: Place, record: StoredRecord | None) 
     caveat = groups_pb2.RECORD_CAVEAT_UNSPECIFIED
     if record is None:
         caveat = groups_pb2.RECORD_CAVEAT_RECORD_REMOVED
-    elif _is_filtered(definition, record):
+    elif _is_filtered(definition, record, evaluator):
         caveat = groups_pb2.RECORD_CAVEAT_FILTERED
     elif dict(record.record.headers).get(REDRIVE_GROUP, group.encode()) != group.encode():
         caveat = groups_pb2.RECORD_CAVEAT_FOR_ANOTHER_GROUP
@@ -139,13 +145,13 @@ def copy_search(place: Place, dead: Found) -> Search:
     )
 
 
-def _is_filtered(definition: Definition, stored: StoredRecord) -> bool:
+def _is_filtered(definition: Definition, stored: StoredRecord, evaluator: Evaluator) -> bool:
     if not definition.where:
         return False
     record = stored.record
     subject = Subject(stored.place.topic.name, record.key, record.value, record.headers, record.timestamp_us)
     try:
-        return not Condition(definition.where).test(subject)
+        return not evaluator.evaluate(Condition(definition.where), subject)
     except EvaluationError:
         return True
 

@@ -51,6 +51,8 @@ class Fetched:
     bytes: int = 0
     #: ``at_most_once``: the ranges that this delivery settles. It is sent only once they are durable.
     spent: list[tuple[Flow, Range]] = field(default_factory=list)
+    #: The scan stopped because the budget for conditions gave it no more time.
+    needs_budget: bool = False
 
     def add_whole(self, flow: Flow, slices: list[Slice]) -> None:
         self.whole.append((flow, slices))

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Hashable, Sequence
 from enum import IntEnum
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.conditions import Condition, EvaluationError, Subject
+from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
 
 
 class Verdict(IntEnum):
@@ -21,40 +23,65 @@ class Verdict(IntEnum):
 
 
 class RecordFilter:
-    """Judges records by a condition.
+    """Judges records by conditions, which must all be true.
 
     Attributes:
-        where: the text of the condition.
-        cost: of judging one record, in records that a fetch could pass over in the same time.
-        last_error: why the condition failed on a record most recently.
+        wheres: the texts of the conditions.
+        last_error: why a condition failed on a record most recently.
     """
 
-    def __init__(self, where: str) -> None:
-        self.where = where
+    def __init__(self, wheres: tuple[str, ...]) -> None:
+        self.wheres = wheres
         self.last_error = ""
-        self._condition = Condition(where)
-        self._variables = self._condition.variables - {"topic"}
-        self.cost = 8 if "json" in self._variables else 2
+        self._conditions = [Condition(where) for where in wheres]
+        self._variables = {name for each in self._conditions for name in each.variables} - {"topic"}
+        self._evaluator = Evaluator()
 
-    def judge(self, topic: str, columns: Columns, first: int, end: int) -> bytes:
-        """Return one ``Verdict`` for each record of a batch from offset ``first`` up to ``end``."""
-        part, batch = slice(first - columns.base, end - columns.base), columns.batch
+    def resume(self, budget: Budget) -> bool:
+        """Continue the evaluation of a costly record, and tell whether ``judge`` may be called now."""
+        return self._evaluator.resume(budget)
+
+    def judge(self, topic: str, columns: Columns, first: int, end: int, budget: Budget) -> bytes:
+        """Return one ``Verdict`` for each record of a batch from offset ``first`` up to ``end``.
+
+        The verdicts end early when the budget is spent, or before a record that needs more turns.
+        """
+        batch, named, evaluator = columns.batch, self._variables, self._evaluator
+        evaluator.partition = columns.row.topic_id, columns.row.partition
+        # Only the columns that the conditions name are decoded.
+        keys = batch.keys if "key" in named else None
+        headers = batch.headers if "headers" in named else None
+        times = batch.timestamps_us if "timestamp" in named else None
         # Many records share their headers, or their key: each different value is judged once.
-        if self._variables <= {"headers"}:
-            headers = batch.headers[part]
-            by_headers = {it: self._test(Subject(topic, b"", b"", it, 0)) for it in dict.fromkeys(headers)}
-            return bytes(map(by_headers.__getitem__, headers))
-        if self._variables == {"key"}:
-            keys = batch.keys[part]
-            by_key = {it: self._test(Subject(topic, it, b"", (), 0)) for it in dict.fromkeys(keys)}
-            return bytes(map(by_key.__getitem__, keys))
-        headers = batch.headers[part] if "headers" in self._variables else [()] * (end - first)
-        records = zip(batch.keys[part], batch.values[part], headers, batch.timestamps_us[part], strict=True)
-        return bytes([self._test(Subject(topic, *record)) for record in records])
+        inputs: Sequence[Hashable] = (len(named) == 1 and (keys or headers)) or range(batch.count)
+        known: dict[Hashable, Verdict] = {}
+        verdicts = bytearray()
+        for at in range(first - columns.base, end - columns.base):
+            verdict = known.get(inputs[at])
+            if verdict is None:
+                if verdicts and budget.is_spent:
+                    break
+                evaluator.offset = columns.base + at
+                subject = Subject(
+                    topic,
+                    keys[at] if keys else b"",
+                    columns.values[at],
+                    headers[at] if headers else (),
+                    times[at] if times else 0,
+                )
+                try:
+                    verdict = known[inputs[at]] = self._test(subject)
+                except UnfinishedError:
+                    break
+            verdicts.append(verdict)
+        return bytes(verdicts)
 
     def _test(self, subject: Subject) -> Verdict:
         try:
-            return Verdict.DELIVER if self._condition.test(subject) else Verdict.FILTERED
+            for condition in self._conditions:
+                if not self._evaluator.evaluate(condition, subject):
+                    return Verdict.FILTERED
         except EvaluationError as error:
             self.last_error = str(error)
             return Verdict.FILTER_ERROR
+        return Verdict.DELIVER

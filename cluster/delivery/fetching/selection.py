@@ -49,8 +49,11 @@ class Skips(Protocol):
         """Settle the records that were removed behind the cursor, and tell whether there were any."""
         ...
 
-    def judge_next(self, reader: Reader, flow: Flow, now: float) -> int:
-        """Raise ``flow.judged`` within the batch at the cursor, and return the cost; 0: that has to wait."""
+    def judge_next(self, reader: Reader, flow: Flow, now: float) -> int | None:
+        """Raise ``flow.judged`` within the batch at the cursor, and return the cost.
+
+        With 0 that has to wait for a reload of the group, and with None for a turn of the budget.
+        """
         ...
 
 
@@ -140,7 +143,7 @@ class Selection:
         for at in (*range(turn, len(flows)), *range(turn)):
             if holder.credits <= 0 or self._left <= 0 or self._looked_at >= MOST_LOOKED_AT:
                 break
-            holder.turn = at
+            holder.turn, judged = at, flows[at].judged
             try:
                 if self._look_at(flows[at]):
                     self._from(flows[at])
@@ -148,7 +151,9 @@ class Selection:
                 if not self._fetched.records:
                     raise
                 break  # send the intact records first; the next fetch raises
-            holder.turn = at + 1
+            # A flow that got nothing of the budget comes first next time, or it might never get any.
+            if not self._fetched.needs_budget or flows[at].judged > judged:
+                holder.turn = at + 1
         return self._done()
 
     @property
@@ -339,6 +344,9 @@ class Selection:
     def _judge(self, flow: Flow) -> bool:
         """Have the records at the cursor judged; return False if that has to wait."""
         cost = self._skips.judge_next(self._reader, flow, self._now)
+        if cost is None:
+            self._fetched.needs_budget, self._looked_at = True, MOST_LOOKED_AT
+            return False
         self._looked_at += cost
         return cost > 0
 

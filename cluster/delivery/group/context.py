@@ -18,6 +18,7 @@ from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.conditions.budget import Budget
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
@@ -96,6 +97,8 @@ class GroupContext:
         damaged: told of a row a group cannot do without, and cannot read on this node.
         readers: names of the groups that read a partition; other threads look at its keys only.
         looks_at: when a group reads ahead next; see ``next_look``.
+        budget: gives the budget for judging records. A broker gives its one budget; the default is a new one
+            each time, for callers that have no event loop to share.
     """
 
     settings: DeliverySettings
@@ -111,6 +114,7 @@ class GroupContext:
     damaged: Callable[[DamagedRowError], None] = lambda _: None
     readers: dict[PartitionKey, dict[str, None]] = field(default_factory=dict)
     looks_at: float = 0.0
+    budget: Callable[[], Budget] = Budget
 
     def next_look(self, now: float, pause: float) -> float:
         """Reserve a group's next time to read ahead: ``pause`` seconds after the last reserved one."""

@@ -90,7 +90,9 @@ class LookAhead:
         stop, cost = at + flow.room, 0
         if self._skipping.judges(flow, state):
             if at >= flow.judged:
-                cost = self._skipping.judge_next(reader, flow, now)
+                cost = self._skipping.judge_next(reader, flow, now) or 0
+                if not cost:
+                    return STEP  # Judging has to wait, in the group's other partitions too.
             columns = self._state.context.cache.at(reader, *flow.key, at)
             column, stop = columns.tenants(flow.fair_by), min(stop, flow.judged)
         else:

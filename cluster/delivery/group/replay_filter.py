@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from holdfast.cluster.delivery.dead_letters.record_format import failed_place
-from holdfast.cluster.delivery.fetching.record_filter import RecordFilter, Verdict
+from holdfast.cluster.delivery.fetching.record_filter import Verdict
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.headers import DEAD_GROUP, REDRIVE_GROUP
 from holdfast.records import Headers
@@ -14,16 +14,14 @@ _NO_END = 1 << 63
 
 
 class ReplayFilter:
-    """Skips records that fail the replay's condition, lie outside its event times, or are redriven copies.
+    """Skips records that lie outside the replay's event times, or are redriven copies.
 
     Attributes:
-        condition: the replay's own ``where``; None: it has none.
-        cost: of judging one record, as in ``RecordFilter``.
+        where: the replay's own condition, which ``Skipping`` evaluates together with the group's filter.
     """
 
     def __init__(self, definition: ReplayDefinition) -> None:
-        self.condition = RecordFilter(definition.where) if definition.where else None
-        self.cost = 0 if self.condition is None else self.condition.cost
+        self.where = definition.where
         by_record = definition.time_basis == bus_pb2.TIME_BASIS_RECORD
         start, end = definition.start, definition.end
         self._from_us = start.time_us if by_record and start.HasField("time_us") else -_NO_END
@@ -32,9 +30,6 @@ class ReplayFilter:
     def judge(self, topic: str, columns: Columns, first: int, verdicts: bytearray) -> None:
         """Add the replay's verdicts to those of the group, for the records of a batch from ``first`` on."""
         row, end = columns.row, first + len(verdicts)
-        if self.condition is not None:
-            own = self.condition.judge(topic, columns, first, end)
-            verdicts[:] = [before or verdict for before, verdict in zip(verdicts, own, strict=True)]
         part = slice(first - columns.base, end - columns.base)
         if row.min_timestamp_us < self._from_us or row.max_timestamp_us >= self._to_us:
             for at, time_us in enumerate(columns.batch.timestamps_us[part]):

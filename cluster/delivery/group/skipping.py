@@ -21,6 +21,7 @@ from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.state.group_view import stored
+from holdfast.conditions.budget import Budget
 from holdfast.storage import groups, partitions, rewrites
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import IndexRow, PartitionState
@@ -30,10 +31,9 @@ logger = logging.getLogger(__name__)
 
 #: Records that are judged in one step, so that a large batch does not hold up other groups.
 STEP = 2_048
-#: The cost of reading and decoding a batch, in records that a fetch could pass over in the same time: a
-#: fixed part, and one more per so many bytes.
+#: The work of one step, and the bytes of a decoded batch for which reading it costs one more unit.
 _BATCH_COST = 64
-_BYTES_PER_COST = 256
+_BYTES_PER_COST = 512
 #: Seconds between two log lines about the errors of one group's filter.
 _LOG_EVERY = 600.0
 
@@ -53,40 +53,50 @@ class Skipping:
 
     def judges(self, flow: Flow, state: PartitionState) -> bool:
         """Tell whether records from the cursor on may have to be skipped; if not, none is judged."""
-        filtered = bool(self._state.definition.where) or self._state.replay is not None
-        return filtered or flow.cursor < state.rewrites.removed_below
+        return self._selects or flow.cursor < state.rewrites.removed_below
 
-    def judge_next(self, reader: Reader, flow: Flow, now: float) -> int:
+    @property
+    def _selects(self) -> bool:
+        return bool(self._state.definition.where) or self._state.replay is not None
+
+    def judge_next(self, reader: Reader, flow: Flow, now: float) -> int | None:
         """Judge records of a batch from the cursor on, skip those not to be sent, and raise ``flow.judged``.
 
         The flow must have room for at least one record.
 
         Returns:
-            The cost, in records that a fetch could pass over in the same time. 0: nothing was judged,
-            because the group is about to be rebuilt with another filter.
+            The work that this took. 0: nothing was judged, because the group is about to be rebuilt with
+            another filter. None: nothing was judged, and the group needs another turn of the budget.
 
         Raises:
             DamagedRowError: the batch is damaged on this node.
         """
+        # A group that only passes removed records does not wait for the conditions of others.
+        budget = self._state.context.budget() if self._selects else Budget()
+        before = budget.left
+        if budget.is_spent:
+            return None
+        if not self._update_filter(reader):
+            return 0
+        if self._filter is not None and not self._filter.resume(budget):
+            return None
         first, cache = flow.cursor, self._state.context.cache
-        columns = cache.cached(*flow.key, first)
+        columns, reading = cache.cached(*flow.key, first), 0
         if columns is None:
             row = partitions.index_at(reader, *flow.key, first)
             if row is not None and row.is_hole:
                 return self._pass_hole(flow, row, now)
             columns = cache.at(reader, *flow.key, first)
-        record_filter = None
-        if self._state.definition.where and (record_filter := self._current_filter(reader)) is None:
-            return 0
+            reading = columns.size // _BYTES_PER_COST
         end = min(columns.end, first + flow.room, first + STEP, flow.stop)
-        verdicts = self._judge(record_filter, flow, columns, first, end)
-        flow.judged = end
+        verdicts = self._judge(flow, columns, first, end, budget)
+        budget.spend(_BATCH_COST + reading + len(verdicts))
+        if not verdicts:
+            return None
+        flow.judged = first + len(verdicts)
         self.skip(flow, first, verdicts, now)
         self._report(flow, verdicts, now)
-        reading = _BATCH_COST + columns.row.length // _BYTES_PER_COST if first == columns.base else 0
-        if self._state.replay is not None:
-            reading += self._state.replay.filter.cost * (end - first)
-        return reading + (1 if record_filter is None else record_filter.cost) * (end - first)
+        return before - budget.left
 
     def _pass_hole(self, flow: Flow, hole: IndexRow, now: float) -> int:
         """Skip a hole from the cursor on, and return the cost. At the floor any size takes one step."""
@@ -151,30 +161,32 @@ class Skipping:
         records = sum(end - first for first, end in ranges)
         self._state.context.tell(RecordsSkipped(self._state.name, Verdict.REMOVED.name.lower(), records))
 
-    def _current_filter(self, reader: Reader) -> RecordFilter | None:
-        """Return the group's filter; None if the snapshot shows another one, whose reload is still to come.
+    def _update_filter(self, reader: Reader) -> bool:
+        """Compile the conditions; return False if the snapshot shows another filter, which is not loaded yet.
 
         So a record that is published after a change of the filter is never skipped by the filter before.
         """
-        where = self._state.definition.where
-        if self._filter is None or self._filter.where != where:
-            self._filter, self._confirmed = RecordFilter(where), b""
+        where, replay = self._state.definition.where, self._state.replay
+        wheres = tuple(filter(None, (where, "" if replay is None else replay.filter.where)))
+        if self._filter is None or self._filter.wheres != wheres:
+            self._filter, self._confirmed = RecordFilter(wheres) if wheres else None, b""
+        if not where:
+            return True
         row = groups.read(reader, self._state.name)
         if row is None:
-            return None
+            return False
         if row.definition != self._confirmed:
             if stored(row).definition.where != where:
-                return None
+                return False
             self._confirmed = row.definition
-        return self._filter
+        return True
 
-    def _judge(
-        self, record_filter: RecordFilter | None, flow: Flow, columns: Columns, first: int, end: int
-    ) -> bytes:
-        """Return a verdict for each record. Those that are settled, leased or failed are left as they are."""
+    def _judge(self, flow: Flow, columns: Columns, first: int, end: int, budget: Budget) -> bytes:
+        """Return verdicts as far as the budget goes. Settled, leased and failed records stay as they are."""
         left = bytearray(end - first)
-        if record_filter is not None:
-            left[:] = record_filter.judge(flow.topic, columns, first, end)
+        if self._filter is not None:
+            left[:] = self._filter.judge(flow.topic, columns, first, end, budget)
+            end = first + len(left)
         if self._state.replay is not None:
             self._state.replay.filter.judge(flow.topic, columns, first, left)
         for low, high in rewrites.removed_ranges(columns.row, first, end):
@@ -207,15 +219,14 @@ class Skipping:
         for verdict in Verdict:
             if verdict is not Verdict.DELIVER and (records := verdicts.count(verdict)):
                 self._state.context.tell(RecordsSkipped(name, verdict.name.lower(), records))
-        if Verdict.FILTER_ERROR in verdicts and now >= self._log_at:
+        if self._filter is not None and Verdict.FILTER_ERROR in verdicts and now >= self._log_at:
             self._log_at = now + _LOG_EVERY
-            filters = self._filter, None if replay is None else replay.filter.condition
             logger.warning(
                 "group %r skips records of %s on which its filter fails: %s; use has() for fields that may "
                 "be missing; holdfast_group_skipped_total counts these records",
                 name,
                 flow.topic,
-                next(each.last_error for each in filters if each is not None and each.last_error),
+                self._filter.last_error,
                 extra={"group": name, "topic": flow.topic},
             )
 

@@ -194,7 +194,7 @@ class ReadingCalls(Calls):
                         continue
                     batch = without_redriven(item, topic) if skip_redriven else item
                     if chosen is not None:
-                        batch = chosen.apply(batch)
+                        batch = await chosen.apply(batch)
                     if batch:
                         yield batch
         finally:

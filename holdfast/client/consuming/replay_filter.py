@@ -9,6 +9,7 @@ from itertools import repeat
 
 from holdfast.client.model.types import Batch
 from holdfast.conditions import Condition, EvaluationError, Subject
+from holdfast.conditions.pacer import loop_pacer
 from holdfast.redrives import is_copy, is_repeated_as_letter
 
 logger = logging.getLogger(__name__)
@@ -21,9 +22,9 @@ class ReplayFilter:
         self._condition = where if isinstance(where, Condition) else Condition(where)
         self._errors = 0
 
-    def apply(self, batch: Batch) -> Batch:
+    async def apply(self, batch: Batch) -> Batch:
         """Return the matching records of a batch, which may be none."""
-        kept = []
+        kept, pacer = [], loop_pacer()
         # Only the columns that the condition names are decoded.
         named, count = self._condition.variables, len(batch)
         subjects = map(
@@ -36,7 +37,7 @@ class ReplayFilter:
         )
         for at, subject in enumerate(subjects):
             try:
-                if self._condition.test(subject):
+                if await pacer.test(self._condition, subject):
                     kept.append(at)
             except EvaluationError as error:
                 self._errors += 1

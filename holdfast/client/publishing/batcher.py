@@ -16,7 +16,6 @@ from typing import Any
 
 import xxhash
 
-from holdfast.client.process.collector import CollectorPause
 from holdfast.client.publishing.batches import (
     RECORD_OVERHEAD,
     AckFuture,
@@ -29,6 +28,7 @@ from holdfast.client.publishing.batches import (
 )
 from holdfast.client.publishing.buffer import Buffer
 from holdfast.client.publishing.settlement import OnSettled, Settlement
+from holdfast.collector import CollectorPause
 from holdfast.errors import HoldfastError, InvalidArgumentError, RecordTooLargeError
 from holdfast.records import Compression, Headers
 from holdfast.v1 import bus_pb2

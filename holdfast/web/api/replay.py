@@ -14,6 +14,7 @@ from pydantic import BaseModel, Field
 
 from holdfast import Batch, Client, Condition, Record
 from holdfast.conditions import EvaluationError, Subject
+from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError
 from holdfast.web.api import cloud_events
 from holdfast.web.api.bodies import JSON, Name, respond
@@ -87,6 +88,7 @@ class _Reader:
         self._end = None if query.end is None else parse_place(cursor.end or query.end, "end")
         self._condition = Condition(query.where) if query.where else None
         self._format = cloud_events.to_structured if query.format == "cloudevents" else fields_of
+        self._pacer = loop_pacer()
         self.cursor = cursor
         self.skipped = 0
 
@@ -103,13 +105,13 @@ class _Reader:
             with suppress(_AnsweredError):
                 await anext(batches, None)
 
-    def take(self, record: Record) -> bytes | None:
+    async def take(self, record: Record) -> bytes | None:
         """Move the cursor past a record, and return the record as JSON if it matches the condition."""
         self.cursor.offsets[record.partition] = record.offset + 1
         if self._condition is not None:
             subject = Subject(record.topic, record.key, record.value, record.headers, record.timestamp_us)
             try:
-                if not self._condition.test(subject):
+                if not await self._pacer.test(self._condition, subject):
                     return None
             except EvaluationError:
                 self.skipped += 1
@@ -195,7 +197,7 @@ async def _read_page(reader: _Reader, limit: int) -> dict[str, Any]:
                     break
                 examined += 1
                 examined_bytes += len(record.value)
-                if (text := reader.take(record)) is not None:
+                if (text := await reader.take(record)) is not None:
                     records.append(msgspec.Raw(text))
                     size += len(text)
             # Batches that have arrived already would otherwise keep other requests waiting.
@@ -214,7 +216,7 @@ async def _follow(reader: _Reader) -> AsyncGenerator[bytes]:
             chunk = bytearray()
             text = None
             for record in batch:
-                if (text := reader.take(record)) is not None:
+                if (text := await reader.take(record)) is not None:
                     chunk += event(text.decode(), event_id=str(reader.cursor))
                 if len(chunk) >= _WRITE_BYTES:
                     yield bytes(chunk)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
 
@@ -59,7 +59,7 @@ async def read_newest(
     count: int,
     *,
     after: Mapping[int, int] | None = None,
-    matches: Callable[[Record], bool] | None = None,
+    matches: Callable[[Record], Awaitable[bool]] | None = None,
 ) -> Newest:
     """Return up to ``count`` of the newest records; fewer if they are large.
 
@@ -85,7 +85,7 @@ async def read_newest(
     depth = affordable if matches is not None else min(count, affordable)
     if len(spans) > 1 or len(spans[busiest]) > 1:
         found = await _read(bus, topic.name, {partition: span[-depth:] for partition, span in spans.items()})
-    chosen = found if matches is None else list(filter(matches, found))
+    chosen = found if matches is None else [record for record in found if await matches(record)]
     newest = heapq.nlargest(count, chosen, key=lambda it: (it.append_time_us, it.partition, it.offset))
     unread = sum(max(0, len(span) - depth) for span in spans.values())
     return Newest(newest, unread + len(chosen) - len(newest))

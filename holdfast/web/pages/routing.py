@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 from fastapi import APIRouter, Request, Response
 
 from holdfast import Client, Condition, Delayed, Record, RouteTrial
+from holdfast.conditions.pacer import loop_pacer
 from holdfast.web.pages import flow_map
 from holdfast.web.pages.actions import finish
 from holdfast.web.pages.forms import Form
@@ -84,4 +86,5 @@ async def cancel_delayed(bus: Bus, form: Form) -> Response:
 async def _try(bus: Client, topic: str, where: str) -> tuple[RouteTrial, list[Record]]:
     condition = Condition(where)
     trial = await bus.test_route(topic, where=condition, last=_TRIED)
-    return trial, (await read_newest(bus, await bus.topic(topic), 10, matches=condition.matches)).records
+    matches = partial(loop_pacer().matches, condition)
+    return trial, (await read_newest(bus, await bus.topic(topic), 10, matches=matches)).records

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from holdfast import Client, Condition, Cut, Record, TopicInfo
+from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError
 from holdfast.sizes import counted
 from holdfast.web.offsets import format_offsets, parse_offsets
@@ -63,11 +64,11 @@ class Query:
         condition = Condition(form.text("where")) if form.text("where") else None
         return cls(start, end, form.whole("partition"), form["key"], condition, resume)
 
-    def matches(self, record: Record) -> bool:
+    async def matches(self, record: Record) -> bool:
         """Tell whether a record has the key and meets the condition."""
         if self.key and record.key != self.key.encode():
             return False
-        return self.condition is None or self.condition.matches(record)
+        return self.condition is None or await loop_pacer().matches(self.condition, record)
 
     def partitions(self, topic: TopicInfo) -> list[int]:
         """Return the partitions to read.
@@ -141,7 +142,7 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
             for record in batch.records():
                 scanned += 1
                 at[record.partition] = record.offset + 1
-                if query.matches(record):
+                if await query.matches(record):
                     rows.append(record)
                     if found + len(rows) == MAX_MATCHES:
                         break

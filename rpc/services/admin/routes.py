@@ -9,7 +9,7 @@ from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.log.positions import first_record_at, resolve
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.routing.rule import Rule
-from holdfast.cluster.routing.trials import Trial, explain
+from holdfast.cluster.routing.trials import Explanation, Trial
 from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.route_ops import check_definition
 from holdfast.cluster.state.route_view import (
@@ -19,6 +19,7 @@ from holdfast.cluster.state.route_view import (
     scan_routes,
     unknown_route,
 )
+from holdfast.conditions.budget import Evaluator
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.routes import may_read_sources, may_see, to_define
@@ -124,15 +125,17 @@ class RouteService(Service):
         headers = tuple((header.name, header.value) for header in given.headers)
         record = Plain(given.key, given.value, given.timestamp_us or self._clock.wall_us(), headers)
 
-        def judge() -> pb.ExplainRoutesResponse:
-            with self._store.read() as reader:
-                limits = self._node.copy_limits
-                return pb.ExplainRoutesResponse(verdicts=explain(reader, routes, topic.name, record, limits))
-
         with self._store.read() as reader:
             routes = [route for route in scan_routes(reader) if may_see(self._policy, route)]
-        # A thousand routes may each parse a large value, which must not hold up the event loop.
-        return await asyncio.to_thread(judge)
+        explanation = Explanation(routes, topic.name, record, self._node.copy_limits)
+
+        def step(evaluator: Evaluator) -> bool:
+            with self._store.read() as reader:
+                return explanation.step(reader, evaluator)
+
+        while await self._node.pacer.run(step):
+            await asyncio.sleep(0)  # Each step also compiles a route.
+        return pb.ExplainRoutesResponse(verdicts=explanation.verdicts)
 
     @call("Routes/TestRoute", on_topic("consume"))
     async def test(self, request: pb.TestRouteRequest, timeout: float) -> pb.TestRouteResponse:
@@ -153,10 +156,10 @@ class RouteService(Service):
 
         def step() -> bool:
             with self._store.read() as reader:
-                return trial.step(reader)
+                return trial.step(reader, self._node.pacer)
 
         while await self._bridge.read_repaired(step, timeout):
-            await asyncio.sleep(0)
+            await self._node.pacer.wait()
         return trial.result
 
     async def _find(self, name: str, timeout: float) -> StoredRoute | None:

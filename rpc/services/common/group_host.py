@@ -22,6 +22,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.results import Completed, Progress
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.conditions.pacer import Pacer
 from holdfast.errors import HoldfastError
 from holdfast.rpc.access.audit import AuditEvent, Auditor
 from holdfast.rpc.node.bridge import EngineBridge
@@ -40,6 +41,7 @@ class GroupHost:
     Args:
         level: gives the feature level of the log.
         auditor: notes who defines groups by joining them.
+        pacer: the broker's budget for conditions.
     """
 
     def __init__(
@@ -52,7 +54,9 @@ class GroupHost:
         emit: EventSink | None,
         level: Callable[[], int] = lambda: LATEST,
         auditor: Auditor | None = None,
+        pacer: Pacer | None = None,
     ) -> None:
+        self.pacer = pacer or Pacer()
         self._auditor = auditor or Auditor(bridge)
         self.term = term
         self._bridge = bridge
@@ -78,6 +82,7 @@ class GroupHost:
                 visible=bridge.progress.visible_index,
                 level=level,
                 damaged=bridge.report_needed,
+                budget=lambda: self.pacer,
             ),
             self._loop.time,
             self._tick_by,

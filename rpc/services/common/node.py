@@ -12,6 +12,7 @@ from holdfast.cluster.ports import Clock, EventSink
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import EngineStatus
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.conditions.pacer import Pacer
 from holdfast.errors import NoLeaderError
 from holdfast.records import BatchLimits
 from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
@@ -95,6 +96,8 @@ class Node:
         )
         #: The reason for each route that waits. It is replaced as a whole, so any thread may read it.
         self.waiting_routes: dict[str, str] = {}
+        #: The one budget for the conditions of all filters, named replays and routes.
+        self.pacer = Pacer()
         self.state_limits = StateLimits()
         self.delivery = bounds = delivery or _delivery_settings(settings)
         #: The seconds that a call may take when its caller sets no deadline.
@@ -166,6 +169,7 @@ class Node:
             self.logged_events,
             lambda: self.topology.configuration.level,
             self.auditor,
+            self.pacer,
         )
 
 

@@ -201,7 +201,7 @@ class MemberSession:
                     await self._egress.turn()
                 fetched = await self._repaired(self._fetch, self._settings.repair_wait)
                 if fetched is not None and not fetched.records:
-                    await asyncio.sleep(0)  # it looked through much and found nothing: others first
+                    await self._let_others_run(fetched)
                     continue
                 message = None if fetched is None else self._serialise(fetched)
             if message is None and session.leaving and not session.unsettled and session.ended is None:
@@ -220,11 +220,18 @@ class MemberSession:
             elif session.ended is None:
                 await self._wait(said + self._heartbeat_s)
 
+    async def _let_others_run(self, empty: Fetched) -> None:
+        """Yield after a fetch that has found nothing so far. Heartbeats go on during a wait for budget."""
+        if empty.needs_budget:
+            self._host.pacer.enqueue(self._wake)
+        else:
+            await asyncio.sleep(0)
+
     @property
     def _asks(self) -> bool:
         """Tell whether to fetch: the member may get new records, or is owed ones that are settled."""
         session = self._session
-        takes = session.willing and session.holder.takes
+        takes = session.willing and session.holder.takes and not self._host.pacer.is_queued(self._wake)
         return (takes and self._live.may_have(session)) or self._live.owes(session)
 
     async def _wait(self, until: float) -> None:

@@ -12,6 +12,7 @@ from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.partitions import GroupPartitions
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.conditions.pacer import Pacer
 from holdfast.errors import HoldfastError, UnavailableError, from_reason
 from holdfast.rpc.node.bridge import Repaired
 from holdfast.rpc.node.caller import CALLER
@@ -98,7 +99,7 @@ class Receiver:
         return again
 
     async def take(
-        self, records: int, read: Callable[[Session], Fetched | None], repaired: Repaired
+        self, records: int, read: Callable[[Session], Fetched | None], repaired: Repaired, pacer: Pacer
     ) -> Fetched | None:
         """Lease up to ``records`` records, or return None; ``changed`` is called when there may be some."""
         self._taking = True
@@ -108,7 +109,10 @@ class Receiver:
                 if fetched.records:
                     self._live.grant(self.session, 0)
                     return fetched
-                await asyncio.sleep(0)  # it looked through much and found nothing: others first
+                # The fetch has looked through much and found nothing, so others run first.
+                await (pacer.wait() if fetched.needs_budget else asyncio.sleep(0))
+                if self.session.ended is not None:
+                    break
             return None
         finally:
             self._taking = False

@@ -113,7 +113,7 @@ class Receivers:
             if not receiver.idle:
                 continue
             fetched = await receiver.take(
-                request.max_records or 1, partial(self._read, access), self._repaired
+                request.max_records or 1, partial(self._read, access), self._repaired, self._host.pacer
             )
             if fetched is not None:
                 # The partitions of the others come first next time.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 from holdfast.cluster.delivery.dead_letters.whereabouts import (
     Place,
@@ -14,7 +15,8 @@ from holdfast.cluster.delivery.dead_letters.whereabouts import (
 from holdfast.cluster.delivery.group.stuck import member_name
 from holdfast.cluster.routing.trail import RouteTrail
 from holdfast.cluster.state.names import check_name, is_hidden
-from holdfast.cluster.state.route_view import scan_routes
+from holdfast.cluster.state.route_view import StoredRoute, scan_routes
+from holdfast.conditions.budget import Evaluator
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError, UnavailableError
 from holdfast.headers import route_origin
 from holdfast.rpc.access.policy import Need
@@ -68,28 +70,38 @@ class FindRecordService(Service):
         trail = RecordTrail(self._store, self._bridge, self._clock, place, record, timeout / 2)
         maybe_dead: dict[TopicRow, list[tuple[groups_pb2.RecordInGroup, int]]] = {}
         for at in range(0, len(names), _STEP):
-            with self._store.read() as reader:
-                for name in names[at : at + _STEP]:
-                    found = find(reader, name, place, record)
-                    if found is None:
-                        continue
-                    each = answer.groups.add(group=name)
-                    self._fill(each, place, found)
-                    if found.dead_topic is not None:
-                        maybe_dead.setdefault(found.dead_topic, []).append((each, found.created_us))
+            for name in names[at : at + _STEP]:
+                found = await self._node.pacer.run(partial(self._in_group, name, place, record))
+                if found is None:
+                    continue
+                each = answer.groups.add(group=name)
+                self._fill(each, place, found)
+                if found.dead_topic is not None:
+                    maybe_dead.setdefault(found.dead_topic, []).append((each, found.created_us))
             await asyncio.sleep(0)
         for dead_topic, those in maybe_dead.items():
             await trail.follow(dead_topic, those)
         with self._store.read() as reader:
             routes = [route for route in scan_routes(reader) if route.reads(place.topic.name)]
         for route in routes:
-            with self._store.read() as reader:
-                of_route = RouteTrail(reader, route, place, record, self._node.copy_limits)
+            of_route = await self._node.pacer.run(partial(self._in_route, route, place, record))
             answer.routes.append(await trail.follow_route(of_route))
         if record is not None and (origin := route_origin(record.record.headers)) is not None:
             original = answer.routed_from
             answer.routed_by, original.topic, original.partition, original.offset = origin
         return answer
+
+    def _in_group(
+        self, name: str, place: Place, record: StoredRecord | None, evaluator: Evaluator
+    ) -> Whereabouts | None:
+        with self._store.read() as reader:
+            return find(reader, name, place, record, evaluator)
+
+    def _in_route(
+        self, route: StoredRoute, place: Place, record: StoredRecord | None, evaluator: Evaluator
+    ) -> RouteTrail:
+        with self._store.read() as reader:
+            return RouteTrail(reader, route, place, record, self._node.copy_limits, evaluator)
 
     def _place(self, reader: Reader, request: groups_pb2.FindRecordRequest) -> Place:
         topic = topics.find(reader, request.topic)

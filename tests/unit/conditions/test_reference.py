@@ -9,6 +9,8 @@ from hypothesis import strategies as st
 
 from holdfast.conditions import Condition, EvaluationError, Subject
 
+from .test_budget import at_once, stepwise
+
 REFERENCE = cel.NewEnv(variables=dict.fromkeys(("key", "headers", "topic", "json"), cel.Type.DYN))
 #: The library takes no timestamp as a variable, so it gets the event time as a literal.
 NOON, NOON_US = "timestamp('2026-01-31T12:00:00Z')", 1_769_860_800_000_000
@@ -81,6 +83,8 @@ def test_results_equal_those_of_the_reference(texts, key, headers, value):
             ours = Condition(text.replace("NOW", "timestamp")).test(subject)
         except EvaluationError:
             ours = "error"
+        condition = Condition(text.replace("NOW", "timestamp"))
+        assert stepwise(condition, subject) == at_once(condition, subject), text
         program = REFERENCE.compile(text.replace("NOW", NOON), disable_check=True)
         result = program.eval(data={"key": key, "headers": headers, "topic": "a", "json": value})
         assert ours == (result.value() if result.type() == cel.Type.BOOL else "error"), text

@@ -73,6 +73,20 @@ def test_a_match_behind_100_000_others_arrives_without_a_further_publish(kind):
     assert world.floor() >= 100_000
 
 
+@pytest.mark.parametrize("kind", KINDS)
+def test_records_that_take_many_turns_get_their_own_verdicts(kind):
+    world, client = joined("1 in json", **KINDS[kind])
+    values = [b"[" + b"0," * size + b"%d]" % last for last in (2, 1) for size in (15_000, 1, 15_000)]
+    batch = encode_batch(values, [b"%d" % at for at in range(6)])
+    op = log_pb2.AppendOp(topic_id=world.topics["t"])
+    op.batches.add(count=6, length=len(batch))
+    world.do(encode_op(log_pb2.Op(append=op), [batch]))
+    world.values.update({("t", 0, at): value for at, value in enumerate(values)})
+    world.publish("t", 0, b"n")
+    world.advance(0.5)
+    assert (sorted(offsets(client)), skipped(world, "filtered")) == ([3, 4, 5], 3)
+
+
 def test_one_retry_and_60_000_other_records_do_not_pause_a_partition():
     world, client = joined(ordering=KEY)
     world.publish("t", 0, b"y1")

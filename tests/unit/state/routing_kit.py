@@ -8,6 +8,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, append_op, column
 from holdfast.cluster.routing.router import Router
 from holdfast.cluster.state.route_view import describe_routes, find_route
+from holdfast.conditions.budget import Budget
 from holdfast.errors import from_reason
 from holdfast.records import decode_batch
 from holdfast.storage import journal, partitions, topics
@@ -68,7 +69,7 @@ class Routed(Replica):
         """Return the steps of one round."""
         router = router or self.router
         router.touch(router.load(self.w), horizon or self.index)
-        while router.scan(self.w, self.now, self.time_us):
+        while router.scan(self.w, self.now, self.time_us, Budget()):
             pass
         return router.steps(self.now)
 

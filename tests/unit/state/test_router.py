@@ -15,6 +15,7 @@ from holdfast.cluster.routing.router import Router
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.routing.trials import Trial
 from holdfast.conditions import Condition
+from holdfast.conditions.budget import Budget
 from holdfast.errors import OutcomeUnknownError, OverloadedError
 from holdfast.headers import route_origin
 from holdfast.records import Compression, encode_batch, partition_for
@@ -160,12 +161,12 @@ def test_routes_share_one_decoding_and_evaluate_a_header_once_for_each_value(mon
         bus.do(set_route(f"r{number}", "a", to="out", where=f"headers.kind == '{number}'"))
     bus.publish("a", *[record(b"v", kind=str(at % 20), id=str(at)) for at in range(400)])
     calls = Counter()
-    for owner, name in ((source, "decode_batch"), (Condition, "test")):
+    for owner, name in ((source, "decode_batch"), (Condition, "evaluate")):
         stock = getattr(owner, name)
         monkeypatch.setattr(owner, name, lambda *args, n=name, f=stock: calls.update([n]) or f(*args))
     bus.drain()
     assert len(bus.values("out")) == 200
-    assert calls == {"decode_batch": 1, "test": 10 * 20 + 200}
+    assert calls == {"decode_batch": 1, "evaluate": 10 * 19 + 200}
 
 
 @pytest.mark.parametrize(
@@ -247,23 +248,34 @@ def test_a_turn_counts_the_decompressed_size_of_records():
 def test_a_turn_counts_the_steps_of_a_costly_condition():
     bus = Routed("a", "out")
     bus.do(set_route("r", "a", to="out", where=" || ".join(["1 in json"] * 50)))
-    bus.publish("a", *[record(json.dumps([0] * 1_000).encode())] * 20)
-    assert passed_in_one_scan(bus) == 1
+    bus.publish("a", *[record(json.dumps([0] * 100).encode())] * 20)
+    assert passed_in_one_scan(bus) == 2
 
 
-def test_a_trial_judges_large_records_one_at_a_time():
+def test_a_trial_counts_the_steps_of_a_costly_condition():
     bus = Routed("a")
-    bus.publish("a", *[record(b"x" * 100_000)] * 3, record(b"small"), record(b"small"))
-    trial = Trial(bus.w, topics.find(bus.w, "a"), Rule("", routes_pb2.RouteDefinition()), 100)
-    counts = []
-    while trial.step(bus.w):
-        counts.append(trial.result.matches)
-    assert counts[:4] == [2, 3, 4, 5]
+    bus.publish("a", *[record(json.dumps([0] * 30_000 + [last]).encode()) for last in (1, 2, 1)])
+    rule = Rule("", routes_pb2.RouteDefinition(where="1 in json"))
+    trial, turns = Trial(bus.w, topics.find(bus.w, "a"), rule, 100), 0
+    while trial.step(bus.w, Budget()):
+        turns += 1
+    assert (trial.result.matches, trial.result.others) == (2, 1)
+    assert turns >= 9
+
+
+def test_records_whose_condition_and_key_take_many_turns_are_copied_once_and_in_order():
+    bus = Routed("a", "out")
+    bus.do(set_route("r", "a", to="out", where="1 in json.l", new_key="json.k" + " " * 2_000))
+    values = [json.dumps({"k": "x", "l": [0] * 30_000 + [n % 3, -n]}).encode() for n in range(8)]
+    for number, value in enumerate(values):
+        bus.publish("a", record(value), partition=number % 2)
+    bus.drain()
+    assert [(each.key, each.value) for each in bus.records("out")] == [(b"x", it) for it in values[1::3]]
 
 
 def passed_in_one_scan(bus):
     """Return how many records the router judges before it lets the event loop serve others."""
     bus.router.touch(bus.router.load(bus.w), bus.index)
-    bus.router.scan(bus.w, 0.0, bus.time_us)
+    bus.router.scan(bus.w, 0.0, bus.time_us, Budget())
     (step,) = bus.router.steps(1.0)
     return step.op.moves[0].to_offset

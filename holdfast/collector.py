@@ -1,4 +1,4 @@
-"""Pauses Python's garbage collector while the client makes many objects."""
+"""Pauses Python's garbage collector while many objects are made."""
 
 from __future__ import annotations
 

@@ -1,0 +1,109 @@
+"""Shares one budget among the tasks of an event loop, which get their turns in the order of their arrival."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TypeVar
+from weakref import WeakKeyDictionary
+
+from holdfast.conditions.budget import TURN_WORK, Budget, Evaluator, UnfinishedError
+from holdfast.conditions.expression import Condition, RecordLike
+from holdfast.conditions.subject import Subject
+from holdfast.conditions.values import EvaluationError
+
+_T = TypeVar("_T")
+
+#: After a turn that overdraws the budget by more than this, the loop rests for about twice the excess work.
+_FREE_OVERDRAFT, _REST_PER_WORK_S = 2 * TURN_WORK, 0.5e-6
+_MAX_REST_S = 0.25
+
+
+class Pacer(Budget):
+    """Refills itself after the event loop has served others, and then wakes one task that waits."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._waiting: dict[asyncio.Event, None] = {}
+        self._is_planned = False
+        #: Calls of ``run`` share this evaluator until one of them needs it for a long evaluation.
+        self._spare = Evaluator()
+
+    def spend(self, work: int) -> None:
+        """Count work that was done, and plan the next turn if this one is over."""
+        self.left -= work
+        if self.left <= 0:
+            self._plan()
+
+    def enqueue(self, wake: asyncio.Event) -> None:
+        """Have an event set when its task has the turn. The task can do other things until then."""
+        self._waiting[wake] = None
+        self._plan()
+
+    def is_queued(self, wake: asyncio.Event) -> bool:
+        """Tell whether an event still waits for its turn."""
+        return wake in self._waiting
+
+    async def wait(self) -> None:
+        """Wait until there is budget."""
+        while self.is_spent:
+            wake = asyncio.Event()
+            self.enqueue(wake)
+            await wake.wait()
+
+    async def run(self, judge: Callable[[Evaluator], _T]) -> _T:
+        """Call a function that evaluates expressions on one record, again after each ``UnfinishedError``."""
+        if self.left <= 0:
+            await self.wait()
+        evaluator = self._spare
+        while True:
+            while not evaluator.resume(self):
+                await self.wait()
+            try:
+                return judge(evaluator)
+            except UnfinishedError:
+                self._spare = Evaluator()
+
+    async def test(self, condition: Condition, subject: Subject) -> bool:
+        """Do what ``Condition.test`` does, in as many turns as that takes."""
+        return await self.run(lambda evaluator: evaluator.evaluate(condition, subject))
+
+    async def matches(self, condition: Condition, record: RecordLike) -> bool:
+        """Do what ``Condition.matches`` does, in as many turns as that takes."""
+        subject = Subject(record.topic, record.key, record.value, record.headers, record.timestamp_us)
+        try:
+            return await self.test(condition, subject)
+        except EvaluationError:
+            return False
+
+    def _plan(self) -> None:
+        if not self._is_planned:
+            self._is_planned = True
+            asyncio.get_running_loop().call_soon(self._end_turn)
+
+    def _end_turn(self) -> None:
+        # Decoding a large value cannot be interrupted. A call needs several passes of the loop, and without
+        # a rest it would wait for one such value in each pass.
+        loop, excess = asyncio.get_running_loop(), -self.left - _FREE_OVERDRAFT
+        if excess > 0:
+            loop.call_later(min(excess * _REST_PER_WORK_S, _MAX_REST_S), self._begin_turn)
+        else:
+            loop.call_soon(self._begin_turn)
+
+    def _begin_turn(self) -> None:
+        self.left, self._is_planned = TURN_WORK, False
+        if self._waiting:
+            wake = next(iter(self._waiting))
+            del self._waiting[wake]
+            wake.set()
+        if self._waiting:
+            self._plan()
+
+
+_PACERS: WeakKeyDictionary[asyncio.AbstractEventLoop, Pacer] = WeakKeyDictionary()
+
+
+def loop_pacer() -> Pacer:
+    """Return the pacer that all searches on the running event loop share. A broker has its own."""
+    loop = asyncio.get_running_loop()
+    return _PACERS.get(loop) or _PACERS.setdefault(loop, Pacer())

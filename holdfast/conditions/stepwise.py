@@ -1,0 +1,114 @@
+"""Evaluates an expression in small pieces, for the rare record that takes too long for one call.
+
+Each generator yields the work that it has just done, and returns its result. Results and steps are those of
+``compiler``, whose closures apply every operator here except those that walk through lists and maps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator, Sequence
+from itertools import repeat
+from typing import Any
+
+from holdfast.conditions import values
+from holdfast.conditions.compiler import compile_tree
+from holdfast.conditions.parser import Call, Constant, Node, Path
+from holdfast.conditions.subject import Subject
+from holdfast.conditions.values import EvaluationError
+
+Pieces = Generator[int, None, Any]
+
+#: The work of applying one operator, and of comparing one pair of items.
+_OPERATOR_WORK, _PAIR_WORK = 40, 8
+#: A list is searched for a plain value in parts of this length.
+_PART = 1_024
+_ABSENT = object()
+
+
+def evaluate(node: Node, subject: Subject) -> Pieces:
+    """Return the value of a tree for a record, or raise ``EvaluationError``."""
+    match node:
+        case Constant(value):
+            return value
+        case Path(base, steps):
+            value = yield from evaluate(base, subject)
+            for index, text in steps:
+                value = values.element(value, (yield from evaluate(index, subject)), text)
+            return value
+        case Call("&&" | "||" as symbol, operands):
+            return (yield from _logical(symbol, operands, subject))
+        case Call(name, operands):
+            arguments = []
+            for operand in operands:
+                arguments.append((yield from evaluate(operand, subject)))
+            yield len(subject.value) >> 10  # The operator may compare long strings.
+            return (yield from _apply(name, arguments, subject))
+        case _:
+            return (yield from _at_once(node, subject))
+
+
+def _apply(name: str, arguments: Sequence[Any], subject: Subject) -> Pieces:
+    if name in ("==", "!="):
+        return (yield from _equal(arguments[0], arguments[1], subject)) == (name == "==")
+    if name == "in" and type(arguments[1]) is list:
+        return (yield from _is_in(arguments[0], arguments[1], subject))
+    return (yield from _at_once(Call(name, tuple(map(Constant, arguments))), subject))
+
+
+def _at_once(node: Node, subject: Subject) -> Pieces:
+    subject.work = _OPERATOR_WORK
+    try:
+        value = compile_tree(node)(subject)
+    except EvaluationError:
+        yield subject.work
+        raise
+    yield subject.work
+    return value
+
+
+def _logical(symbol: str, operands: Sequence[Node], subject: Subject) -> Pieces:
+    decisive, problem = symbol == "||", None
+    for operand in operands:
+        try:
+            value = yield from evaluate(operand, subject)
+            if (yield from _apply(symbol, [value], subject)) is decisive:
+                return decisive
+        except EvaluationError as error:
+            problem = problem or str(error)
+    if problem:
+        raise EvaluationError(problem)
+    return not decisive
+
+
+def _is_in(item: Any, items: list[Any], subject: Subject) -> Pieces:
+    subject.spend(len(items))
+    if type(item) in (list, dict):
+        for other in items:
+            if (yield from _equal(item, other, subject)):
+                return True
+        return False
+    for first in range(0, len(items), _PART):
+        part = items[first : first + _PART]
+        yield len(part)
+        if values.has_item(part, item, subject.spend):
+            return True
+    return False
+
+
+def _equal(first: Any, second: Any, subject: Subject) -> Pieces:
+    # With recursion instead of a stack, each yield would pass through every level of the value.
+    stack: list[Iterator[tuple[Any, Any]]] = [iter([(first, second)])]
+    while stack:
+        for left, right in stack[-1]:
+            yield _PAIR_WORK
+            kind = type(left)
+            if kind in (list, dict) and kind is type(right) and len(left) == len(right):
+                subject.spend(len(left))
+                others = right if isinstance(right, list) else map(right.get, left, repeat(_ABSENT))
+                stack.append(zip(left if kind is list else left.values(), others, strict=True))
+                break
+            if not values.equal(left, right, subject.spend):
+                return False
+        else:
+            stack.pop()
+    return True
