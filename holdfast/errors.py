@@ -264,7 +264,7 @@ class RedriveLoopError(HoldfastError):
 
 
 class DuplicateKeysError(HoldfastError):
-    """Some idempotency keys are already known; the broker returns the positions of their records."""
+    """Some idempotency keys are already known, so only a part of the request would be stored."""
 
     reason = "DUPLICATE_KEYS"
     code = "ALREADY_EXISTS"

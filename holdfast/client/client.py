@@ -292,7 +292,9 @@ class Client(
         """
         return self._open_session().health()
 
-    def transaction(self, *, timeout: float | timedelta | None = None) -> Transaction:
+    def transaction(
+        self, *, timeout: float | timedelta | None = None, refuse_partial_repeat: bool = False
+    ) -> Transaction:
         """Publish records and settle consumed ones, all or nothing.
 
         ::
@@ -308,6 +310,8 @@ class Client(
 
         Args:
             timeout: the seconds to retry, up to 50. The default is ``delivery_timeout``.
+            refuse_partial_repeat: if known idempotency keys would leave only a part of the transaction to do,
+                do nothing and raise ``DuplicateKeysError``. Brokers before release 0.5 ignore this.
 
         Raises:
             ClosedError: the client is not open.
@@ -320,6 +324,7 @@ class Client(
             ),
             self._effects.wall_us,
             to_seconds(timeout, self.options.delivery_timeout),
+            refuse_partial_repeat=refuse_partial_repeat,
         )
 
     # -- parts -----------------------------------------------------------------------

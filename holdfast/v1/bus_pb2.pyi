@@ -809,16 +809,18 @@ class RefusedToken(_message.Message):
     def __init__(self, token: _Optional[str] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ...) -> None: ...
 
 class TransactRequest(_message.Message):
-    __slots__ = ("transaction_id", "appends", "consume", "delays")
+    __slots__ = ("transaction_id", "appends", "consume", "delays", "refuse_partial_repeat")
     TRANSACTION_ID_FIELD_NUMBER: _ClassVar[int]
     APPENDS_FIELD_NUMBER: _ClassVar[int]
     CONSUME_FIELD_NUMBER: _ClassVar[int]
     DELAYS_FIELD_NUMBER: _ClassVar[int]
+    REFUSE_PARTIAL_REPEAT_FIELD_NUMBER: _ClassVar[int]
     transaction_id: bytes
     appends: _containers.RepeatedCompositeFieldContainer[TopicRecords]
     consume: _containers.RepeatedCompositeFieldContainer[Consumed]
     delays: _containers.RepeatedCompositeFieldContainer[DelayChange]
-    def __init__(self, transaction_id: _Optional[bytes] = ..., appends: _Optional[_Iterable[_Union[TopicRecords, _Mapping]]] = ..., consume: _Optional[_Iterable[_Union[Consumed, _Mapping]]] = ..., delays: _Optional[_Iterable[_Union[DelayChange, _Mapping]]] = ...) -> None: ...
+    refuse_partial_repeat: bool
+    def __init__(self, transaction_id: _Optional[bytes] = ..., appends: _Optional[_Iterable[_Union[TopicRecords, _Mapping]]] = ..., consume: _Optional[_Iterable[_Union[Consumed, _Mapping]]] = ..., delays: _Optional[_Iterable[_Union[DelayChange, _Mapping]]] = ..., refuse_partial_repeat: bool = ...) -> None: ...
 
 class DelayChange(_message.Message):
     __slots__ = ("topic", "name", "record", "delay_us", "at_us", "cancel")

@@ -196,11 +196,13 @@ class SyncClient(BlockingCalls):
         join = partial(self._client.subscribe, topics, group, **options)
         return self._run(_open(lambda hear: SyncSubscription(self, join(on_event=hear)), on_event))._handle()
 
-    def transaction(self, *, timeout: float | timedelta | None = None) -> SyncTransaction:
+    def transaction(
+        self, *, timeout: float | timedelta | None = None, refuse_partial_repeat: bool = False
+    ) -> SyncTransaction:
         """Publish records and settle consumed ones, all or nothing. See ``Client.transaction``."""
 
         async def begin() -> Transaction:
-            return self._client.transaction(timeout=timeout)
+            return self._client.transaction(timeout=timeout, refuse_partial_repeat=refuse_partial_repeat)
 
         return SyncTransaction(self._run(begin()), self._run)
 

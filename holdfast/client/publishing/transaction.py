@@ -126,12 +126,16 @@ class Transaction:
         spans: TransactionSpans,
         wall_us: Callable[[], int],
         timeout: float,
+        *,
+        refuse_partial_repeat: bool = False,
     ) -> None:
         self._connection = connection
         self._spans = spans
         self._wall_us = wall_us
         self._timeout = min(timeout, _LONGEST_SECONDS)
-        self._request = bus_pb2.TransactRequest(transaction_id=transaction_id)
+        self._request = bus_pb2.TransactRequest(
+            transaction_id=transaction_id, refuse_partial_repeat=refuse_partial_repeat
+        )
         self._topics: dict[str, bus_pb2.TopicRecords] = {}
         #: Of each record, its topic and number there.
         self._order: list[tuple[str, int]] = []
@@ -165,7 +169,7 @@ class Transaction:
 
         Args:
             idempotency_key: if the topic remembers this key, the record is not stored again, but the rest of
-                the transaction still commits.
+                the transaction still commits, unless it has ``refuse_partial_repeat``.
 
         Raises:
             InvalidArgumentError: an argument has the wrong type.

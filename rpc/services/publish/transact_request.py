@@ -8,7 +8,7 @@ import xxhash
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.errors import HoldfastError, InternalError, TransactionTooLargeError
+from holdfast.errors import DuplicateKeysError, HoldfastError, InternalError, TransactionTooLargeError
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.publish.delay_request import encode_delays, name_outcomes
 from holdfast.rpc.services.publish.keyed_publish import KeyedPublish
@@ -138,7 +138,11 @@ class Transaction:
         return encode_op(op, batches + self._delayed_records)
 
     def repeated(self, marked: Sequence[log_pb2.MarkedRecord]) -> None:
-        """The operation was refused, because these of its records are stored."""
+        """Leave out the records for which the operation was refused, because they are stored.
+
+        Raises:
+            DuplicateKeysError: a part is left, and the caller wants all or nothing.
+        """
         if not marked:
             raise InternalError("a transaction was refused for its idempotency keys, and none was named")
         first = 0
@@ -148,6 +152,11 @@ class Transaction:
             if own:
                 keyed.repeated(own)
             first += count
+        if self._request.refuse_partial_repeat and self.left:
+            raise DuplicateKeysError(
+                f"nothing was stored, because {len(marked)} of the {sum(self.records)} records have "
+                "idempotency keys that were used before; use a new key for different records"
+            )
 
     def stored(self, result: log_pb2.TransactResult) -> None:
         """The operation is in the log."""
