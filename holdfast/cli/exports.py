@@ -13,13 +13,13 @@ from typing import Any, BinaryIO, NamedTuple, cast
 
 import holdfast
 from holdfast.cli.events import Event
-from holdfast.cli.json_lines import parse_line
 from holdfast.cli.output import to_json
 from holdfast.cli.progress import ProgressBar
 from holdfast.cli.reading import ReplayRequest, as_row, replay
-from holdfast.cli.text_input import utf8_lines
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.flushing import flush_file
+from holdfast.json_lines import parse_line
+from holdfast.text_input import utf8_lines
 
 
 def from_export(

@@ -5,7 +5,6 @@ Everything is read as it is needed: the size of a file does not matter.
 
 from __future__ import annotations
 
-import codecs
 import json
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
@@ -15,10 +14,10 @@ from typing import BinaryIO
 
 from holdfast.cli.csv_input import Layout, read_table
 from holdfast.cli.events import Event, Fields, constants, find_field, picked
-from holdfast.cli.json_lines import ONE_A_LINE, parse_line
 from holdfast.cli.lookalikes import look_at_lines
-from holdfast.cli.text_input import utf8_lines
 from holdfast.errors import InvalidArgumentError
+from holdfast.json_lines import json_values, parse_line
+from holdfast.text_input import utf8_lines
 
 
 class InputFormat(StrEnum):
@@ -109,26 +108,13 @@ def _lines(lines: Iterator[bytes], fields: Fields) -> Iterator[Event]:
 
 
 def _ndjson(lines: Iterator[bytes], fields: Fields, name: str, *, live: bool) -> Iterator[Event]:
-    wanted = fields.key or fields.timestamp or fields.idempotency_key
-    array: Event | None = None
-    for number, line in enumerate(lines, 1):
-        value = line.strip().removeprefix(codecs.BOM_UTF8)  # of files that were put one behind the other
-        if not value:
-            continue
+    wanted = (fields.key, fields.timestamp, fields.idempotency_key) != (None, None, None)
+    for number, value in json_values(lines, name, live=live):
         where = f"{name} line {number}"
-        parsed = parse_line(value, where, number)
-        if not isinstance(parsed, dict) and wanted:
+        parsed = parse_line(value, where, number) if wanted else {}
+        if not isinstance(parsed, dict):
             raise InvalidArgumentError(f"{where}: not a JSON object, so it has no fields to take a key from")
-        event = picked(value, parsed, fields, where, number)
-        if number == 1 and not live and isinstance(parsed, list) and any(isinstance(x, dict) for x in parsed):
-            array = event  # of all records, when nothing follows
-            continue
-        if array is not None:
-            yield array
-            array = None
-        yield event
-    if array is not None:
-        raise InvalidArgumentError(f"{name} line 1: all records are in one array; {ONE_A_LINE}")
+        yield picked(value, parsed, fields, where, number)
 
 
 def _csv(lines: Iterator[bytes], fields: Fields, name: str, how: Reading) -> Iterator[Event]:

@@ -44,6 +44,7 @@ _STATUS_OF_REASON = {
     "RECORD_TOO_LARGE": 413,
     "TRANSACTION_TOO_LARGE": 413,
     "UNSUPPORTED_MEDIA_TYPE": 415,
+    "DUPLICATE_KEYS": 422,
     "STORAGE_FULL": 507,
 }
 #: These words replace the regular expressions that pydantic would quote.
@@ -156,7 +157,11 @@ def _translate(request: Request, raised: Exception) -> HoldfastError:
     if isinstance(raised, RequestValidationError):
         first = raised.errors()[0]
         field = ".".join(str(part) for part in first["loc"][1:]) or "body"
-        problem = "there is no such parameter" if first["type"] == "extra_forbidden" else first["msg"]
+        unknown = [str(each["loc"][-1]) for each in raised.errors() if each["type"] == "extra_forbidden"]
+        if unknown:
+            message = f"{', '.join(unknown)}: there is no such parameter"
+            return InvalidArgumentError(message, metadata={"field": unknown[0]})
+        problem = first["msg"]
         if first["type"] == "string_pattern_mismatch":
             problem = _FORMS.get(field.partition(".")[0], problem)
         return InvalidArgumentError(f"{field}: {problem}", metadata={"field": field})

@@ -52,3 +52,14 @@ def refuse(cause: str, error: _E) -> _E:
     if _LOG_LIMITS[cause].allows(time.monotonic()):
         logger.warning("refused a request: %s", error)
     return error
+
+
+def check_limit(what: str, count: int, limit: int) -> None:
+    """Refuse a request that has too many of something.
+
+    Raises:
+        BodyTooLargeError: the count is above the limit.
+    """
+    if count > limit:
+        text = f"the request has more than {limit:,} {what}, which is the limit; send smaller requests"
+        raise refuse(what.replace(" ", "_"), BodyTooLargeError(text, metadata={"limit": str(limit)}))

@@ -7,7 +7,6 @@ import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Annotated
-from urllib.parse import parse_qsl
 
 from fastapi import APIRouter, Depends, Request, Response
 from fastapi.responses import RedirectResponse
@@ -16,6 +15,7 @@ from holdfast import Client
 from holdfast.errors import UnauthenticatedError
 from holdfast.tokens import PREFIX as TOKEN_PREFIX
 from holdfast.web.clients import Clients
+from holdfast.web.form_data import read_form
 from holdfast.web.prefix import current_prefix
 from holdfast.web.sessions import Sessions
 
@@ -61,7 +61,7 @@ Bus = Annotated[Client, Depends(_find_bus)]
 @router.post("/sign-in")
 async def sign_in(request: Request) -> Response:
     """Check the form's `token` with the brokers, start a session, and redirect to the form's `next`."""
-    form = dict(parse_qsl((await request.body()).decode(errors="replace")))
+    form = await read_form(request)
     target = form.get("next", "")
     request.state.next = target = target if _OWN_PATH.fullmatch(target) else "/"
     token = form.get("token", "").strip()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import datetime
 from typing import Annotated, TypeVar
 
@@ -42,8 +43,11 @@ async def read_body(request: Request) -> bytes:
     return await request.body()
 
 
-def decode(body: bytes, kind: type[_T]) -> _T:
+def decode(body: bytes, kind: type[_T], hook: Callable[[type, object], object] | None = None) -> _T:
     """Parse JSON, whatever its content type says: `curl -d` calls every body a form.
+
+    Args:
+        hook: makes the values of types that msgspec does not know.
 
     Raises:
         InvalidArgumentError: the body is no JSON of this kind.
@@ -52,7 +56,7 @@ def decode(body: bytes, kind: type[_T]) -> _T:
         # msgspec does not check the encoding of the parts that it returns unparsed.
         if not body.isascii():
             body.decode()
-        return msgspec.json.decode(body.removeprefix(b"\xef\xbb\xbf"), type=kind)
+        return msgspec.json.decode(body.removeprefix(b"\xef\xbb\xbf"), type=kind, dec_hook=hook)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise invalid("body", f"is not valid: {str(error)[:300]}") from None
 

@@ -1,13 +1,15 @@
 """Converts between CloudEvents 1.0 over HTTP and records.
 
 A record holds an event as the Kafka binding of CloudEvents does: the data is the value, each attribute is a
-header ``ce_NAME``, and ``datacontenttype`` is the header ``content-type``.
+header ``ce_NAME``, and ``datacontenttype`` is the header ``content-type``. One more header notes what that
+binding loses of the JSON form.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from hashlib import sha256
 from typing import Any, Literal
 from urllib.parse import quote, unquote_to_bytes
 
@@ -15,7 +17,7 @@ import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType
 
 from holdfast import Record
-from holdfast.headers import TRACEPARENT, TRACESTATE
+from holdfast.headers import OWN, TRACEPARENT, TRACESTATE
 from holdfast.web.api.bodies import JSON, decode, invalid, media_type, parse_time
 from holdfast.web.api.records import NewRecord
 
@@ -30,6 +32,27 @@ _ATTRIBUTE_OF = {header: attribute for attribute, header in _HEADER_OF.items()}
 #: The HTTP binding escapes everything but printable ASCII, and also the space, `"` and `%`.
 _UNESCAPED = "".join(chr(code) for code in range(0x21, 0x7F) if chr(code) not in '"%')
 _CONTENT_TYPE = re.compile(r"[!-~]+( +[!-~]+)*")
+_QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"')
+_LITERAL = re.compile(r"true|false|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
+_FORM_HEADER = OWN + "event-form"
+_PLAIN_RECORD = "holdfast.record"
+_NULL = b"null"
+
+
+class _Form(Struct, omit_defaults=True):
+    """Says how an event was written, where its record does not show that.
+
+    Attributes:
+        data: how the data was written; None: as its content type suggests.
+        unquoted: the attributes that were numbers or booleans.
+        untyped: the event had no ``datacontenttype``, which implies JSON.
+        empty: the value ``null`` stands for no bytes.
+    """
+
+    data: Literal["json", "text", "base64"] | None = None
+    unquoted: list[str] = []
+    untyped: bool = False
+    empty: bool = False
 
 
 class CloudEvent(Struct):
@@ -57,7 +80,7 @@ def from_binary(headers: Mapping[str, str], body: bytes) -> NewRecord:
     attributes = {name[3:]: _unescape(name, text) for name, text in headers.items() if name[:3] == "ce-"}
     if "content-type" in headers:
         attributes["datacontenttype"] = headers["content-type"]
-    return _to_record(attributes, body)
+    return _to_record(attributes, body, _Form())
 
 
 def from_structured(event: dict[str, Raw]) -> NewRecord:
@@ -66,36 +89,69 @@ def from_structured(event: dict[str, Raw]) -> NewRecord:
     Raises:
         InvalidArgumentError: it is no valid event.
     """
-    fields = {name: bytes(raw) for name, raw in event.items() if bytes(raw) != b"null"}
+    fields = {name: bytes(raw) for name, raw in event.items() if bytes(raw) != _NULL}
     data, encoded = fields.pop("data", None), fields.pop("data_base64", None)
     attributes = {name: _attribute_text(name, written) for name, written in fields.items()}
+    form = _Form(unquoted=[name for name, written in fields.items() if not written.startswith(b'"')])
     if encoded is not None:
         if data is not None:
             raise invalid("data", "and data_base64 must not both be given")
-        return _to_record(attributes, decode(encoded, bytes))
-    if data is not None:
-        is_json = _is_json(attributes.setdefault("datacontenttype", JSON))
-        if not is_json and data.startswith(b'"'):
-            data = decode(data, str).encode()
-    return _to_record(attributes, data or b"")
+        data, form.data = decode(encoded, bytes), "base64"
+    elif "data" in event:
+        # An attribute that is null is absent, but null data is a value.
+        data, form.untyped = data or _NULL, "datacontenttype" not in attributes
+        if not _is_json(attributes.setdefault("datacontenttype", JSON)):
+            form.data = "json"
+            if data.startswith(b'"'):
+                data, form.data = decode(data, str).encode(), "text"
+    return _to_record(attributes, data or b"", form)
+
+
+def identity_of(event: NewRecord) -> str:
+    """Return an idempotency key for an event's `source` and `id`, which may have any length."""
+    assert isinstance(event.headers, dict)
+    return (
+        "ce/" + sha256(msgspec.json.encode([event.headers["ce_source"], event.headers["ce_id"]])).hexdigest()
+    )
+
+
+def avoid_tombstone(event: NewRecord) -> None:
+    """Give an event without data the value ``null``, unless ``to_structured`` made it from a tombstone."""
+    assert isinstance(event.headers, dict)
+    if not event.value_base64 and event.headers["ce_type"] != _PLAIN_RECORD:
+        form = _read_form(event.headers.get(_FORM_HEADER))
+        event.value_base64, form.empty = _NULL, True
+        event.headers[_FORM_HEADER] = msgspec.json.encode(form).decode()
+
+
+def data_of(record: Record) -> bytes:
+    """Return the bytes of the data of a record's event."""
+    return b"" if record.value == _NULL and _read_form(record.header(_FORM_HEADER)).empty else record.value
 
 
 def to_structured(record: Record) -> dict[str, Any]:
     """Return a record as an event in structured mode."""
-    event: dict[str, Any] = _attributes_of(record)
-    if not record.value:
+    attributes, form, data = _attributes_of(record), _read_form(record.header(_FORM_HEADER)), data_of(record)
+    content_type = attributes.get("datacontenttype", JSON)
+    event: dict[str, Any] = {
+        name: Raw(text) if name in form.unquoted and _LITERAL.fullmatch(text) else text
+        for name, text in attributes.items()
+    }
+    if form.untyped and content_type == JSON:
+        event.pop("datacontenttype", None)
+    if not data and form.data is None:
         return event
-    content_type = event.get("datacontenttype", JSON)
+    writing = form.data or _usual_writing(content_type)
     try:
-        text = record.value.decode()
-        if _is_json(content_type):
+        text = data.decode()
+        if writing == "json":
             # The check keeps a value that only claims to be JSON from breaking the response.
-            return event | {"data": msgspec.json.decode(record.value, type=Raw)}
-        if media_type(content_type).startswith("text/") or media_type(content_type).endswith("xml"):
+            return event | {"data": msgspec.json.decode(data, type=Raw)}
+        if writing == "text":
             return event | {"data": text}
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         pass  # Such a value is sent as bytes.
-    return event | {"data_base64": record.value}
+    return event | {"data_base64": data}
 
 
 def to_binary_headers(record: Record) -> dict[str, str]:
@@ -107,7 +163,7 @@ def to_binary_headers(record: Record) -> dict[str, str]:
     return headers | {"content-type": content_type if is_valid else "application/octet-stream"}
 
 
-def _to_record(attributes: dict[str, str], data: bytes) -> NewRecord:
+def _to_record(attributes: dict[str, str], data: bytes, form: _Form) -> NewRecord:
     for name in _REQUIRED:
         if not attributes.get(name):
             raise invalid(name, "is missing, and every CloudEvent needs it")
@@ -116,10 +172,13 @@ def _to_record(attributes: dict[str, str], data: bytes) -> NewRecord:
     for name in attributes:
         if not _ATTRIBUTE.fullmatch(name):
             raise invalid("attribute", f"{name[:60]!r} must be lower-case letters and digits, and not `data`")
+    headers = {_HEADER_OF.get(name, f"ce_{name}"): text for name, text in attributes.items()}
+    if form != _Form():
+        headers[_FORM_HEADER] = msgspec.json.encode(form).decode()
     return NewRecord(
         value_base64=data,
         key=attributes.get("partitionkey"),
-        headers={_HEADER_OF.get(name, f"ce_{name}"): text for name, text in attributes.items()},
+        headers=headers,
         timestamp=parse_time(attributes["time"], "time") if "time" in attributes else None,
     )
 
@@ -137,12 +196,27 @@ def _attributes_of(record: Record) -> dict[str, str]:
         # The append time tells records apart that have the same offset in two histories.
         "id": f"{record.partition}-{record.offset}-{record.append_time_us}",
         "source": f"/topics/{record.topic}",
-        "type": "holdfast.record",
+        "type": _PLAIN_RECORD,
         "time": record.timestamp.isoformat(),
     }
     if record.key is not None:
         made_up["partitionkey"] = record.key.decode(errors="backslashreplace")
     return made_up | {name: text for name, text in found.items() if text} | {"specversion": "1.0"}
+
+
+def _read_form(header: bytes | str | None) -> _Form:
+    try:
+        return msgspec.json.decode(header or "{}", type=_Form)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        # Any publisher can write this header, and a wrong one must not make the topic unreadable.
+        return _Form()
+
+
+def _usual_writing(content_type: str) -> str:
+    if _is_json(content_type):
+        return "json"
+    kind = media_type(content_type)
+    return "text" if kind.startswith("text/") or kind.endswith("xml") else "base64"
 
 
 def _attribute_text(name: str, written: bytes) -> str:
@@ -154,6 +228,8 @@ def _attribute_text(name: str, written: bytes) -> str:
 
 
 def _unescape(name: str, text: str) -> str:
+    if quoted := _QUOTED.fullmatch(text):
+        text = re.sub(r"\\(.)", r"\1", quoted[1])
     try:
         return unquote_to_bytes(text.encode("latin-1")).decode()
     except UnicodeDecodeError:

@@ -6,16 +6,18 @@ import asyncio
 from collections.abc import Awaitable
 from typing import Annotated, Generic, Literal, TypeVar
 
-from fastapi import APIRouter, Request, Response
-from msgspec import Meta, Struct
+from fastapi import APIRouter, Query, Request, Response
+from msgspec import Meta, Raw, Struct, structs
+from pydantic import BaseModel, Field
 
 import holdfast
 from holdfast import GroupDefinition, Received
 from holdfast.errors import HoldfastError
 from holdfast.web import errors
-from holdfast.web.api import cloud_events
-from holdfast.web.api.bodies import JSON, NAME_PATTERN, Name, Strict, decode, invalid, read_body, respond
+from holdfast.web.api import cloud_events, counting
+from holdfast.web.api.bodies import JSON, NAME_PATTERN, Name, Strict, decode, invalid, read_body
 from holdfast.web.api.cloud_events import CloudEvent
+from holdfast.web.api.ignored import name_ignored
 from holdfast.web.api.openapi import Problem, describe
 from holdfast.web.api.records import StoredRecord, fields_of
 from holdfast.web.streams import wait_for_disconnect
@@ -24,7 +26,11 @@ from holdfast.web.visitors import Bus, wait_for_sign_out
 #: Stands between the group's name and the brokers' token; neither contains it.
 _SEPARATOR = "~"
 _MAX_TOKENS = 10_000
+_MAX_RECORDS = 1000
+_MAX_WAIT = 60
+_MAX_REQUEST_ID = 64
 
+_S = TypeVar("_S", bound=Struct)
 _R = TypeVar("_R")
 _Topic = Annotated[str, Meta(pattern=NAME_PATTERN)]
 #: JSON has one kind of number, so 10.0 is a whole one.
@@ -49,10 +55,19 @@ class Definition(Strict):
 class Receive(Strict):
     """Asks for records. A repeat with the same `request_id` gets the same records."""
 
-    max_records: Annotated[_Whole, Meta(ge=1, le=1000)] = 1
-    wait: Annotated[float, Meta(ge=0, le=60, description="Seconds to wait for a first record.")] = 0
+    max_records: Annotated[_Whole, Meta(ge=1, le=_MAX_RECORDS)] = 1
+    wait: Annotated[float, Meta(ge=0, le=_MAX_WAIT, description="Seconds to wait for a first record.")] = 0
     definition: Definition | None = None
-    request_id: Annotated[str, Meta(max_length=64)] | None = None
+    request_id: Annotated[str, Meta(max_length=_MAX_REQUEST_ID)] | None = None
+    format: Literal["json", "cloudevents"] = "json"
+
+
+class ReceiveQuery(BaseModel):
+    """Holds the fields of ``Receive`` that the query may give instead of the body."""
+
+    max_records: int = Field(1, ge=1, le=_MAX_RECORDS)
+    wait: float = Field(0, ge=0, le=_MAX_WAIT)
+    request_id: str | None = Field(None, max_length=_MAX_REQUEST_ID)
     format: Literal["json", "cloudevents"] = "json"
 
 
@@ -103,6 +118,13 @@ class Settle(Strict):
     extensions: Annotated[list[Extension], Meta(max_length=_MAX_TOKENS)] = []
 
 
+class SettleQuery(BaseModel):
+    """Holds the fields of ``Settle`` that the query may give instead of the body."""
+
+    acks: list[str] = []
+    nacks: list[str] = []
+
+
 class RefusedToken(Struct):
     """A token that could not be settled, and why."""
 
@@ -124,9 +146,11 @@ class Settled(Struct):
         returns={JSON: (Delivery[ReceivedRecord], Delivery[ReceivedEvent])},
     ),
 )
-async def receive(request: Request, bus: Bus, group: Name) -> Response:
+async def receive(
+    request: Request, bus: Bus, group: Name, query: Annotated[ReceiveQuery, Query()]
+) -> Response:
     """Lease the next records of a group. Settle each by its token."""
-    asked = decode(await read_body(request) or b"{}", Receive)
+    asked, used = _read_options(request, await read_body(request) or b"{}", Receive, query)
     definition = None if asked.definition is None else _to_definition(asked.definition)
 
     def call() -> Awaitable[list[Received]]:
@@ -152,13 +176,14 @@ async def receive(request: Request, bus: Bus, group: Name) -> Response:
         )
         for each in found
     ]
-    return respond({"records": records})
+    return name_ignored(request, used, {"records": records})
 
 
 @router.post("/groups/{group}/settle", **describe(takes={JSON: Settle}, returns={JSON: Settled}))
-async def settle(request: Request, bus: Bus, group: Name) -> Response:
+async def settle(request: Request, bus: Bus, group: Name, query: Annotated[SettleQuery, Query()]) -> Response:
     """Acknowledge received records, report their failure, or extend their leases."""
-    asked = decode(await read_body(request), Settle)
+    body = await read_body(request) or (b"{}" if query.acks or query.nacks else b"")
+    asked, used = _read_options(request, body, Settle, query)
     nacks = [Nack(each) if isinstance(each, str) else each for each in asked.nacks]
     # The brokers' tokens are opaque, and would settle records of any group at this path.
     prefix = group + _SEPARATOR
@@ -174,9 +199,21 @@ async def settle(request: Request, bus: Bus, group: Name) -> Response:
         extensions={own[each.token]: each.seconds for each in asked.extensions if each.token in own},
     )
     refused |= {prefix + token: error for token, error in by_brokers.items()}
-    return respond(
-        {"refused": [{"token": token, "error": errors.describe(error)} for token, error in refused.items()]}
+    return name_ignored(
+        request,
+        used,
+        {"refused": [{"token": token, "error": errors.describe(error)} for token, error in refused.items()]},
     )
+
+
+def _read_options(request: Request, body: bytes, kind: type[_S], query: BaseModel) -> tuple[_S, set[str]]:
+    """Read a body, and take the fields that it lacks from the query. Also return the names of those."""
+    counting.check_strings(body)
+    asked = decode(body, kind)
+    used = type(query).model_fields.keys() & request.query_params.keys()
+    if used:
+        used -= decode(body, dict[str, Raw]).keys()
+    return structs.replace(asked, **query.model_dump(include=used)), used
 
 
 def _to_definition(given: Definition) -> GroupDefinition:

@@ -25,6 +25,7 @@ _ERRORS = {
     409: "The state of the cluster does not allow the request.",
     413: "The body or a record is too large.",
     415: "The format or the encoding of the body is not supported.",
+    422: "An `Idempotency-Key` was used before for a part of this atomic batch. Nothing was stored.",
     429: "A quota or a limit is used up. Retry after `Retry-After` seconds.",
     500: "The console or a broker failed.",
     503: "No broker can serve the request now. A write may have been done if the reason is OUTCOME_UNKNOWN.",
@@ -73,7 +74,9 @@ def describe(
         responses[status] = {"description": meaning, "content": _content({JSON: Failure})}
     responses[429]["headers"] = _RETRY_AFTER
     extra = {} if takes is None else {"requestBody": {"required": not optional, "content": _content(takes)}}
-    return {"openapi_extra": extra | {"responses": {str(status): each for status, each in responses.items()}}}
+    described = {str(status): each for status, each in responses.items()}
+    # Unless a route declares 422, FastAPI describes its own; the console answers invalid parameters with 400.
+    return {"responses": {422: {}}, "openapi_extra": extra | {"responses": described}}
 
 
 def build(app: FastAPI) -> dict[str, Any]:
@@ -86,8 +89,6 @@ def build(app: FastAPI) -> dict[str, Any]:
     )
     for operations in found["paths"].values():
         for operation in operations.values():
-            # The console answers invalid parameters with 400, not with FastAPI's 422.
-            del operation["responses"]["422"]
             for parameter in operation["parameters"]:
                 # An absent parameter is None in Python, but a request cannot say `null`.
                 parameter["schema"] |= parameter["schema"].pop("anyOf", [{}])[0]

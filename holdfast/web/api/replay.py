@@ -20,6 +20,7 @@ from holdfast.web.api import cloud_events
 from holdfast.web.api.bodies import JSON, Name, respond
 from holdfast.web.api.cloud_events import CloudEvent
 from holdfast.web.api.cursors import FINISHED, Cursor, find_start, fix_end, parse_place
+from holdfast.web.api.ignored import name_ignored
 from holdfast.web.api.openapi import BYTES, TEXT, describe
 from holdfast.web.api.records import StoredRecord, fields_of
 from holdfast.web.streams import EventStream, event
@@ -150,7 +151,7 @@ async def replay(
     if not follows:
         return respond(await _read_page(reader, query.limit))
     await reader.check()
-    return EventStream(_follow(reader))
+    return name_ignored(request, ReplayQuery.model_fields.keys() - {"limit"}, EventStream(_follow(reader)))
 
 
 @router.get(
@@ -174,15 +175,19 @@ async def read_record(
         raise UnknownRecordError(missing, metadata=error.metadata) from None
     if record is None:
         raise UnknownRecordError(missing)
+    return name_ignored(request, ["format"], _present(request, record, format))
+
+
+def _present(request: Request, record: Record, format: str) -> Response | dict[str, Any]:
     if format == "json":
-        return respond(fields_of(record))
+        return fields_of(record)
     if format == "cloudevents":
         return respond(cloud_events.to_structured(record), cloud_events.STRUCTURED)
     # The publisher chose the content type, so a browser must neither show nor run the value on this origin.
     headers = cloud_events.to_binary_headers(record) | {"content-disposition": "attachment"}
     if request.headers.get("sec-fetch-dest", "empty") != "empty":
         headers["content-type"] = "application/octet-stream"
-    return Response(record.value, headers=headers | {"content-security-policy": "sandbox"})
+    return Response(cloud_events.data_of(record), headers=headers | {"content-security-policy": "sandbox"})
 
 
 async def _read_page(reader: _Reader, limit: int) -> dict[str, Any]:

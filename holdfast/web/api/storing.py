@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
 from msgspec import Struct
@@ -11,6 +11,9 @@ from msgspec import Struct
 from holdfast import Ack, Client, Delayed
 from holdfast.web.api.bodies import invalid
 from holdfast.web.api.records import NewRecord
+
+#: So many records and headers of a request are in flight together, under one timeout.
+MAX_IN_FLIGHT = 20_000
 
 
 class Range(Struct):
@@ -46,13 +49,17 @@ async def store_one(bus: Client, topic: str, record: NewRecord) -> Ack | Delayed
 
 
 async def store_many(
-    bus: Client, topic: str, records: Sequence[NewRecord], *, atomic: bool
+    bus: Client, topic: str, records: Sequence[NewRecord], *, atomic: bool, shares_key: bool
 ) -> PublishedBatch:
-    """Publish or delay records in their order. With `atomic`, all are stored or none."""
+    """Publish or delay records in their order. With `atomic`, all are stored or none.
+
+    Args:
+        shares_key: the records' idempotency keys come from one key of the request.
+    """
     if not records or (not atomic and all(map(_is_plain, records))):
         values = [record.stored_value() for record in records]
         return await store_columns(bus, topic, values, [record.stored_key() for record in records])
-    acks, delayed = await _store_each(bus, topic, records, atomic=atomic)
+    acks, delayed = await _store_each(bus, topic, records, atomic=atomic, shares_key=shares_key)
     duplicates = sum(ack.duplicate for ack in acks)
     return PublishedBatch(topic, len(records), duplicates, _to_ranges(acks), delayed)
 
@@ -69,33 +76,22 @@ async def store_columns(
 
 
 async def _store_each(
-    bus: Client, topic: str, records: Sequence[NewRecord], *, atomic: bool
+    bus: Client, topic: str, records: Sequence[NewRecord], *, atomic: bool, shares_key: bool = False
 ) -> tuple[Sequence[Ack], list[DelayedRecord]]:
     # All records are checked before the first one is sent.
-    contents = [(each.stored_value(), each.stored_key(), each.stored_headers()) for each in records]
+    values = [each.stored_value() for each in records]
     delays = [_is_delayed(record) for record in records]
     # Outside a transaction, records with an idempotency key are not ordered with those without one.
     is_mixed = len({record.idempotency_key is None for record in records}) > 1
     if not (atomic or is_mixed or any(delays)):
-        futures = []
-        try:
-            for record, (value, key, headers) in zip(records, contents, strict=True):
-                futures.append(
-                    bus.publish(
-                        topic,
-                        value,
-                        key,
-                        headers=headers,
-                        timestamp=record.timestamp,
-                        idempotency_key=record.idempotency_key,
-                    )
-                )
-        finally:
-            # The response must not leave while records of a failed request are still in flight.
-            await asyncio.gather(*futures, return_exceptions=True)
-        return [future.result() for future in futures], []
-    async with bus.transaction() as transaction:
-        for record, (value, key, headers), is_delayed in zip(records, contents, delays, strict=True):
+        acks: list[Ack] = []
+        unsent = zip(records, values, strict=True)
+        while len(acks) < len(records):
+            acks += await _publish_some(bus, topic, unsent)
+        return acks, []
+    async with bus.transaction(refuse_partial_repeat=atomic and shares_key) as transaction:
+        for record, value, is_delayed in zip(records, values, delays, strict=True):
+            key, headers = record.stored_key(), record.stored_headers()
             if is_delayed:
                 transaction.publish_later(
                     topic, value, key, headers=headers, delay=record.delay, at=record.at, name=record.name
@@ -110,6 +106,32 @@ async def _store_each(
                     idempotency_key=record.idempotency_key,
                 )
     return transaction.result.acks, [_describe(each) for each in transaction.result.delayed]
+
+
+async def _publish_some(bus: Client, topic: str, unsent: Iterator[tuple[NewRecord, bytes]]) -> list[Ack]:
+    """Publish the next records with their values, and wait for them."""
+    futures = []
+    in_flight = 0
+    try:
+        for record, value in unsent:
+            headers = record.stored_headers()
+            futures.append(
+                bus.publish(
+                    topic,
+                    value,
+                    record.stored_key(),
+                    headers=headers,
+                    timestamp=record.timestamp,
+                    idempotency_key=record.idempotency_key,
+                )
+            )
+            in_flight += 1 + len(headers)
+            if in_flight >= MAX_IN_FLIGHT:
+                break
+    finally:
+        # The response must not leave while records of a failed request are still in flight.
+        await asyncio.gather(*futures, return_exceptions=True)
+    return [future.result() for future in futures]
 
 
 def _is_plain(record: NewRecord) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime, timedelta
 from typing import Annotated, Literal
-from urllib.parse import parse_qsl
 
 from fastapi import Depends, Request
 
@@ -13,12 +12,12 @@ from holdfast import Cut
 from holdfast.durations import relative_us
 from holdfast.errors import InvalidArgumentError
 from holdfast.time_text import parse_time
+from holdfast.web.form_data import read_form
 
 Position = Literal["earliest", "latest"] | int | datetime | Cut
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _WHOLE = re.compile("[0-9]{1,18}")
-_MAX_FIELDS = 100
 
 
 class Fields(dict[str, str]):
@@ -79,15 +78,7 @@ def invalid(field: str, problem: str) -> InvalidArgumentError:
 
 
 async def _read_fields(request: Request) -> Fields:
-    encoded = (
-        (await request.body()).decode(errors="replace") if request.method == "POST" else request.url.query
-    )
-    try:
-        pairs = parse_qsl(encoded, max_num_fields=_MAX_FIELDS)
-    except ValueError:
-        raise invalid("form", f"it has more than {_MAX_FIELDS} fields") from None
-    # Browsers send every line break as CR LF.
-    return Fields({name: value.replace("\r\n", "\n") for name, value in pairs})
+    return Fields(await read_form(request))
 
 
 #: The body of a POST, or the query of a GET.

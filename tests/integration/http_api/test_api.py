@@ -11,7 +11,7 @@ from cloudevents.core.bindings import http as binding
 from cloudevents.core.v1.event import CloudEvent
 
 from holdfast import GroupDefinition
-from holdfast.web.api import publish, replay
+from holdfast.web.api import counting, replay
 
 from .serving import next_event, ok, refusal, serve
 
@@ -87,7 +87,7 @@ async def test_a_delayed_record_waits_and_can_be_cancelled(http, bus, topic):
 
 
 async def test_mistakes_are_refused_and_store_nothing(http, bus, topic, monkeypatch):
-    monkeypatch.setattr(publish, "MAX_RECORDS", 2)
+    monkeypatch.setattr(counting, "MAX_RECORDS", 2)
     url, bad = f"/v1/topics/{topic}/records", (400, "INVALID_ARGUMENT")
     for path, options, expected in [
         (f"{url}?dealy=5", {}, bad),

@@ -33,6 +33,17 @@ _FOREIGN = (
 )
 _LONGEST_MARK = 4
 _BUFFER = 1 << 16
+_UNREADABLE = "\udcff"
+_MARK_ERRORS = "holdfast.mark"
+
+
+def _mark_unreadable(error: UnicodeError) -> tuple[str, int]:
+    """Mark wrong bytes. A decoder reads many lines at once, so its own error would name too early a line."""
+    assert isinstance(error, UnicodeDecodeError)
+    return _UNREADABLE, error.end
+
+
+codecs.register_error(_MARK_ERRORS, _mark_unreadable)
 
 
 def utf8_lines(
@@ -42,6 +53,8 @@ def utf8_lines(
     encoding: str | None = None,
     text: bool = True,
     advance: Callable[[int], None] = lambda _count: None,
+    unpacked: Callable[[int], None] = lambda _count: None,
+    encoding_option: str = "--encoding",
 ) -> Iterator[bytes]:
     """The lines of an open file or pipe, with their ends.
 
@@ -49,6 +62,8 @@ def utf8_lines(
         encoding: of a file without a byte-order mark; None: UTF-8.
         text: it has to be text. Lines of other bytes may be anything.
         advance: told the bytes read from ``stream``.
+        unpacked: told the bytes that come out of a gzip file, before they are split into lines.
+        encoding_option: how the user names an encoding, for messages.
 
     Raises:
         InvalidArgumentError: it cannot be read as text; the message says from which line on.
@@ -57,14 +72,18 @@ def utf8_lines(
     try:
         content: io.BufferedReader[Any] = io.BufferedReader(_Counted(stream, advance), _BUFFER)
         if content.peek(1)[:2] == _GZIP:
-            content = io.BufferedReader(gzip.GzipFile(fileobj=content), _BUFFER)
+            content = io.BufferedReader(_Counted(gzip.GzipFile(fileobj=content), unpacked), _BUFFER)
         for number, line in enumerate(_decoded(content, name, encoding, text=text), 1):  # noqa: B007
             yield line
     except (EOFError, zlib.error, gzip.BadGzipFile) as error:
         raise InvalidArgumentError(f"{name}: damaged gzip data after line {number}: {error}") from None
     except UnicodeError as error:
         raise InvalidArgumentError(
-            f"{name} line {number + 1}: {error}; give the correct encoding with --encoding"
+            f"{name} line {number + 1}: {error}; give the correct encoding with {encoding_option}"
+        ) from None
+    except LookupError:
+        raise InvalidArgumentError(
+            f"{encoding_option}: {encoding!r} is not known; spreadsheets on Windows often write cp1252"
         ) from None
 
 
@@ -85,23 +104,21 @@ def _decoded(
                 if head.startswith(beginning):
                     raise InvalidArgumentError(f"{name}: this is {hint}")
             encoding = encoding or _unmarked_utf16(head)
-    codec = _codec(encoding)
+    codec = codecs.lookup(encoding or "utf-8").name
     # An old Mac's line ends: only they leave a long text without any "\n".
     returns = b"\n" not in head and b"\r" in head[:-1]
     if codec == "utf-8" and not returns:
         return iter(content)
-    errors = "surrogateescape" if codec == "utf-8" else "strict"
-    wrapped = io.TextIOWrapper(content, codec, errors, newline="")
-    return (line.encode("utf-8", errors) for line in wrapped)
+    if codec == "utf-8":
+        wrapped = io.TextIOWrapper(content, codec, "surrogateescape", newline="")
+        return (line.encode(errors="surrogateescape") for line in wrapped)
+    return (_encoded(line, codec) for line in io.TextIOWrapper(content, codec, _MARK_ERRORS, newline=""))
 
 
-def _codec(encoding: str | None) -> str:
-    try:
-        return codecs.lookup(encoding or "utf-8").name
-    except LookupError:
-        raise InvalidArgumentError(
-            f"--encoding: {encoding!r} is not known; spreadsheets on Windows often write cp1252"
-        ) from None
+def _encoded(line: str, codec: str) -> bytes:
+    if _UNREADABLE in line:
+        raise UnicodeError(f"character {line.index(_UNREADABLE) + 1} is not valid {codec}")
+    return line.encode()
 
 
 def _unmarked_utf16(head: bytes) -> str | None:
@@ -117,7 +134,7 @@ def _unmarked_utf16(head: bytes) -> str | None:
 class _Counted(io.RawIOBase):
     """A stream that tells how much was read, and whose first read is long enough to know its kind by."""
 
-    def __init__(self, stream: BinaryIO, advance: Callable[[int], None]) -> None:
+    def __init__(self, stream: BinaryIO | gzip.GzipFile, advance: Callable[[int], None]) -> None:
         self._read = getattr(stream, "read1", stream.read)  # what is there, without waiting for more
         self._advance = advance
         self._begun = False

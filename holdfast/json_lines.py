@@ -1,0 +1,86 @@
+"""Reads NDJSON, which has one value on each line, for the command line and the HTTP API."""
+
+from __future__ import annotations
+
+import codecs
+import json
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+import msgspec
+
+from holdfast.errors import InvalidArgumentError
+
+_ONE_A_LINE = (
+    "NDJSON has one value a line: jq -c '.[]' FILE converts an array, and jq -c . converts multi-line objects"
+)
+_ARRAY_OF_OBJECTS = re.compile(rb"\[\s*\{")
+#: Python's `json` writes these numbers and unpaired surrogates. msgspec accepts only their replacements.
+_LENIENT = {
+    b"-Infinity": b"[       ]",
+    b"Infinity": b"[      ]",
+    b"NaN": b"[ ]",
+    rb"\ud": rb"\u0",
+    rb"\uD": rb"\u0",
+}
+_scan = msgspec.json.Decoder(msgspec.Raw).decode
+
+
+def json_values(lines: Iterable[bytes], name: str, *, live: bool = False) -> Iterator[tuple[int, bytes]]:
+    """Yield the number and the text of each line that is not blank.
+
+    Args:
+        live: the lines arrive slowly, so none is held back.
+
+    Raises:
+        InvalidArgumentError: a line is not JSON, or the only line is an array of all records.
+    """
+    array = None
+    for number, line in enumerate(lines, 1):
+        # Files that were joined have byte-order marks in the middle.
+        value = line.strip().removeprefix(codecs.BOM_UTF8)
+        if not value:
+            continue
+        try:
+            _check_syntax(value)
+        except (ValueError, RecursionError) as error:
+            raise _not_json(value, f"{name} line {number}", number, error) from None
+        if number == 1 and not live and _ARRAY_OF_OBJECTS.match(value):
+            array = value
+            continue
+        if array is not None:
+            yield 1, array
+            array = None
+        yield number, value
+    if array is not None:
+        raise InvalidArgumentError(f"{name} line 1: all records are in one array; {_ONE_A_LINE}")
+
+
+def parse_line(value: bytes, where: str, number: int) -> Any:
+    """Return the value of a line, the ``number``-th of its input.
+
+    Raises:
+        InvalidArgumentError: it is not JSON.
+    """
+    try:
+        return json.loads(value)
+    except (ValueError, RecursionError) as error:
+        raise _not_json(value, where, number, error) from None
+
+
+def _check_syntax(value: bytes) -> None:
+    """Check JSON without building its objects, which can take many times the memory of its text."""
+    if not value.isascii():
+        value.decode(errors="surrogatepass")
+    try:
+        _scan(value)
+    except msgspec.DecodeError:
+        for written, replacement in _LENIENT.items():
+            value = value.replace(written, replacement)
+        _scan(value)
+
+
+def _not_json(value: bytes, where: str, number: int, error: Exception) -> InvalidArgumentError:
+    hint = f"; {_ONE_A_LINE}" if number == 1 and value.strip() in (b"[", b"{", b"[{") else ""
+    return InvalidArgumentError(f"{where}: not JSON: {error}{hint}")

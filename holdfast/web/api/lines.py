@@ -1,0 +1,55 @@
+"""Reads a body of JSON lines with the code of ``holdfast publish --file``."""
+
+from __future__ import annotations
+
+import io
+import re
+from collections.abc import Iterator
+
+from holdfast.json_lines import json_values
+from holdfast.text_input import utf8_lines
+from holdfast.web.api import counting
+from holdfast.web.refusals import check_limit
+
+NDJSON = "application/x-ndjson"
+
+_MEDIA_TYPE = re.compile(r"(application|text)/(x-)?(ndjson|jsonl|json-?lines)")
+#: Python has further codecs that are no character sets, and some of them take quadratic time.
+_CHARSET = re.compile(r';\s*charset="?((?:utf-?(?:16|32)|iso-8859|latin|windows-|cp)[\w-]{0,8})', re.I | re.A)
+
+
+def is_lines(media_type: str) -> bool:
+    """Tell whether a media type is one of the names of JSON lines."""
+    return _MEDIA_TYPE.fullmatch(media_type) is not None
+
+
+def read_values(body: bytes, content_type: str, max_bytes: int) -> list[bytes]:
+    """Return the value of each line in UTF-8.
+
+    Raises:
+        InvalidArgumentError: a line cannot be read; the message names it.
+        BodyTooLargeError: there are too many lines, or a gzip file holds more than `max_bytes`.
+    """
+    unpacked = 0
+
+    def count_unpacked(size: int) -> None:
+        nonlocal unpacked
+        unpacked += size
+        check_limit("unpacked bytes", unpacked, max_bytes)
+
+    charset = _CHARSET.search(content_type)
+    lines = utf8_lines(
+        io.BytesIO(body),
+        "body",
+        encoding=charset[1] if charset else None,
+        encoding_option="the charset of Content-Type",
+        unpacked=count_unpacked,
+    )
+    return [value for _, value in json_values(_bounded(lines), "body")]
+
+
+def _bounded(lines: Iterator[bytes]) -> Iterator[bytes]:
+    # Blank lines count too, because they cost time.
+    for number, line in enumerate(lines, 1):
+        check_limit("lines", number, counting.MAX_RECORDS)
+        yield line
