@@ -77,7 +77,7 @@ def _header(wanted: str, text: str) -> Evaluate:
                     return value.decode()
                 except UnicodeDecodeError:
                     raise EvaluationError(f"{text} is not UTF-8") from None
-        raise EvaluationError(f"{text} is missing")
+        raise values.missing(text)
 
     return evaluate
 

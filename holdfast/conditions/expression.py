@@ -10,7 +10,8 @@ from holdfast.conditions import stepwise
 from holdfast.conditions.compiler import compile_tree
 from holdfast.conditions.lexer import MistakeError
 from holdfast.conditions.parser import Call, Constant, Node, Path, Variable, parse
-from holdfast.conditions.subject import Subject
+from holdfast.conditions.subject import NESTED_TOO_DEEPLY, Subject
+from holdfast.conditions.type_check import mismatches
 from holdfast.conditions.values import EvaluationError, type_name
 from holdfast.errors import InvalidArgumentError
 from holdfast.plain_text import plain
@@ -19,7 +20,6 @@ _T = TypeVar("_T")
 
 #: An error shows this many characters on each side of a mistake.
 _CONTEXT = 36
-_TOO_DEEP = "the value is nested too deeply"
 
 
 class RecordLike(Protocol):
@@ -65,7 +65,7 @@ class Expression(ABC, Generic[_T]):
         try:
             return self._convert(self._evaluate(subject))
         except RecursionError:
-            raise EvaluationError(_TOO_DEEP) from None
+            raise EvaluationError(NESTED_TOO_DEEPLY) from None
 
     def evaluate_stepwise(self, subject: Subject) -> stepwise.Pieces:
         """Do what ``evaluate`` does, as a generator that yields after each small piece of work."""
@@ -73,7 +73,7 @@ class Expression(ABC, Generic[_T]):
         try:
             return self._convert((yield from stepwise.evaluate(self._tree, subject)))
         except RecursionError:
-            raise EvaluationError(_TOO_DEEP) from None
+            raise EvaluationError(NESTED_TOO_DEEPLY) from None
 
     @abstractmethod
     def _convert(self, result: object) -> _T:
@@ -105,6 +105,12 @@ class Condition(Expression[bool]):
 
     def __init__(self, text: str, field: str = "where") -> None:
         super().__init__(text, field)
+
+    @property
+    def warnings(self) -> list[str]:
+        """Return a sentence for each comparison whose types can never be equal, such as ``key == 42``."""
+        found = dict.fromkeys(mismatches(self._tree))
+        return [f"in the condition {self.text!r}, {each}" for each in found]
 
     def matches(self, record: RecordLike) -> bool:
         """Tell whether the condition is true for a record. An error, such as a missing field, is no match."""
@@ -146,7 +152,10 @@ class KeyExpression(Expression[bytes]):
     def _convert(self, result: object) -> bytes:
         if type(result) not in (str, int):
             raise EvaluationError(f"the new key is {type_name(result)}, not a string or an integer")
-        return str(result).encode()
+        try:
+            return str(result).encode()
+        except UnicodeEncodeError:
+            raise EvaluationError("the new key is not valid Unicode") from None
 
 
 def _header_names(node: Node) -> frozenset[str] | None:

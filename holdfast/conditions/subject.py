@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping, Sequence
@@ -17,11 +18,16 @@ MAX_STEPS = 1_000_000
 
 #: Decoding JSON costs one unit of work for this many bytes. In a large value, its items are counted too.
 _JSON_BYTES_PER_WORK, _LARGE_JSON = 32, 2_048
+#: The standard library's decoder costs this many times as much.
+_SLOW_DECODING = 3
 _HEADER_WORK = 4
 _NOT_BEFORE_ITEMS = bytes(set(range(256)) - set(b"[{,:"))
 
+NESTED_TOO_DEEPLY = "the value is nested too deeply"
+
 _UNDECODED: Any = object()
 _NOT_JSON: Any = object()
+_TOO_DEEP: Any = object()
 _decode_json = msgspec.json.Decoder().decode
 
 
@@ -87,19 +93,35 @@ class Subject:
         """Return the value, decoded as JSON. A byte order mark, as Windows tools write it, is ignored."""
         found = self._json
         if found is _UNDECODED:
-            work = len(self.value) // _JSON_BYTES_PER_WORK
-            if len(self.value) > _LARGE_JSON:
-                work += len(self.value.translate(None, _NOT_BEFORE_ITEMS))
-            self.work += work
-            self.max_work += work
             try:
-                found = _decode_json(self.value.removeprefix(BOM_UTF8))
-            except (msgspec.DecodeError, ValueError, RecursionError):
+                found = self._decode()
+            except ValueError:
                 found = _NOT_JSON
+            except RecursionError:
+                found = _TOO_DEEP
             self._json = found
         if found is _NOT_JSON:
-            raise EvaluationError("the value is not JSON")
+            raise EvaluationError(
+                "the value is not JSON; first select the JSON records by a header or the key"
+            )
+        if found is _TOO_DEEP:
+            raise EvaluationError(NESTED_TOO_DEEPLY)
         return found
+
+    def _decode(self) -> Any:
+        text = self.value.removeprefix(BOM_UTF8)
+        work = len(text) // _JSON_BYTES_PER_WORK
+        if len(text) > _LARGE_JSON:
+            work += len(text.translate(None, _NOT_BEFORE_ITEMS))
+        try:
+            return _decode_json(text)
+        except (msgspec.DecodeError, ValueError):
+            # Python's json also writes NaN, Infinity and halves of surrogate pairs, which msgspec refuses.
+            work += work * _SLOW_DECODING
+            return json.loads(text.decode())
+        finally:
+            self.work += work
+            self.max_work += work
 
     def forget_json(self) -> None:
         """Free the decoded value, which can take many times the memory of the record."""

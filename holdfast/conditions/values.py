@@ -39,7 +39,10 @@ class Spend(Protocol):
 
 
 class EvaluationError(Exception):
-    """An expression has no result for a record. The message names the cause and quotes no record's data."""
+    """An expression has no result for a record.
+
+    The message names the cause and, behind a semicolon, the cure. It quotes no record's data.
+    """
 
     def __str__(self) -> str:
         # The message quotes the user's expression, and is written to logs.
@@ -73,7 +76,22 @@ def type_name(value: object) -> str:
 
 def unsupported(what: str, *operands: object) -> EvaluationError:
     """Return the error for an operator or a function that got the wrong types."""
-    return EvaluationError(f"{what} does not take {' and '.join(map(type_name, operands))}")
+    kinds = set(map(type, operands))
+    if type(None) in kinds:
+        advice = "first test that the value is != null"
+    elif what.strip("'=") in ("<", ">") and str in kinds and kinds & _NUMBERS:
+        advice = "convert the string with double() or int()"
+    elif Timestamp in kinds:
+        advice = "write a time as timestamp('2026-01-31T12:00:00Z')"
+    else:
+        advice = "check the types of the record's fields"
+    return EvaluationError(f"{what} does not take {' and '.join(map(type_name, operands))}; {advice}")
+
+
+def missing(name: str) -> EvaluationError:
+    """Return the error for an absent field or header. ``name`` is its text in the expression."""
+    test = "'in'" if name.endswith("]") else "has()"
+    return EvaluationError(f"{name} is missing; if it is optional, first test for it with {test}")
 
 
 def parse_timestamp(text: str) -> Timestamp | None:
@@ -141,7 +159,7 @@ def element(container: Any, at: Any, name: str) -> Any:
     """Return a field of a map or an item of a list. ``name`` is the expression's text, for errors."""
     if type(container) is dict and type(at) is str:
         if at not in container:
-            raise EvaluationError(f"{name} is missing")
+            raise missing(name)
         found = container[at]
         if type(found) is bytes:
             raise EvaluationError(f"{name} is not UTF-8")
@@ -149,9 +167,10 @@ def element(container: Any, at: Any, name: str) -> Any:
     # A whole double counts as an index, because some JSON writers have no integers.
     if type(container) is list and (type(at) is int or (type(at) is float and at.is_integer())):
         if not 0 <= at < len(container):
-            raise EvaluationError(f"{name} is missing")
+            raise EvaluationError(f"{name} is missing; first test the list's size()")
         return container[int(at)]
-    raise EvaluationError(f"{name} is missing: {type_name(container)} is indexed with {type_name(at)}")
+    cause = f"{name} is missing: {type_name(container)} is indexed with {type_name(at)}"
+    raise EvaluationError(f"{cause}; first test that the parent is != null" if container is None else cause)
 
 
 def has_field(container: Any, name: str) -> bool:
@@ -174,7 +193,9 @@ def _to_int(value: Any) -> int:
     if kind is str:
         found = _INTEGER.fullmatch(value) if len(value) <= _MAX_NUMBER_LENGTH else None
         if found is None:
-            raise EvaluationError("int() got a string that is no integer of 64 bits")
+            raise EvaluationError(
+                "int() got a string that is no integer of 64 bits; double() takes fractions"
+            )
         value = int(found[1] + found[2])
     elif kind not in (int, float, bool):
         raise unsupported("int()", value)

@@ -85,7 +85,14 @@ async def test_a_record_is_followed_to_its_copy_and_a_dead_letter_is_redriven(en
         assert [(await bus.find_record("rf", 0, offset)).routes for offset in range(3)] == [
             (hf.RecordInRoute("rf", "no match"),),
             (hf.RecordInRoute("rf", "copied", ("rf.big", 0, 0)),),
-            (hf.RecordInRoute("rf", "failed", ("rf.failed", 0, 0), "the value is not JSON"),),
+            (
+                hf.RecordInRoute(
+                    "rf",
+                    "failed",
+                    ("rf.failed", 0, 0),
+                    "the value is not JSON; first select the JSON records by a header or the key",
+                ),
+            ),
         ]
         copy = await bus.find_record("rf.big", 0, 0)
         assert (copy.routed_by, copy.routed_from) == ("rf", ("rf", 0, 1))

@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from fnmatch import fnmatchcase
 from itertools import repeat
 
+from holdfast.client.model.inputs import to_condition
 from holdfast.client.model.types import Batch
-from holdfast.conditions import Condition, EvaluationError, Subject
-from holdfast.conditions.pacer import loop_pacer
+from holdfast.conditions import Condition, Subject
+from holdfast.conditions.failures import Failures
 from holdfast.redrives import is_copy, is_repeated_as_letter
 
 logger = logging.getLogger(__name__)
@@ -19,12 +20,12 @@ class ReplayFilter:
     """Keeps the records of batches that match a condition, and logs those on which the condition fails."""
 
     def __init__(self, where: str | Condition) -> None:
-        self._condition = where if isinstance(where, Condition) else Condition(where)
-        self._errors = 0
+        self._condition = to_condition(where)
+        self._failures = Failures()
 
     async def apply(self, batch: Batch) -> Batch:
         """Return the matching records of a batch, which may be none."""
-        kept, pacer = [], loop_pacer()
+        kept, failures = [], self._failures
         # Only the columns that the condition names are decoded.
         named, count = self._condition.variables, len(batch)
         subjects = map(
@@ -35,21 +36,20 @@ class ReplayFilter:
             batch.headers if "headers" in named else repeat(()),
             batch.timestamps_us if "timestamp" in named else repeat(0),
         )
-        for at, subject in enumerate(subjects):
-            try:
-                if await pacer.test(self._condition, subject):
-                    kept.append(at)
-            except EvaluationError as error:
-                self._errors += 1
-                if self._errors == 1:
-                    message = "the replay skips %s[%d]@%d, because its condition failed: %s"
-                    logger.warning(message, batch.topic, batch.partition, batch.offsets[at], error)
+        for at, (subject, offset) in enumerate(zip(subjects, batch.offsets, strict=True)):
+            had_failed = failures.count > 0
+            if await failures.matches(self._condition, subject, batch.partition, offset):
+                kept.append(at)
+            elif failures.count and not had_failed:
+                logger.warning(
+                    "the replay skips records on which its condition fails: %s", failures.last_error
+                )
         return batch.select(kept)
 
     def close(self) -> None:
         """Log the number of errors, of which only the first was logged so far."""
-        if self._errors > 1:
-            logger.warning("the replay skipped %d records on which its condition failed", self._errors)
+        if self._failures.count > 1:
+            logger.warning("%s", self._failures.in_words("the replay's condition"))
 
 
 def without_redriven(batch: Batch, topics: str | Sequence[str]) -> Batch:

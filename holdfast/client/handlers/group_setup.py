@@ -20,6 +20,7 @@ from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_GROUP, GET_TOPIC, PUT_GROUP
 from holdfast.client.transport.feature_level import GROUPS_LEVEL, level_of
+from holdfast.conditions import Condition
 from holdfast.errors import (
     GroupConflictError,
     HoldfastError,
@@ -173,4 +174,17 @@ def other_topics(handler: Handler[Any, Any], has: GroupDefinition) -> Iterator[s
         yield (
             f"the group leaves out {', '.join(left_out)}, which handler {handler.name} does not exclude. "
             f"To read those records: {shlex.join(words)}"
+        )
+
+
+def filter_warnings(handler: Handler[Any, Any], has: GroupDefinition) -> Iterator[str]:
+    """Yield the warnings about a handler's filter, or one if only its group names a filter."""
+    where = handler.options.where
+    if where:
+        yield from Condition(str(where)).warnings
+    elif has.where:
+        yield (
+            f"the group has the filter {has.where!r}, which handler {handler.name} does not name, so other "
+            "records are skipped. Add where= to the handler, or remove the filter: "
+            f"holdfast group update {handler.options.group} --where none"
         )

@@ -14,7 +14,7 @@ from typing import Any
 
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.event_log import EventLog
-from holdfast.client.handlers.group_setup import GroupSetup, other_topics
+from holdfast.client.handlers.group_setup import GroupSetup, filter_warnings, other_topics
 from holdfast.client.handlers.loop_watch import LoopWatch
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.subscriber import Handler, Options
@@ -270,7 +270,8 @@ class HandlerHost:
         def heard(event: SubscriptionEvent) -> None:
             event_log.hear(event)
             if isinstance(event, Welcomed) and replay is None and connection.definition is not None:
-                for note in other_topics(handler, connection.definition):
+                has = connection.definition
+                for note in (*other_topics(handler, has), *filter_warnings(handler, has)):
                     event_log.warn_once(note)
             pass_on(event, runner)
 

@@ -14,7 +14,7 @@ from fnmatch import fnmatchcase
 from typing import Any, Literal, TypeAlias, cast
 
 from holdfast.client.model.cut import Cut, from_cut, to_cut
-from holdfast.client.model.inputs import U32, to_whole
+from holdfast.client.model.inputs import U32, to_condition, to_whole
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.routes import RecordInRoute, from_record_in_route
 from holdfast.client.model.tenants import TenantRate, add_tenants, tenant_rate_of
@@ -113,6 +113,8 @@ class GroupDefinition:
             if isinstance(names := getattr(self, name), Iterator):
                 object.__setattr__(self, name, tuple(names))  # The check below would use it up.
         to_definition(self)
+        if self.where:
+            to_condition(self.where)  # This logs the warnings once, however often the definition is sent.
 
     def reads(self, topic: str) -> bool:
         """Tell whether a group with this definition reads a topic."""

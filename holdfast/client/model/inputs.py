@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from numbers import Integral
@@ -12,6 +13,8 @@ from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.headers import REDRIVE, ROUTE
 from holdfast.records import Headers
+
+logger = logging.getLogger(__name__)
 
 Key: TypeAlias = bytes | str | int | UUID
 HeaderValue: TypeAlias = bytes | str
@@ -169,11 +172,17 @@ def _utf8(text: str, field: str) -> bytes:
         ) from error
 
 
+def to_condition(where: str | Condition) -> Condition:
+    """Return a caller's condition, and log a warning for each comparison that cannot be meant."""
+    condition = where if isinstance(where, Condition) else Condition(where)
+    for warning in condition.warnings:
+        logger.warning("%s", warning)
+    return condition
+
+
 def to_condition_text(where: str | Condition | None) -> str:
     """Return the text of a checked condition; empty: there is none."""
-    if isinstance(where, Condition):
-        return where.text
-    return "" if where is None or where == "" else Condition(where).text
+    return "" if where is None or where == "" else to_condition(where).text
 
 
 def to_text(value: object, field: str) -> str:

@@ -13,8 +13,8 @@ from msgspec import Struct
 from pydantic import BaseModel, Field
 
 from holdfast import Batch, Client, Condition, Record
-from holdfast.conditions import EvaluationError, Subject
-from holdfast.conditions.pacer import loop_pacer
+from holdfast.conditions import Subject
+from holdfast.conditions.failures import Failures
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError
 from holdfast.web.api import cloud_events
 from holdfast.web.api.bodies import JSON, Name, respond
@@ -63,13 +63,15 @@ class ReplayQuery(BaseModel, extra="forbid"):
 class Page(Struct, Generic[_R]):
     """Some records. To continue, repeat the request with `next` as `start`.
 
-    `more` is false at the end of the topic. The condition failed on `skipped` records.
+    `more` is false at the end of the topic.
+    The condition failed on `skipped` records, last with `last_error`.
     """
 
     records: list[_R]
     next: str
     more: bool
     skipped: int
+    last_error: str = ""
 
 
 class _AnsweredError(Exception):
@@ -89,9 +91,8 @@ class _Reader:
         self._end = None if query.end is None else parse_place(cursor.end or query.end, "end")
         self._condition = Condition(query.where) if query.where else None
         self._format = cloud_events.to_structured if query.format == "cloudevents" else fields_of
-        self._pacer = loop_pacer()
         self.cursor = cursor
-        self.skipped = 0
+        self.failures = Failures()
 
     def batches(self, **options: Any) -> aclosing[AsyncGenerator[Batch]]:
         """Start a replay at the cursor."""
@@ -111,13 +112,18 @@ class _Reader:
         self.cursor.offsets[record.partition] = record.offset + 1
         if self._condition is not None:
             subject = Subject(record.topic, record.key, record.value, record.headers, record.timestamp_us)
-            try:
-                if not await self._pacer.test(self._condition, subject):
-                    return None
-            except EvaluationError:
-                self.skipped += 1
+            if not await self.failures.matches(self._condition, subject, record.partition, record.offset):
                 return None
         return msgspec.json.encode(self._format(record))
+
+    def take_failures(self) -> dict[str, int | str]:
+        """Return the fields that report the condition's failures since the last call."""
+        failures, self.failures = self.failures, Failures()
+        return (
+            {"skipped": failures.count, "last_error": failures.last_error}
+            if failures.count
+            else {"skipped": 0}
+        )
 
 
 @router.get(
@@ -210,7 +216,7 @@ async def _read_page(reader: _Reader, limit: int) -> dict[str, Any]:
     if not more:
         # A caller that goes on after the last page asks for what is new.
         reader.cursor.end = ""
-    return {"records": records, "next": str(reader.cursor), "more": more, "skipped": reader.skipped}
+    return {"records": records, "next": str(reader.cursor), "more": more, **reader.take_failures()}
 
 
 async def _follow(reader: _Reader) -> AsyncGenerator[bytes]:
@@ -228,9 +234,8 @@ async def _follow(reader: _Reader) -> AsyncGenerator[bytes]:
                     chunk.clear()
                     # Writing to a fast caller never waits, and other requests need their turn.
                     await asyncio.sleep(0)
-            if reader.skipped:
-                chunk += event(f'{{"skipped":{reader.skipped}}}', name="skipped")
-                reader.skipped = 0
+            if reader.failures.count:
+                chunk += event(msgspec.json.encode(reader.take_failures()).decode(), name="skipped")
             if text is None:
                 chunk += f"id: {reader.cursor}\n\n".encode()
             yield bytes(chunk)

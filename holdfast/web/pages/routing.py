@@ -83,8 +83,9 @@ async def cancel_delayed(bus: Bus, form: Form) -> Response:
     return finish("withdrawn" if cancelled else "unchanged", "routing", "timers")
 
 
-async def _try(bus: Client, topic: str, where: str) -> tuple[RouteTrial, list[Record]]:
+async def _try(bus: Client, topic: str, where: str) -> tuple[RouteTrial, list[Record], list[str]]:
     condition = Condition(where)
     trial = await bus.test_route(topic, where=condition, last=_TRIED)
     matches = partial(loop_pacer().matches, condition)
-    return trial, (await read_newest(bus, await bus.topic(topic), 10, matches=matches)).records
+    newest = await read_newest(bus, await bus.topic(topic), 10, matches=matches)
+    return trial, newest.records, condition.warnings

@@ -11,11 +11,12 @@ import json
 import time
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from holdfast import Client, Condition, Cut, Record, TopicInfo
-from holdfast.conditions.pacer import loop_pacer
+from holdfast.conditions import Subject
+from holdfast.conditions.failures import Failures
 from holdfast.errors import HoldfastError
 from holdfast.sizes import counted
 from holdfast.web.offsets import format_offsets, parse_offsets
@@ -44,6 +45,7 @@ class Query:
     key: str
     condition: Condition | None
     resume: dict[int, int]
+    failures: Failures = field(default_factory=Failures)
 
     @classmethod
     def of(cls, form: Fields) -> Query:
@@ -68,7 +70,16 @@ class Query:
         """Tell whether a record has the key and meets the condition."""
         if self.key and record.key != self.key.encode():
             return False
-        return self.condition is None or await loop_pacer().matches(self.condition, record)
+        if self.condition is None:
+            return True
+        subject = Subject(record.topic, record.key, record.value, record.headers, record.timestamp_us)
+        return await self.failures.matches(self.condition, subject, record.partition, record.offset)
+
+    def problems(self) -> str:
+        """Return sentences about the condition's failures and mistakes, to be appended to the status."""
+        warnings = [] if self.condition is None else self.condition.warnings
+        texts = filter(None, (self.failures.in_words("the condition"), *warnings))
+        return "".join(f" {text[0].upper()}{text[1:]}." for text in texts)
 
     def partitions(self, topic: TopicInfo) -> list[int]:
         """Return the partitions to read.
@@ -124,7 +135,7 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
     began = told = time.monotonic()
 
     def status(prefix: str, name: str = "progress", *, complete: bool = False) -> bytes:
-        text = f"{prefix} {found:,} of {counted(scanned, 'record')} matched."
+        text = f"{prefix} {found:,} of {counted(scanned, 'record')} matched.{query.problems()}"
         share = 1.0 if complete else 1 - (sum(ends.values()) - sum(at.values())) / max(total, 1)
         return progress(text, share, name=name, cursor="" if complete else format_offsets(at))
 
@@ -182,7 +193,7 @@ async def tail(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[by
             if newest.records:
                 yield _rows(newest.records, at)
             note = f" The topic is busy, so {counted(skipped, 'record')} went by unseen." if skipped else ""
-            yield progress(f"Following new records.{note}", cursor=format_offsets(at))
+            yield progress(f"Following new records.{note}{query.problems()}", cursor=format_offsets(at))
         await asyncio.sleep(TAIL_SECONDS)
 
 

@@ -220,6 +220,7 @@ async def test_a_search_is_bounded_and_counts_failures_of_its_condition(http, bu
     found = await pages(http, topic, where="json > 8")
     assert [len(page["records"]) for page in found] == [0, 0, 2]
     assert (values(found), found[-1]["skipped"]) == ([9, 10], 1)
+    assert "double()" in found[-1]["last_error"]
 
 
 async def test_a_search_among_large_records_is_bounded_by_their_bytes(http, bus, topic, monkeypatch):

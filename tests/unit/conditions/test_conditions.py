@@ -47,7 +47,7 @@ def test_true(text):
         ("json.a == 1", subject(b"secret"), "the value is not JSON"),
         ("json.a == 1", subject(b""), "the value is not JSON"),
         ("json == 'a'", subject(b'"\xff"'), "the value is not JSON"),
-        ("json.a == 1", subject(b"[" * 100_000), "the value is not JSON"),
+        ("json.a == 1", subject(b"[" * 100_000), "the value is nested too deeply"),
         ("json.a.b == 1", subject(b'{"a": {}}'), "json.a.b is missing"),
         ("json" + ".a" * 1000, subject(), "json.a is missing"),
         ("json['\x1b'] == 1", subject(), r"json['\x1b'] is missing"),
@@ -66,7 +66,7 @@ def test_true(text):
 def test_an_error_names_its_cause_and_is_no_match(text, record, cause):
     with pytest.raises(EvaluationError) as raised:
         Condition(text).test(record)
-    assert str(raised.value) == cause
+    assert str(raised.value).partition("; ")[0] == cause
     assert not holdfast.Condition(text).matches(
         holdfast.Record("orders", 0, 0, record.key, record.value, 0, 0, record.headers)
     )
@@ -139,7 +139,8 @@ def test_no_depth_of_a_value_raises_a_recursion_error():
             Condition("json == json").test(subject(b'{"a":' * depth + b"1" + b"}" * depth))
         except EvaluationError as error:
             causes.add(str(error))
-    assert causes == {"the value is nested too deeply", "the value is not JSON"}
+    assert causes == {"the value is nested too deeply"}
+    assert Condition("json == json").test(subject(b'{"a":' * 200 + b"1" + b"}" * 200))
 
 
 def test_a_byte_order_mark_is_ignored():
@@ -191,3 +192,54 @@ def test_each_evaluation_has_a_maximum_of_steps(term, value, monkeypatch):
 
 def test_the_longest_list_of_a_record_of_one_mebibyte_can_be_searched():
     assert Condition("0 in json").test(subject(b"[" + b"0," * ((1 << 19) - 2) + b"0]"))
+
+
+@pytest.mark.parametrize(
+    ("text", "advice", "cured"),
+    [
+        ("json.amount >= 100", "double()", "double(json.amount) >= 100"),
+        ("int(json.amount) >= 100", "double()", "double(json.amount) >= 100"),
+        ("json.cents > 1", "has()", "has(json.cents) && json.cents > 1"),
+        ("headers['a-b'] == ''", "'in'", "'a-b' in headers && headers['a-b'] == ''"),
+        ("json.none > 1", "!= null", "json.none != null && json.none > 1"),
+        ("json.none.a > 1", "!= null", "json.none != null && json.none.a > 1"),
+        ("json.list[0] > 1", "size()", "size(json.list) > 0 && json.list[0] > 1"),
+    ],
+)
+def test_the_advice_of_an_error_cures_it(text, advice, cured):
+    record = subject(b'{"amount": "199.99", "none": null, "list": []}')
+    with pytest.raises(EvaluationError) as raised:
+        Condition(f"true && {text}").test(record)
+    assert advice in str(raised.value).partition("; ")[2]
+    assert Condition(cured).test(record) is (advice == "double()")
+
+
+@pytest.mark.parametrize("odd", ["NaN", "Infinity", "-Infinity", "1e999", r'"\ud800"'])
+def test_json_is_read_as_python_writes_it(odd):
+    record = subject(f'{{"region": "eu", "odd": {odd}}}'.encode())
+    assert Condition("json.region == 'eu' && json.odd != 1").test(record)
+    for text in ("json.odd", "int(json.odd)", "[1][json.odd]"):
+        with pytest.raises(EvaluationError):
+            KeyExpression(text).key(record)
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        ("key == 42", "never true"),
+        ("json.a && !(key in ['a', 41, 42])", "never true"),
+        ("true == headers['urgent']", "in quotes"),
+        ("headers.version != 2", "never false"),
+        ("headers.version == null", "has()"),
+        ("timestamp > '2026-01-01'", "always fails"),
+        ("int(json.a) == '1'", "never true"),
+    ],
+)
+def test_a_comparison_of_unlike_types_has_a_warning(text, says):
+    (warning,) = Condition(text).warnings
+    assert says in warning
+
+
+def test_comparisons_that_can_be_true_have_no_warning():
+    text = "json.a in [1, 'a'] && size(key) == 1.0 && key in headers && key in json && has(json.a) == true"
+    assert Condition(text).warnings == []

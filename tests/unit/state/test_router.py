@@ -59,7 +59,10 @@ def test_errors_are_counted_and_kept_as_dead_letters_and_stop_nothing():
     bus.drain()
     letters = list(map(record_format.read, bus.records("failed")))
     assert (bus.values("out"), [each.record.value for each in letters]) == ([fits], bad)
-    assert (letters[0].death.group, letters[0].death.errors[0][1]) == ("_route/r", "the value is not JSON")
+    assert (letters[0].death.group, letters[0].death.errors[0][1]) == (
+        "_route/r",
+        "the value is not JSON; first select the JSON records by a header or the key",
+    )
     route = bus.route("r")
     assert (route.counts.routed, route.counts.errors, route.lag) == (1, 4, 0)
     assert route.counts.last_error == "a[0]@3: the record has 79 bytes, and the target takes 40"

@@ -15,10 +15,9 @@ async def test_matches_keep_their_offsets_and_errors_are_logged(caplog):
         await bus.publish("sales", {"n": 0})
         found = [record async for record in bus.replay("sales", start=1, where="json.n > 5")]
         assert [(record.offset, record.value) for record in found] == [(3, b'{"n":7}'), (5, b'{"n":8}')]
-        assert caplog.messages == [
-            "the replay skips sales[0]@2, because its condition failed: the value is not JSON",
-            "the replay skipped 2 records on which its condition failed",
-        ]
+        first, last = caplog.messages
+        assert "sales[0]@2: the value is not JSON" in first
+        assert "failed on 2 records, last on sales[0]@4: json.n is missing" in last
         assert [batch async for batch in bus.replay_batches("sales", where=holdfast.Condition("false"))] == []
         with pytest.raises(InvalidArgumentError, match="column 5"):
             await anext(bus.replay("sales", where="key = 'a'"))

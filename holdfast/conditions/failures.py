@@ -1,0 +1,52 @@
+"""Decides what happens when a condition fails on a record: it is no match, and the failure is reported.
+
+Every reader counts its failures and keeps the last one, with its place, cause and advice. A search does so in
+memory. Brokers store the same two things for each filter and route, and may also write a dead letter.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+
+from holdfast.conditions.expression import Condition
+from holdfast.conditions.pacer import loop_pacer
+from holdfast.conditions.subject import Subject
+from holdfast.conditions.values import EvaluationError
+from holdfast.places import format_place
+from holdfast.sizes import counted
+
+#: A filter or a route counts as failing for this long after its last failure, unless it is changed.
+FAILING_FOR = timedelta(hours=1)
+
+
+@dataclass(slots=True)
+class Failures:
+    """Counts the records on which one reader's condition has failed.
+
+    Attributes:
+        last_error: the place of the last such record, the cause, and what to do.
+    """
+
+    count: int = 0
+    last_error: str = ""
+
+    def add(self, topic: str, partition: int, offset: int, error: str, records: int = 1) -> None:
+        """Count failures, of which the last one has this place and error."""
+        self.count += records
+        self.last_error = f"{format_place(topic, partition, offset)}: {error}"
+
+    async def matches(self, condition: Condition, subject: Subject, partition: int, offset: int) -> bool:
+        """Tell whether a search finds a record, and count a failure."""
+        try:
+            return await loop_pacer().test(condition, subject)
+        except EvaluationError as error:
+            self.add(subject.topic, partition, offset, str(error))
+            return False
+
+    def in_words(self, what: str) -> str:
+        """Return a sentence that begins with ``what``, such as "the filter"; empty without failures."""
+        if not self.count:
+            return ""
+        last = f", last on {self.last_error}" if self.last_error else ""
+        return f"{what} failed on {counted(self.count, 'record')}{last}"
