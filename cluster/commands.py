@@ -38,6 +38,9 @@ _APPEND = b"\x0a"
 #: How one begins that is an EraseStepOp: the tag of field 40.
 _ERASE_STEP = b"\xc2\x02"
 
+#: How one begins that is a MeasureOp: the tag of field 45.
+_MEASURE = b"\xea\x02"
+
 #: Bytes an entry adds to its operations, and an operation to its content.
 ENTRY_OVERHEAD = _HEAD.size
 OP_OVERHEAD = _OP.size
@@ -141,6 +144,12 @@ def entry_time_us(entry: bytes) -> int:
 def is_publish(framed: bytes) -> bool:
     """True when a framed operation appends records and does nothing else."""
     return framed.startswith(_APPEND, _OP.size)
+
+
+def frees_space(framed: bytes) -> bool:
+    """Tell whether a framed operation takes space in order to free more: it rewrites batches, or measures."""
+    has_blob = bool(_OP.unpack_from(framed)[1])
+    return framed.startswith(_REWRITE if has_blob else _MEASURE, _OP.size)
 
 
 def carries_batches(framed: bytes) -> bool:

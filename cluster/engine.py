@@ -533,6 +533,7 @@ class Engine:
                 self._emit(events.StorageFull(full, usage.used, usage.quota, usage.disk_free))
         follower_reserve = settings.follower_reserve
         self.core.room = usage.room(follower_reserve)
+        requests.spare = self.core.room - requests.room
         self.core.no_room = not usage.has_room(
             follower_reserve + follower_reserve // 8 if self.core.no_room else follower_reserve
         )

@@ -7,6 +7,7 @@ import struct
 from holdfast.storage.port import Reader, Table, Writer
 
 _SWEEP = b"sweep"
+_MEASURED = b"measured"
 _GIVEN = b"given"
 _TAKEN = b"taken"
 _OF_TOPIC = struct.Struct(">5sI")
@@ -65,3 +66,14 @@ def access_changed_at(r: Reader, *, gives: bool) -> int:
 def set_access_changed(w: Writer, index: int, *, gives: bool) -> None:
     """See ``access_changed_at``."""
     w.put(Table.CURSORS, _GIVEN if gives else _TAKEN, _U64.pack(index))
+
+
+def measured_below(r: Reader) -> int:
+    """Return the log index from which entries of feature levels below 5 may still have to be measured."""
+    value = r.get(Table.CURSORS, _MEASURED)
+    return 0 if value is None else _U64.unpack(value)[0]
+
+
+def set_measured_below(w: Writer, index: int) -> None:
+    """Store the log index at which the measuring of old entries goes on."""
+    w.put(Table.CURSORS, _MEASURED, _U64.pack(index))

@@ -37,6 +37,10 @@ _NO_SPACE = frozenset((errno.ENOSPC, errno.EDQUOT))
 
 _SEALED_AT_ONCE = 10_000
 
+#: Deleted rows count as used until LMDB commits, which a quiet broker could put off for days. So the store
+#: commits once it has deleted this many bytes of log entries.
+_COMMIT_FREED = 4 << 20
+
 #: Both meta pages and the main table's.
 _FIXED_PAGES = 3
 
@@ -61,7 +65,7 @@ def _has_no_room(folder: Path) -> bool:
 
 
 class LmdbWriter(View, Writer):
-    __slots__ = ("_delete", "_note", "_put", "changed", "changes", "failed", "txn")
+    __slots__ = ("_delete", "_note", "_put", "changed", "changes", "failed", "freed", "txn")
 
     def __init__(self, environment: Environment) -> None:
         try:
@@ -72,6 +76,8 @@ class LmdbWriter(View, Writer):
         self._put = self.txn.put
         self._delete = self.txn.delete
         self.changed = False
+        #: The bytes of the log entries that the transaction has deleted.
+        self.freed = 0
         #: Since the last record of the write-ahead log.
         self.changes = Changes()
         self._note = self.changes.note
@@ -114,6 +120,8 @@ class LmdbWriter(View, Writer):
 
     def delete(self, table: Table, key: bytes) -> bool:
         try:
+            if table is Table.JOURNAL:
+                self.freed += len(self._get(key, b"", self._dbs[table]))
             gone: bool = self._delete(key, b"", self._dbs[table])
         except lmdb.Error as error:
             self._fail(table, key, error)
@@ -331,7 +339,7 @@ class WriteSide:
         if writer is None or not writer.changed:
             return
         changes = writer.changes
-        if changes.shown_size > AHEAD_FILE or writer.failed is not None:
+        if changes.shown_size > AHEAD_FILE or writer.freed >= _COMMIT_FREED or writer.failed is not None:
             # So the overlay holds no more than the write-ahead log and one transaction.
             self.commit()
         elif changes.shown < len(changes.list):

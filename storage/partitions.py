@@ -19,7 +19,7 @@ import xxhash
 from google.protobuf.message import DecodeError
 
 from holdfast.errors import StorageError
-from holdfast.storage import bits, compactions, journal, waste
+from holdfast.storage import bits, compactions, journal, references
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Table, Writer
 from holdfast.v1 import records_pb2
@@ -112,6 +112,11 @@ class IndexRow(msgspec.Struct, frozen=True, gc=False):
         """Return the number of removed records."""
         return self.removed.bit_count() if self.length else self.count
 
+    @property
+    def weight(self) -> int:
+        """Return the bytes that a move of the batch writes. Its operation names the removed records twice."""
+        return self.length + references.BATCH_OVERHEAD + 2 * ((self.removed.bit_length() + 7) // 8)
+
     def is_removed(self, offset: int) -> bool:
         """Tell whether the record at one of the row's offsets is removed."""
         return not self.length or bool(self.removed >> (offset - self.base_offset) & 1)
@@ -166,7 +171,7 @@ def append_batch(
     ``batch_hash`` (of the batch's bytes, up to 128 bits) enters the digest.
     ``appended_at`` is the log index of the entry that appends the batch, wherever its
     bytes lie; 0: the row is one of the first feature level, which does not say it.
-    Call ``add_refs`` for the entry as well: once, with its number of batches.
+    Call ``references.add`` for the entry as well: once, with its number of batches.
     """
     base = state.next_offset
     time_us = append_time_us if append_time_us > state.last_append_us else state.last_append_us
@@ -191,21 +196,6 @@ def append_batch(
     )
     write_state(w, topic_id, partition, after)
     return after
-
-
-def add_refs(w: Writer, log_index: int, n: int) -> None:
-    """``n`` more batches of the entry at ``log_index`` are wanted.
-
-    Raises:
-        StorageError: a later entry has been given references before this one;
-            entries are applied in order.
-    """
-    key = journal.row_key(log_index)
-    old = w.get(Table.REFS, key)
-    if old is None:
-        w.append(Table.REFS, key, _U32.pack(n))
-    else:
-        w.put(Table.REFS, key, _U32.pack(n + _U32.unpack(old)[0]))
 
 
 def index_at(r: Reader, topic_id: int, partition: int, offset: int) -> IndexRow | None:
@@ -566,22 +556,12 @@ def _range(topic_id: int, partition: int, from_offset: int) -> tuple[bytes, byte
 
 def release(w: Writer, rows: list[IndexRow]) -> None:
     """Drop the references of index rows to their log entries, and the entries that nobody wants any more."""
-    wanted_less: dict[int, int] = {}
+    weights: dict[int, list[int]] = {}
     for row in rows:
         if not row.is_hole:
-            wanted_less[row.log_index] = wanted_less.get(row.log_index, 0) + 1
-    for log_index, n in wanted_less.items():
-        key = journal.row_key(log_index)
-        value = w.get(Table.REFS, key)
-        left = (0 if value is None else _U32.unpack(value)[0]) - n
-        if left < 0:
-            raise StorageError(f"log entry {log_index} has fewer references than batches")
-        if left:
-            w.put(Table.REFS, key, _U32.pack(left))
-        else:
-            w.delete(Table.REFS, key)
-            waste.forget(w, log_index)
-            journal.drop_unreferenced(w, log_index)
+            weights.setdefault(row.log_index, []).append(row.weight)
+    for log_index, released in weights.items():
+        references.release(w, log_index, len(released), sum(released))
 
 
 def _damaged(row: IndexRow, what: str) -> DamagedRowError:

@@ -25,7 +25,7 @@ class Table(Enum):
     META = "meta"  # identity.py, journal.py: format, cluster, node, term, vote, indexes
     JOURNAL = "journal"  # journal.py: log index -> term, kind, command (payload stored once)
     INDEX = "index"  # partitions.py: topic, partition, base offset -> where the batch lies
-    REFS = "refs"  # partitions.py: log index -> batches of that entry still referenced
+    REFS = "refs"  # references.py: log index -> wanted batches of that entry, their weight, its size
     TOPICS = "topics"  # topics.py
     PARTITIONS = "partitions"  # partitions.py: topic, partition -> start, next, bytes, digest
     PRODUCERS = "producers"  # producers.py: idempotence state
@@ -49,7 +49,7 @@ class Table(Enum):
     TICKS = "ticks"  # ticks.py: topic, next tick, schedule
     ROUTES = "routes"  # routes.py: route, topic -> its offsets; empty below feature level 4
     COMPACTIONS = "compactions"  # compactions.py: topic, partition -> how far it is compacted
-    WASTE = "waste"  # waste.py: log index -> bytes of that entry that rewrites have left unused
+    WASTE = "waste"  # waste.py: log index -> unused bytes of an entry that may be worth freeing
     ERASURES = "erasures"  # erasures.py: number -> hashes of keys, progress; empty below feature level 4
 
     # Enum hashes by name in Python code; members are singletons, and every

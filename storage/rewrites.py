@@ -75,7 +75,7 @@ def replace_rows(
 ) -> PartitionState:
     """Replace rows of one partition, and return its state. No stored index row is read.
 
-    Call ``partitions.add_refs`` for the new rows first: an old one may lie in the same entry.
+    Call ``references.add`` for the new rows first: an old one may lie in the same entry.
 
     Args:
         changes: each row as it is and as it is to be, by ascending offset.

@@ -1,7 +1,7 @@
-"""Tracks the log entries in which rewrites have left unused bytes.
+"""Lists the log entries that may be worth freeing by moving their wanted batches.
 
-An entry holds batches of many topics, and stays while any of them is wanted. This table says which entries
-are worth freeing by moving their other batches. A row is deleted with the last reference to its entry.
+A measured entry is listed while it is sparse (``references.py``). Any other entry is listed with the bytes
+that rewrites have left unused in it. A row is deleted with the last reference to its entry.
 """
 
 from __future__ import annotations
@@ -17,13 +17,22 @@ _BYTES = struct.Struct(">Q")
 
 def add(w: Writer, log_index: int, size: int) -> None:
     """Note that ``size`` more bytes of an entry are unused."""
-    key = journal.row_key(log_index)
-    before = w.get(Table.WASTE, key)
-    w.put(Table.WASTE, key, _BYTES.pack(size + (0 if before is None else _BYTES.unpack(before)[0])))
+    write(w, log_index, read(w, log_index) + size)
+
+
+def read(r: Reader, log_index: int) -> int:
+    """Return the unused bytes of an entry; 0 if it is not listed."""
+    value = r.get(Table.WASTE, journal.row_key(log_index))
+    return 0 if value is None else _BYTES.unpack(value)[0]
+
+
+def write(w: Writer, log_index: int, unused: int) -> None:
+    """List an entry with its unused bytes."""
+    w.put(Table.WASTE, journal.row_key(log_index), _BYTES.pack(unused))
 
 
 def forget(w: Writer, log_index: int) -> None:
-    """Delete the row of an entry to which no batch refers any more."""
+    """Take an entry off the list."""
     w.delete(Table.WASTE, journal.row_key(log_index))
 
 

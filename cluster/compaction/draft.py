@@ -30,7 +30,7 @@ class RewriteDraft:
     """Collects the batches that one operation rewrites or moves. They may be read in different snapshots.
 
     Args:
-        on_full_disk: the leader takes the operation although the disks are full.
+        on_full_disk: the operation may use a part of the reserve (``cluster/reserve.py``).
         compaction: the state machine refuses the operation unless its topics are still compacted.
         max_rows: the maximum number of index rows in the operation.
 
@@ -53,9 +53,6 @@ class RewriteDraft:
 
     def __bool__(self) -> bool:
         return bool(self._changes)
-
-    def __contains__(self, row: IndexRow) -> bool:
-        return _place(row) in self._changes
 
     @property
     def full(self) -> bool:

@@ -1,32 +1,32 @@
-"""Frees log entries that rewrites have left partly unused, by moving their other batches to a new entry.
+"""Frees log entries that are partly unused, by moving their wanted batches to a new entry.
 
-One entry holds batches of many topics, and stays while any of them is wanted. Without this, one record of
-a topic that is kept for ever would keep all the superseded records that were published at the same moment.
+One entry holds batches of many topics, and stays while any of them is wanted. Without this, one record of a
+topic that is kept for ever would keep all the expired and superseded records that were published with it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
-from google.protobuf.message import Message
-
-from holdfast.cluster.commands import decode_entry, encode_op
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.draft import RewriteDraft
-from holdfast.cluster.compaction.work import ROW_WORK, STEP_WORK, work_of
-from holdfast.cluster.state.names import AUDIT_TOPIC
-from holdfast.storage import journal, partitions, topics, waste
+from holdfast.cluster.compaction.expiry import expires_soon
+from holdfast.cluster.compaction.wanted import WantedBatches
+from holdfast.cluster.compaction.work import ROW_WORK, STEP_WORK, work_of_bytes
+from holdfast.storage import erasures, journal, partitions, references, topics, waste
+from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader, Table
-from holdfast.v1 import log_pb2
+from holdfast.storage.references import UNUSED_ONE_IN
 
-#: An entry is freed once one in this many of its bytes is unused. So at most three bytes are written to
-#: free one, and the unused bytes that stay are less than a third of the wanted ones.
-_UNUSED_ONE_IN = 4
-#: The work of finding a batch by a binary search.
-_SEARCH_WORK = 10 * ROW_WORK
-
-#: A topic's id, a partition, and the offset of a batch there; None: the batches that the entry appended.
-_Place = tuple[int, int, int | None]
+#: How long an entry may wait for its batches to expire, in microseconds: usually, and on full disks.
+_WAIT_US = 300_000_000
+_URGENT_WAIT_US = 10_000_000
+#: On full disks, an entry is freed for one in this many of its bytes, or for two pages of the store.
+_URGENT_ONE_IN = 16
+_URGENT_BYTES = 8 << 10
+#: Such moves write much and free little, so a run ends after this many operations.
+_URGENT_OPS = 1_024
+#: The waiting entries that are remembered. Further ones are searched again in each run.
+_MAX_WAITING = 200_000
 
 
 class Reclaiming:
@@ -35,23 +35,41 @@ class Reclaiming:
     Younger entries would stay anyway, and more of their batches may yet be superseded.
 
     Args:
+        now_us: the time by which the ages of batches are judged.
         from_index: the log index at which to begin.
-        max_passed: the number of entries that are not worth freeing after which to stop; None: no limit.
+        max_entries: the number of entries after which to stop, apart from those that wait; None: no limit.
+        urgent: the disks are full, so entries that are not sparse are freed too.
+        waiting: the entries that are known to wait for their batches to expire. The work adds to this set.
 
     Attributes:
-        next_index: where to begin the next time; 0: all entries were looked at.
+        next_index: where to begin the next time, also after a failure; 0: all entries were looked at.
     """
 
-    def __init__(self, from_index: int = 0, max_passed: int | None = None) -> None:
+    def __init__(
+        self,
+        now_us: int,
+        from_index: int = 0,
+        max_entries: int | None = None,
+        *,
+        urgent: bool = False,
+        waiting: set[int] | None = None,
+    ) -> None:
         self.done = False
         self.next_index = from_index
-        self._passes_left = float("inf") if max_passed is None else max_passed
-        self._draft = RewriteDraft()
-        #: The entry that is being emptied, and the places that may still have batches in it.
-        self._index = 0
-        self._places: list[_Place] = []
-        #: Where to begin again if the draft is refused.
-        self._confirmed = from_index
+        self._now_us, self._urgent = now_us, urgent
+        self._waiting = set() if waiting is None else waiting
+        self._entries_left = float("inf") if max_entries is None else max_entries
+        self._stored_ops = 0
+        #: The base of the log at the first step. Later entries are left to the next run.
+        self._last_index = 0
+        self._draft = RewriteDraft(on_full_disk=True)
+        #: The entry that is being searched, and the weight of its batches that will soon expire.
+        self._search: WantedBatches | None = None
+        self._expiring = 0
+        #: The batches that are left in the entry that is being emptied.
+        self._moving: list[IndexRow] = []
+        #: The entry of the draft's first batch.
+        self._draft_from = from_index
 
     def step(self, reader: Reader) -> bytes | None:
         """Do a bounded amount of work, and return a framed operation if one is ready.
@@ -59,91 +77,106 @@ class Reclaiming:
         Raises:
             DamagedRowError: a row or an entry is damaged on this node; the next step begins with it.
         """
-        work, base, at_end = 0, journal.read_meta(reader).base_index, False
-        while work < STEP_WORK and not self._draft.full and not at_end:
-            if self._places:
-                work += self._move_batches(reader, self._places[-1])
-                continue
-            if not self._draft:
-                self._confirmed = self.next_index
-            index, unused = next(waste.scan(reader, self.next_index), (base + 1, 0))
-            at_end = index > base or self._passes_left <= 0
-            if not at_end:
-                work += self._look_at(reader, index, unused)
-        if self._draft and (at_end or self._draft.full):
-            return encode_op(self._draft.op, self._draft.batches)
-        if at_end:
+        # Each move makes an erasure repeat its step in that partition, so the erasure goes first.
+        if not self._urgent and erasures.running(reader):
             self.done = True
-            self.next_index = self.next_index if self._passes_left <= 0 else 0
+            return None
+        self._last_index = self._last_index or journal.read_meta(reader).base_index
+        try:
+            if self._collect(reader):
+                return None
+        except DamagedRowError:
+            # The draft is stored first, so that no other entry stays if this one has to be skipped.
+            if not self._draft:
+                raise
+        if self._draft:
+            return encode_op(self._draft.op, self._draft.batches)
+        self.done = True
+        self.next_index = self.next_index if self._entries_left <= 0 else 0
         return None
 
     def stored(self) -> None:
         """Note that the last operation was applied."""
-        self._draft = RewriteDraft()
-        self._confirmed = self._index if self._places else self.next_index
+        self._draft = RewriteDraft(on_full_disk=True)
+        self._stored_ops += 1
+        if self._urgent and self._stored_ops >= _URGENT_OPS:
+            self._entries_left = 0
 
     def refused(self, *, no_room: bool = False) -> None:
-        """Note that the last operation may not have been applied. Without disk space nothing can be moved."""
-        self._draft, self._places, self.next_index = RewriteDraft(), [], self._confirmed
-        self.done = no_room
+        """Note that the last operation may not have been applied.
 
-    def skip_entry(self) -> int:
-        """Return the log index behind the entry at which the last step has failed."""
-        return self._index + 1
+        If not even the reserve had room, the work ends. The next run begins one entry later, so that one
+        large batch does not hold up all smaller ones.
+        """
+        self._draft, self._search, self._moving = RewriteDraft(on_full_disk=True), None, []
+        self.next_index, self.done = self._draft_from + int(no_room), no_room
 
-    def _look_at(self, reader: Reader, index: int, unused: int) -> int:
-        """Begin to empty an entry if enough of it is unused, and return the work."""
-        if reader.get_slice(Table.JOURNAL, journal.row_key(index), _UNUSED_ONE_IN * unused, 1):
-            self._passes_left -= 1
-            self.next_index = index + 1
-            return ROW_WORK
-        self._index = index
-        _, ops = decode_entry(journal.expect(reader, index).command)
-        self._places = list(dict.fromkeys(place for each in ops for place in _places_in(reader, each.op)))
+    def _collect(self, reader: Reader) -> bool:
+        """Add batches to the draft for one step, and tell whether more are to be added."""
+        work = 0
+        while not self._draft.full:
+            if work >= STEP_WORK:
+                return True
+            if self._moving:
+                work += self._move_batch(reader)
+            elif self._search is not None:
+                work += self._search_on(reader, self._search)
+            elif self._look_at_next(reader):
+                work += ROW_WORK
+            else:
+                break
+        return False
+
+    def _look_at_next(self, reader: Reader) -> bool:
+        """Begin to search the next entry if it is worth freeing; return False if no entry is left."""
+        table = Table.REFS if self._urgent else Table.WASTE
+        key = next(reader.scan_keys(table, journal.row_key(self.next_index)), None)
+        if key is None or (index := journal.index_of(key)) > self._last_index or self._entries_left <= 0:
+            return False
         self.next_index = index + 1
-        return _SEARCH_WORK + ROW_WORK * len(ops)
+        if index not in self._waiting:
+            if self._is_worth_freeing(reader, index):
+                self._search, self._expiring = WantedBatches(index), 0
+            else:
+                self._entries_left -= 1
+        return True
 
-    def _move_batches(self, reader: Reader, place: _Place) -> int:
-        """Add the entry's batches at a place to the draft, as far as they fit, and return the work."""
-        work = _SEARCH_WORK
-        for row in self._rows_at(reader, *place):
-            if row.log_index == self._index and row not in self._draft:
-                if self._draft.full:
-                    return work
-                self._draft.move(reader, row)
-                work += work_of(row) - row.count  # The batch is not decoded.
-        self._places.pop()
+    def _is_worth_freeing(self, reader: Reader, index: int) -> bool:
+        found = references.read(reader, index)
+        if not found.size:
+            # Of an entry that is not measured, only the bytes that rewrites have left unused are known.
+            limit = UNUSED_ONE_IN * waste.read(reader, index)
+            return limit > 0 and not reader.get_slice(Table.JOURNAL, journal.row_key(index), limit, 1)
+        if self._urgent:
+            return found.unused >= min(found.size / _URGENT_ONE_IN, _URGENT_BYTES)
+        return found.is_sparse
+
+    def _search_on(self, reader: Reader, search: WantedBatches) -> int:
+        """Find more batches of the entry, decide on the move after the last one, and return the work."""
+        known, wait_us = len(search.rows), _URGENT_WAIT_US if self._urgent else _WAIT_US
+        work = 0 if search.done else search.advance(reader)
+        for row in search.rows[known:]:
+            work += ROW_WORK
+            if expires_soon(reader, row, self._now_us, wait_us):
+                self._expiring += row.weight
+        if search.done:
+            self._search = None
+            # The entry waits only if that saves at least half of the move. Otherwise a long series of small
+            # batches, each about to expire, could hold it.
+            if 2 * self._expiring < sum(row.weight for row in search.rows):
+                self._moving = search.rows
+                self._entries_left -= 1
+            elif len(self._waiting) < _MAX_WAITING:
+                self._waiting.add(search.index)
         return work
 
-    def _rows_at(
-        self, reader: Reader, topic_id: int, partition: int, offset: int | None
-    ) -> Iterator[IndexRow]:
-        state = partitions.read_state(reader, topic_id, partition)
-        if state is None or topics.read(reader, topic_id) is None:
-            return  # The batches of a deleted topic are being dropped.
-        if offset is not None:
-            if (row := partitions.index_at(reader, topic_id, partition, offset)) is not None:
-                yield row
-            return
-        first = partitions.offset_after(reader, topic_id, partition, state, self._index - 1)
-        for row in partitions.index_scan(reader, topic_id, partition, first):
-            if row.appended_at != self._index:
-                return
-            yield row
-
-
-def _places_in(reader: Reader, message: Message) -> Iterator[_Place]:
-    """Yield the places of the batches that an operation carries, however deep in it they are named."""
-    if isinstance(message, log_pb2.AppendOp):
-        yield from ((message.topic_id, batch.partition, None) for batch in message.batches)
-        return
-    if isinstance(message, log_pb2.BatchRewrite):
-        if message.length and (old := partitions.decode_row(message.old_key, message.old_row)) is not None:
-            yield old.topic_id, old.partition, old.base_offset
-        return
-    if isinstance(message, log_pb2.AuditedOp) and (audit := topics.find(reader, AUDIT_TOPIC)) is not None:
-        yield audit.id, 0, None
-    for field, value in message.ListFields():
-        if field.message_type is not None and not field.message_type.GetOptions().map_entry:
-            for inner in value if field.is_repeated else (value,):
-                yield from _places_in(reader, inner)
+    def _move_batch(self, reader: Reader) -> int:
+        """Add a batch to the draft unless it has changed since the search, and return the work."""
+        row = self._moving[-1]
+        current = partitions.index_at(reader, row.topic_id, row.partition, row.base_offset)
+        if current == row and topics.read(reader, row.topic_id) is not None:
+            if not self._draft:
+                self._draft_from = row.log_index
+            self._draft.move(reader, row)
+        self._moving.pop()
+        return 3 * ROW_WORK + work_of_bytes(row.length)

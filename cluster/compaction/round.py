@@ -43,7 +43,7 @@ class Round:
         removed: the number of records that the round is known to have removed.
         keyless: the number of records without a key among those that it has read keys of.
         is_complete: the round has removed all that it should, and has stored its progress.
-        lacked_room: the disks were full, so it removed only batches of which nothing is left.
+        lacked_room: its part of the reserve was used up; from then on it removed only whole batches.
     """
 
     def __init__(self, plan: Plan, max_key_bytes: int) -> None:
@@ -55,7 +55,7 @@ class Round:
         self._phase = _Phase.READ_KEYS
         self._latest = LatestOffsets(max_key_bytes)
         self._has_tombstones = False
-        self._draft = RewriteDraft(compaction=True)
+        self._draft = _new_draft()
         #: The first offset that the removal has not looked at, and the same before the draft was begun.
         self._cursor = self._confirmed = 0
 
@@ -92,12 +92,12 @@ class Round:
         if self._phase is _Phase.STORE_PROGRESS:
             self._phase, self.is_complete = _Phase.FREE_KEYS, True
         self.removed += self._draft.removed
-        self._draft, self._confirmed = RewriteDraft(compaction=True), self._cursor
+        self._draft, self._confirmed = _new_draft(), self._cursor
 
     def refused(self, *, no_room: bool = False) -> None:
         """Note that the last operation may not have been applied, and go back to its first batch."""
         self.lacked_room |= no_room
-        self._draft, self._cursor = RewriteDraft(compaction=True), self._confirmed
+        self._draft, self._cursor = _new_draft(), self._confirmed
 
     def _settings_changed(self, reader: Reader) -> bool:
         """Tell whether the topic is gone, or now keeps records that the plan would remove."""
@@ -158,6 +158,10 @@ class Round:
             has_tombstones=self._has_tombstones,
             expired_below=self.plan.expired_below,
         )
+
+
+def _new_draft() -> RewriteDraft:
+    return RewriteDraft(compaction=True, on_full_disk=True)
 
 
 def _tombstones(row: IndexRow, batch: DecodedBatch) -> list[int]:

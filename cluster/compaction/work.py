@@ -45,4 +45,9 @@ class Work(Protocol):
 
 def work_of(row: IndexRow) -> int:
     """Return the work of reading and decoding a row's batch, or of encoding it."""
-    return ROW_WORK if row.is_hole else 3 * ROW_WORK + row.count + row.length // _BYTES_PER_RECORD
+    return ROW_WORK if row.is_hole else 3 * ROW_WORK + row.count + work_of_bytes(row.length)
+
+
+def work_of_bytes(length: int) -> int:
+    """Return the work of reading and checking bytes."""
+    return length // _BYTES_PER_RECORD

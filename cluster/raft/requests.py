@@ -23,6 +23,7 @@ from holdfast.cluster.raft.queue_times import QueueClock
 from holdfast.cluster.raft.read_requests import ReadRequests
 from holdfast.cluster.raft.reads import Read, ReadBarriers
 from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.cluster.reserve import fits_reserve
 from holdfast.cluster.results import Completed
 from holdfast.errors import (
     DeadlineExceededError,
@@ -61,6 +62,8 @@ class Requests:
         self.storage_full = False
         #: Bytes that may be appended before the store has to be looked at again.
         self.room = 1 << 62
+        #: The bytes of the reserve in which followers still take the log.
+        self.spare = 0
         #: The largest operation that found no room, until there is room for it; 0: none.
         self.refused_bytes = 0
         self.appended_entries = 0
@@ -161,7 +164,7 @@ class Requests:
                     self._answers.fail(proposal, self._answers.no_leader())
                     continue
                 cost = length + _OP_OVERHEAD
-                if (cost > self.room or self.storage_full) and carries_batches(proposal.op):
+                if (cost > self.room or self.storage_full) and not self._fits_reserve(proposal.op, cost):
                     # Until the next look: what comes after must not overtake it.
                     self.storage_full = True
                     self.refused_bytes = max(self.refused_bytes, cost)
@@ -189,6 +192,12 @@ class Requests:
             self.appended_bytes += size
             self.appended_ops += len(ops)
             budget -= size
+
+    def _fits_reserve(self, op: bytes, cost: int) -> bool:
+        if carries_batches(op):
+            return False
+        others_fuller = self.room > self.spare // 2 and self._core.quorum_is_full()
+        return fits_reserve(op, cost - self.room, self.spare, others_fuller=others_fuller)
 
     def _stamp(self) -> int:
         """Return the time of an entry made now, in microseconds; report a jump of the wall clock.

@@ -19,6 +19,7 @@ from holdfast.storage import partitions, producers
 from holdfast.storage.journal import ROW_HEADER
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.producers import ProducerRow
+from holdfast.storage.references import BATCH_OVERHEAD
 from holdfast.v1 import bus_pb2, log_pb2
 
 if TYPE_CHECKING:
@@ -109,6 +110,7 @@ def store_append(
         states[place] = after
         touch(place)
         context.stored += 1
+        context.stored_weight += length + BATCH_OVERHEAD
         stored_us = after.last_append_us  # the stamped time, or later: it never goes back
         if producer_id:
             row = advance(producer, epoch, batch.base_sequence, count, base_offset, stored_us)

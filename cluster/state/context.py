@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from holdfast.cluster.levels import Feature
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.catalog import Catalog
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.storage import partitions
+from holdfast.storage import references
 from holdfast.storage.port import Writer
+
+#: The references to a log entry say how much of it is unused.
+MEASURING = Feature(5, "measuring log entries needs")
 
 
 @dataclass(slots=True)
@@ -24,6 +28,7 @@ class EntryContext:
             has changed; it reads their rows anew.
         access_changed: grants or tokens were given or taken.
         stored: batches stored and not yet counted as references to the entry.
+        stored_weight: the sum of their ``IndexRow.weight``.
     """
 
     w: Writer
@@ -39,6 +44,7 @@ class EntryContext:
     groups_changed: set[str] = field(default_factory=set)
     access_changed: bool = False
     stored: int = 0
+    stored_weight: int = 0
 
     def count_references(self) -> None:
         """Write what ``stored`` holds: once for a run of appends, and before
@@ -46,8 +52,9 @@ class EntryContext:
         anything that may drop batches of this very entry.
         """
         if self.stored:
-            partitions.add_refs(self.w, self.index, self.stored)
-            self.stored = 0
+            size = len(self.entry) if self.level >= MEASURING.level else 0
+            references.add(self.w, self.index, self.stored, self.stored_weight, size)
+            self.stored = self.stored_weight = 0
 
     def emit(self, event: object) -> None:
         if self.events is not None:

@@ -10,12 +10,13 @@ from holdfast.cluster.levels import Feature
 from holdfast.cluster.state.access import change_access
 from holdfast.cluster.state.append import apply_append
 from holdfast.cluster.state.audited import audited
-from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.context import MEASURING, EntryContext
 from holdfast.cluster.state.erase import erase, erase_step
 from holdfast.cluster.state.fire import fire
 from holdfast.cluster.state.group_ops import delete_group, put_group
 from holdfast.cluster.state.maintenance import expire_producers, trim
 from holdfast.cluster.state.marks import expire_marks
+from holdfast.cluster.state.measure import measure
 from holdfast.cluster.state.offsets import commit_offsets
 from holdfast.cluster.state.quotas import change_quota
 from holdfast.cluster.state.replay_ops import cancel_replay, change_replay, start_replay
@@ -129,6 +130,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "route_step": Operation(route_step, ROUTES, has_blob=True),
     "rewrite": Operation(rewrite, Feature(4, "removing records needs"), has_blob=True),
     "compacted": Operation(compacted, COMPACTION),
+    "measure": Operation(measure, MEASURING),
     "start_replay": Operation(start_replay, REPLAYS),
     "change_replay": Operation(change_replay, REPLAYS),
     "cancel_replay": Operation(cancel_replay, REPLAYS),

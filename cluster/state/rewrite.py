@@ -50,7 +50,9 @@ def rewrite(
     for wanted in op.partitions:
         checked.append(_check_partition(context, wanted, start, compaction=op.compaction))
         start += sum(batch.length for batch in wanted.batches)
-    context.stored += sum(not new.is_hole for each in checked for _, new in each.changes)
+    weights = [new.weight for each in checked for _, new in each.changes if not new.is_hole]
+    context.stored += len(weights)
+    context.stored_weight += sum(weights)
     context.count_references()
     for topic, partition, state, changes in checked:
         after = rewrites.replace_rows(context.w, state, changes, context.index)

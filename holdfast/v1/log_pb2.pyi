@@ -66,7 +66,7 @@ ADDRESS_KIND_CLIENT: AddressKind
 ADDRESS_KIND_PEER: AddressKind
 
 class Op(_message.Message):
-    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "principal")
+    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "principal")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     UPDATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -100,6 +100,7 @@ class Op(_message.Message):
     COMPACTED_FIELD_NUMBER: _ClassVar[int]
     ERASE_FIELD_NUMBER: _ClassVar[int]
     ERASE_STEP_FIELD_NUMBER: _ClassVar[int]
+    MEASURE_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     append: AppendOp
     create_topic: CreateTopicOp
@@ -134,8 +135,9 @@ class Op(_message.Message):
     compacted: CompactedOp
     erase: _erasures_pb2.Erasure
     erase_step: EraseStepOp
+    measure: MeasureOp
     principal: str
-    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class AppendOp(_message.Message):
     __slots__ = ("topic_id", "producer_id", "producer_epoch", "batches")
@@ -242,6 +244,26 @@ class RewriteOp(_message.Message):
     on_full_disk: bool
     compaction: bool
     def __init__(self, partitions: _Optional[_Iterable[_Union[PartitionRewrite, _Mapping]]] = ..., on_full_disk: bool = ..., compaction: bool = ...) -> None: ...
+
+class MeasureOp(_message.Message):
+    __slots__ = ("entries", "below")
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    BELOW_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedCompositeFieldContainer[MeasuredEntry]
+    below: int
+    def __init__(self, entries: _Optional[_Iterable[_Union[MeasuredEntry, _Mapping]]] = ..., below: _Optional[int] = ...) -> None: ...
+
+class MeasuredEntry(_message.Message):
+    __slots__ = ("index", "batches", "weight", "size")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    BATCHES_FIELD_NUMBER: _ClassVar[int]
+    WEIGHT_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    batches: int
+    weight: int
+    size: int
+    def __init__(self, index: _Optional[int] = ..., batches: _Optional[int] = ..., weight: _Optional[int] = ..., size: _Optional[int] = ...) -> None: ...
 
 class PartitionRewrite(_message.Message):
     __slots__ = ("topic_id", "partition", "expected", "batches")

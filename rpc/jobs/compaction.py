@@ -1,22 +1,18 @@
-"""Compacts the partitions that are due, and frees the log entries that rewrites have left partly unused."""
+"""Compacts the partitions that are due, and frees the log entries that are partly unused."""
 
 from __future__ import annotations
 
 import asyncio
 import math
 
-from holdfast.cluster.compaction.reclaiming import Reclaiming
 from holdfast.cluster.compaction.removed_letters import RemovedLetters, with_removed_letters
 from holdfast.errors import HoldfastError
 from holdfast.rpc.jobs.leader_jobs import Job
+from holdfast.rpc.jobs.reclaiming import Reclaimer
 from holdfast.rpc.services.common.compactor import Tally
 from holdfast.rpc.services.common.node import Node
-from holdfast.storage import partitions, topics, waste
-from holdfast.storage.damage import DamagedRowError
+from holdfast.storage import partitions, topics
 from holdfast.storage.topics import TopicRow
-
-#: Entries that are not worth freeing which one run looks at. The next run goes on behind them.
-_MAX_PASSED = 20_000
 
 
 class Compaction(Job):
@@ -28,7 +24,7 @@ class Compaction(Job):
     def __init__(self, node: Node) -> None:
         super().__init__(node)
         self._compactor = node.compactor
-        self._reclaim_from = 0
+        self._reclaimer = Reclaimer(node)
         #: For partitions of dead-letter topics: the last rewrite whose removed records are settled.
         self._letters_settled: dict[tuple[int, int], int] = {}
 
@@ -54,7 +50,7 @@ class Compaction(Job):
                         raise
                     failure = error
         await self._settle_removed_letters()
-        await self._reclaim()
+        await self._reclaimer.run()
         if failure is not None:
             raise failure
         return math.inf
@@ -80,16 +76,3 @@ class Compaction(Job):
             if not any(state.rewrites.removed for _, _, state in partitions.scan_states(reader)):
                 return []
             return with_removed_letters(reader)
-
-    async def _reclaim(self) -> None:
-        with self.node.store.read() as reader:
-            if next(waste.scan(reader), None) is None:
-                return
-        work = Reclaiming(self._reclaim_from, _MAX_PASSED)
-        try:
-            await self._compactor.run(work)
-        except DamagedRowError:
-            # An entry that cannot be repaired must not keep all later ones from being freed.
-            self._reclaim_from = work.skip_entry()
-            raise
-        self._reclaim_from = work.next_index

@@ -120,3 +120,28 @@ def test_neither_a_kill_nor_a_restore_brings_an_old_value_back(tmp_path, command
             with holdfast.connect_sync(broker.endpoint) as bus:
                 assert bus.digest("prices") == [digest]
         assert digest.rewrite_digest
+
+
+def test_batches_that_moved_between_two_backups_are_restored(tmp_path):
+    settings = {"HOLDFAST_MAINTENANCE_INTERVAL_MS": "100", "HOLDFAST_QUOTA_BYTES": "64MiB"}
+    with LocalCluster(tmp_path, size=1, settings=settings) as cluster:
+        broker = cluster.brokers["n1"]
+        with holdfast.connect_sync(broker.endpoint) as bus:
+            for topic in "uploads", "prices":
+                bus.create_topic(topic, partitions=1)
+            for n in range(40):
+                with bus.transaction() as transaction:
+                    transaction.publish("uploads", os.urandom(400_000 if n < 20 else 1))
+                    transaction.publish("prices", b"%d" % n, key="k")
+            bus.backup(tmp_path / "backup")
+            bus.delete_topic("uploads")
+            deadline = time.monotonic() + 30
+            while bus.status().data_bytes > 5 << 20:
+                assert time.monotonic() < deadline, "the space of the deleted topic is still used"
+                time.sleep(0.05)
+            bus.backup(tmp_path / "backup")
+        broker.kill()
+        backup.restore(tmp_path / "backup", tmp_path / "restored")
+        broker.env["HOLDFAST_DATA_DIR"] = str(tmp_path / "restored")
+        cluster.start()
+        assert left(cluster) == [(n, f"k={n}") for n in range(40)]

@@ -36,6 +36,7 @@ from holdfast.storage import (
     members,
     partitions,
     quotas,
+    references,
     retries,
     rewrites,
     routes,
@@ -125,6 +126,9 @@ def history(level: int) -> MemoryStore:
         routes.write_offsets(writer, "big", 1, [3, 1])
         _compaction(writer)
         erasures.write_progress(writer, erasures.add(writer, b"id", b"definition"), b"progress")
+    if level >= 5:
+        references.write(writer, 3, references.read(writer, 3)._replace(size=4_000))
+        cursors.set_measured_below(writer, 3)
     journal.append(writer, 5, 3, journal.EntryKind.NO_OP, b"")
     journal.trim_to(writer, 3, 3, 100)
     store.commit()

@@ -122,7 +122,7 @@ class CompactionService(Service):
                 found.offsets += plan.old_below - plan.clean_below
         for partition in range(topic.partitions):
             await compactor.compact(topic.id, partition, now_us, found.tally)
-        await compactor.run(Reclaiming())
+        await compactor.run(Reclaiming(now_us))
 
 
 def _log_failure(task: asyncio.Task[None]) -> None:

@@ -93,7 +93,7 @@ class Compactor:
         """Run rounds until a partition is compacted as far as is allowed at a time.
 
         Raises:
-            StorageFullError: the disks are full; only batches of which nothing is left were removed.
+            StorageFullError: the disks are full; the partition is only partly compacted.
             HoldfastError: this node does not lead any more, or an operation failed.
         """
         while True:
@@ -105,8 +105,8 @@ class Compactor:
                 await self._run_round(work, tally)
             if work.lacked_room:
                 raise StorageFullError(
-                    f"the disks are full, so only whole batches of topic {plan.topic.name!r} were compacted; "
-                    "free some space, or raise quota_bytes",
+                    f"the disks are full, so topic {plan.topic.name!r} is only partly compacted; "
+                    "the leader goes on as space is freed, or at once if you raise quota_bytes",
                     metadata={"topic": plan.topic.name},
                 )
             if work.is_complete and work.reached >= plan.old_below:

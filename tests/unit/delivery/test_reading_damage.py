@@ -7,7 +7,7 @@ import xxhash
 
 from holdfast.cluster.delivery.log.reading import PartitionRef, Step, read_step
 from holdfast.records import encode_batch
-from holdfast.storage import journal, partitions
+from holdfast.storage import journal, partitions, references
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Table
@@ -23,7 +23,7 @@ def filled(batches: int = 4) -> MemoryStore:
     for index in range(2, batches + 2):
         data = encode_batch([b"a", b"b"], timestamps_us=5)
         journal.append(w, index, 1, 0, data)
-        partitions.add_refs(w, index, 1)
+        references.add(w, index, 1)
         state = partitions.append_batch(
             w,
             1,

@@ -8,7 +8,7 @@ from holdfast.chaos.sim import SimCluster, SimNode
 from holdfast.chaos.sim.cluster import SimCall
 from holdfast.chaos.sim.disk import EMPTY_DISK
 from holdfast.cluster import events
-from holdfast.cluster.commands import encode_audited
+from holdfast.cluster.commands import encode_audited, encode_op
 from holdfast.errors import StorageFullError
 from holdfast.v1 import log_pb2
 
@@ -106,3 +106,34 @@ def test_a_change_and_its_record_may_use_the_reserve() -> None:
                 continue
             assert sim.run_until(lambda call=call: call.done is not None, 6.0)
             assert (call.error and call.error.reason) == error
+
+
+@pytest.mark.parametrize(
+    ("leader_free", "taken"),
+    [
+        (250, "move measure compaction"),
+        (200, "move measure"),
+        (170, "move"),
+        (150, ""),
+        (999, "move measure"),
+    ],
+)
+def test_work_that_frees_space_stops_before_followers_refuse_the_log(leader_free, taken):
+    """Publishes stop at 256 MiB of free space, and followers at 128 MiB."""
+    sim = SimCluster(3, seed=5)
+    leader = sim.elect()
+    for node in sim.nodes.values():
+        node.store.disk_free = (999 if node is leader else 140) << 20
+    sim.run_for(1.0)
+    leader.store.disk_free = leader_free << 20
+    sim.run_for(1.0)
+    ops = {
+        "move": encode_op(log_pb2.Op(rewrite={"on_full_disk": True}), [b"batch"]),
+        "measure": encode_op(log_pb2.Op(measure={"below": 1})),
+        "compaction": encode_op(log_pb2.Op(rewrite={"on_full_disk": True, "compaction": True}), [b"batch"]),
+    }
+    for name, framed in ops.items():
+        call = SimCall(b"", leader.node_id, sim.world.now)
+        leader.engine.propose(framed, call, sim.world.now + 5.0)
+        assert sim.run_until(lambda call=call: call.done is not None, 6.0)
+        assert (call.error and call.error.reason) == (None if name in taken else "STORAGE_FULL"), name

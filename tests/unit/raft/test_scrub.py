@@ -11,7 +11,7 @@ from holdfast.chaos.sim import SimCluster
 from holdfast.cluster import events
 from holdfast.cluster.scrub import KIB, Scrub
 from holdfast.errors import StorageError
-from holdfast.storage import journal, partitions
+from holdfast.storage import journal, references
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.lmdb_store import LmdbStore
 from holdfast.storage.memory_store import MemoryStore
@@ -32,7 +32,7 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Store]:
     for index in range(2, ENTRIES + 2):
         journal.append(w, index, 1, 0, b"command %d" % index)
         if index < 50:
-            partitions.add_refs(w, index, 1)
+            references.add(w, index, 1)
     journal.set_commit(w, 200)
     journal.set_applied(w, 200)
     journal.trim_to(w, 100, 1, 1000)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -30,9 +31,19 @@ OPTIONS = ClientOptions(trace_context=False, delivery_timeout=5.0, timeout=3.0, 
 class Stage:
     """A cluster with services; ``run`` runs a client program to its end."""
 
-    def __init__(self, seed: int = 1, level: int = FIRST, nodes: int = 3, **front: Any) -> None:
+    def __init__(
+        self,
+        seed: int = 1,
+        level: int = FIRST,
+        nodes: int = 3,
+        engine: EngineSettings | None = None,
+        **front: Any,
+    ) -> None:
         self.sim = SimCluster(
-            nodes, seed=seed, machine=StateMachine, settings=EngineSettings(max_level=level)
+            nodes,
+            seed=seed,
+            machine=StateMachine,
+            settings=replace(engine or EngineSettings(), max_level=level),
         )
         self.front = Front(self.sim, **front)
         self.sim.elect()

@@ -175,7 +175,7 @@ def test_references_to_the_entry_are_counted() -> None:
     assert state is not None
     assert recompute_digest(replica.w, audit.id, 0) == (state.digest, 0)
     (left,) = replica.w.scan(Table.REFS)
-    assert int.from_bytes(left[1]) == 4
+    assert int.from_bytes(left[1][:4]) == 4
     replica.do(trim(audit.id, 0, 4))
     assert not list(replica.w.scan(Table.REFS))
 

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from holdfast.cluster.commands import carries_batches, encode_audited, encode_op
+from holdfast.cluster.commands import encode_audited, encode_op, frees_space
 from holdfast.cluster.compaction.planning import plan_round
 from holdfast.cluster.compaction.reclaiming import Reclaiming
 from holdfast.cluster.compaction.round import Round
@@ -35,7 +35,7 @@ def drive(replica, work, meanwhile=lambda: None, *, full=False):
     while not work.done:
         op = work.step(replica.w)
         meanwhile()
-        if op is not None and full and carries_batches(op):
+        if op is not None and full and frees_space(op):
             work.refused(no_room=True)
         elif op is not None:
             work.refused() if replica.run(op).results[0].HasField("error") else work.stored()
@@ -142,7 +142,7 @@ def test_a_round_ends_when_the_topic_is_to_keep_more(change):
     assert len(records(replica.w, topic)) == 2
 
 
-def test_on_a_full_disk_whole_batches_go_and_the_rest_follows_later():
+def test_without_any_reserve_whole_batches_go_and_the_rest_follows_later():
     replica, topic = compacted("a=1", "a=2 b=1", "a=3")
     replica.time_us += SECOND
     work = drive(replica, Round(plan_round(replica.w, topic, 0, replica.time_us), PLENTY), full=True)
@@ -175,7 +175,7 @@ def test_space_is_used_again_although_another_topic_shares_every_entry():
             replica.run(put(topic, f"k{n}={'x' * 5_000}"), put(other, f"={lap}/{n}"))
         compact(replica, topic, after=1)
         let_log_go(replica)
-        drive(replica, Reclaiming())
+        drive(replica, Reclaiming(replica.time_us))
         let_log_go(replica)
         sizes.append(stored_bytes(replica))
     assert sizes[-1] < 1.25 * sizes[0]
@@ -190,8 +190,8 @@ def test_an_entry_is_left_alone_while_it_is_mostly_wanted_or_in_the_log():
     replica.run(put(topic, "a=" + "x" * 5_000), put(other, "=small"))
     replica.do(put(topic, "a=3"))
     compact(replica, topic, after=1)
-    drive(replica, Reclaiming())
-    assert len(list(waste.scan(replica.w))) == 2
+    drive(replica, Reclaiming(replica.time_us))
+    assert not partitions.read_state(replica.w, other, 0).rewrites.changed_at
 
 
 def test_audit_records_and_moved_batches_are_found_in_their_entries():
@@ -207,7 +207,7 @@ def test_audit_records_and_moved_batches_are_found_in_their_entries():
         replica.do(put(topic, f"{key}=2"))
         compact(replica, topic, after=1)
         let_log_go(replica)
-        drive(replica, Reclaiming())
+        drive(replica, Reclaiming(replica.time_us))
     let_log_go(replica)
     assert (list(waste.scan(replica.w)), stored_bytes(replica) < 2_000) == ([], True)
     assert records(replica.w, topics.find(replica.w, "holdfast.audit").id) == {0: "what=who"}
@@ -249,7 +249,7 @@ def test_the_state_of_all_keys_never_changes_beside_erases_trims_and_moves(seed)
         if (plan := plan_round(replica.w, topic, 0, replica.time_us)) is not None:
             drive(replica, Round(plan, draw.choice((300, PLENTY))), disturb)
         let_log_go(replica)
-        drive(replica, Reclaiming(), disturb)
+        drive(replica, Reclaiming(replica.time_us), disturb)
     compact(replica, topic, after=1)
     compact(replica, topic, after=11)
     assert len(records(replica.w, topic)) == len(table(written))

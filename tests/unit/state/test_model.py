@@ -13,7 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from holdfast.cluster.commands import encode_entry
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.storage import groups, partitions
+from holdfast.storage import groups, partitions, references
 from holdfast.storage.lmdb_store import LmdbStore
 from holdfast.storage.port import Reader, Table
 
@@ -210,7 +210,7 @@ class Comparison(RuleBasedStateMachine):
     @invariant()
     def references_are_counted(self) -> None:
         w = self.replica.w
-        wanted = sum(int.from_bytes(value, "big") for _, value in w.scan(Table.REFS))
+        wanted = sum(each.batches for _, each in references.scan(w))
         assert wanted == w.count(Table.INDEX)
 
     def pick(self, data: st.DataObject) -> Topic:

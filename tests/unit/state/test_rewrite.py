@@ -62,7 +62,7 @@ def test_a_removed_record_leaves_no_byte_in_its_batch_and_the_others_keep_all_co
 
 
 def test_an_entry_is_freed_with_its_last_batch_and_counts_as_waste_until_then():
-    replica = Replica()
+    replica = Replica(level=4)
     topic, other = replica.topic(), replica.topic("other")
     replica.run(put(topic, "a=old"), put(other, "x=1"))
     shared = partitions.index_at(replica.w, topic, 0, 0)

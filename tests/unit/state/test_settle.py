@@ -14,7 +14,7 @@ from holdfast.cluster.group_definition import Definition, backoff_ms
 from holdfast.cluster.state.events import OperationRefused
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.errors import StorageError, StorageFullError
-from holdfast.storage import acks, bits, flows, groups, partitions, retries
+from holdfast.storage import acks, bits, flows, groups, partitions, references, retries
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Table
@@ -468,7 +468,7 @@ def test_dead_letters_of_one_operation_may_meet_in_a_partition(replica: Replica)
     assert above(replica.w, "g", T, 1) == {1, 2, 3}
     bases = [row.base_offset for row in partitions.index_scan(replica.w, DEAD, 0, 0)]
     assert bases == [0, 1, 2, 4]
-    wanted = sum(int.from_bytes(value) for _, value in replica.w.scan(Table.REFS))
+    wanted = sum(each.batches for _, each in references.scan(replica.w))
     assert wanted == replica.w.count(Table.INDEX)
 
 

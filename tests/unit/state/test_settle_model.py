@@ -20,7 +20,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from holdfast.cluster.commands import encode_entry
 from holdfast.cluster.group_definition import Definition, backoff_ms, check
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.storage import bits, groups, journal, partitions
+from holdfast.storage import bits, groups, journal, partitions, references
 from holdfast.storage.lmdb_store import LmdbStore
 from holdfast.storage.port import Table
 from holdfast.storage.retries import NEVER_US, State
@@ -506,7 +506,7 @@ class Comparison(RuleBasedStateMachine):
             row = groups.read(w, name)
             assert row is not None
             assert row.held == len(list(groups.offsets(w, name)))
-        wanted = sum(int.from_bytes(value) for _, value in w.scan(Table.REFS))
+        wanted = sum(each.batches for _, each in references.scan(w))
         assert wanted == w.count(Table.INDEX)
 
     def teardown(self) -> None:

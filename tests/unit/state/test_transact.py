@@ -11,7 +11,18 @@ from holdfast.cluster.commands import encode_entry, encode_op
 from holdfast.cluster.state.events import GroupCreated
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.errors import StorageFullError
-from holdfast.storage import acks, bits, cursors, flow_keys, flows, groups, journal, marks, partitions
+from holdfast.storage import (
+    acks,
+    bits,
+    cursors,
+    flow_keys,
+    flows,
+    groups,
+    journal,
+    marks,
+    partitions,
+    references,
+)
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.marks import TRANSACTIONS
 from holdfast.storage.port import Table
@@ -68,7 +79,7 @@ def test_everything_at_once(replica: Replica) -> None:
 def test_what_is_appended_is_touched_and_counted(replica: Replica) -> None:
     applied = replica.run(transaction(1, [(2, {0: [b"x"], 1: [b"z"]})], [("g", {(1, 0): {0}})]))
     assert applied.touched == {(2, 0), (2, 1)}
-    refs = sum(int.from_bytes(value, "big") for _, value in replica.w.scan(Table.REFS))
+    refs = sum(each.batches for _, each in references.scan(replica.w))
     assert refs == replica.w.count(Table.INDEX)
 
 

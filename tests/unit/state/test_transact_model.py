@@ -12,7 +12,18 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.records import decode_batch
-from holdfast.storage import acks, bits, cursors, flow_keys, flows, groups, marks, partitions, retries
+from holdfast.storage import (
+    acks,
+    bits,
+    cursors,
+    flow_keys,
+    flows,
+    groups,
+    marks,
+    partitions,
+    references,
+    retries,
+)
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.marks import TRANSACTIONS
 from holdfast.storage.port import Table
@@ -273,7 +284,7 @@ class Transactions(RuleBasedStateMachine):
     @invariant()
     def references_are_counted(self) -> None:
         w = self.replica.w
-        wanted = sum(int.from_bytes(value, "big") for _, value in w.scan(Table.REFS))
+        wanted = sum(each.batches for _, each in references.scan(w))
         assert wanted == w.count(Table.INDEX)
 
     def content(self) -> bytes:

@@ -193,7 +193,7 @@ def test_compaction_can_still_free_a_stripped_entry():
     replica.do(encode_op(draft.op, draft.batches))
     replica.store.commit()
     assert vacuum(replica.store).stripped == 1
-    replica.do(Reclaiming().step(replica.w))
+    replica.do(Reclaiming(replica.time_us).step(replica.w))
     assert journal.read(replica.w, index) is None
     assert KEPT in partitions.read_batch(replica.w, partitions.index_at(replica.w, second, 0, 0), verify=True)
 

@@ -6,7 +6,7 @@ import pytest
 import xxhash
 
 from holdfast.errors import StorageError
-from holdfast.storage import journal, partitions
+from holdfast.storage import journal, partitions, references
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.digests import EMPTY_DIGEST, digest_before, recompute_digest
 from holdfast.storage.partitions import PartitionState
@@ -19,7 +19,7 @@ def fill(w: Writer, levels: str) -> list[PartitionState]:
     for number, level in enumerate(levels, start=2):  # the log begins at 2
         data = b"batch %d" % number
         journal.append(w, number, 1, 0, data)
-        partitions.add_refs(w, number, 1)
+        references.add(w, number, 1)
         after = partitions.append_batch(
             w,
             1,

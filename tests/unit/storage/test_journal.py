@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from holdfast.errors import StorageError
-from holdfast.storage import journal, partitions
+from holdfast.storage import journal, references
 from holdfast.storage.journal import EntryKind, JournalRow, RaftMeta
 from holdfast.storage.port import Store, Table
 
@@ -101,7 +101,7 @@ def test_trim_moves_the_base_at_once_and_deletes_in_steps(store: Store) -> None:
     w = store.writer()
     for i in range(2, 12):
         journal.append(w, i, 1 + i // 6, 0, b"")
-    partitions.add_refs(w, 4, 2)
+    references.add(w, 4, 2)
     journal.set_applied(w, 10)
     assert journal.trim_to(w, 8, 2, limit=3) == 3
     meta = journal.read_meta(w)

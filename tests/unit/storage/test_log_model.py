@@ -18,7 +18,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 
-from holdfast.storage import journal, partitions
+from holdfast.storage import journal, partitions, references
 from holdfast.storage.partitions import IndexRow, PartitionState
 from holdfast.storage.port import Reader, Store, Table
 
@@ -87,7 +87,7 @@ class LogMachine(RuleBasedStateMachine):
         term = m.terms[m.last] + bump
         journal.append(w, index, term, 0, b"head" + b"".join(b[2] for b in batches))
         if batches:
-            partitions.add_refs(w, index, len(batches))
+            references.add(w, index, len(batches))
         position = journal.ROW_HEADER + 4
         for p, count, data, at, a, b in batches:
             state = partitions.read_state(w, 1, p)

@@ -7,7 +7,7 @@ import pytest
 import xxhash
 
 from holdfast.errors import StorageError
-from holdfast.storage import journal, partitions
+from holdfast.storage import journal, partitions, references
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.partitions import NO_TIME, IndexRow, PartitionState
@@ -27,7 +27,7 @@ def put(
     """One entry with one batch in partition (1, 0)."""
     index = journal.read_meta(w).last_index + 1
     journal.append(w, index, 1, 0, data)
-    partitions.add_refs(w, index, 1)
+    references.add(w, index, 1)
     return partitions.append_batch(
         w,
         1,
@@ -199,7 +199,7 @@ def test_a_trim_lengthens_the_partitions_row_only_for_cuts(for_cuts: bool, tail:
     times = {"append_time_us": 1, "min_ts": 1, "max_ts": 1}
     batch = {"log_index": 3, "position": 0, "length": 1, "count": 1, "batch_hash": 1, "appended_at": 7}
     partitions.append_batch(w, 1, 0, partitions.create(w, 1, 0), **batch, **times)
-    partitions.add_refs(w, 3, 2)
+    references.add(w, 3, 2)
     trimmed = partitions.trim(w, 1, 0, 1, 1, for_cuts=for_cuts)
     ((_, row),) = w.scan(Table.PARTITIONS)
     assert (row[56:], partitions.read_state(w, 1, 0)) == (tail, trimmed)

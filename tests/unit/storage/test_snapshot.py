@@ -17,7 +17,17 @@ from hypothesis import strategies as st
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import LATEST, level
 from holdfast.errors import ClosedError, StorageError, UnavailableError
-from holdfast.storage import access, configuration, groups, identity, journal, partitions, snapshot, topics
+from holdfast.storage import (
+    access,
+    configuration,
+    groups,
+    identity,
+    journal,
+    partitions,
+    references,
+    snapshot,
+    topics,
+)
 from holdfast.storage.access import GrantRow
 from holdfast.storage.configuration import StoredConfiguration
 from holdfast.storage.data_directory import DataDirectory
@@ -68,7 +78,7 @@ def fill(store: Store, entries: int = 20, size: int = 100) -> None:
         p = index % 2
         data = b"%d" % index * size
         journal.append(w, index, 3, 0, data)
-        partitions.add_refs(w, index, 1)
+        references.add(w, index, 1)
         states[p] = partitions.append_batch(
             w,
             1,

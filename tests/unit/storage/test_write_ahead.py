@@ -467,3 +467,12 @@ def test_readers_see_one_moment_whatever_the_writer_does(store: LmdbStore) -> No
         thread.join()
     assert broken == []
     assert len(seen) > 20
+
+
+@pytest.mark.parametrize("publish", [LmdbStore.show, LmdbStore.persist])
+def test_a_large_deletion_frees_its_space_without_further_writes(store, publish):
+    store.writer().put(Table.JOURNAL, b"entry", bytes(5 << 20))
+    store.commit()
+    store.writer().delete(Table.JOURNAL, b"entry")
+    publish(store)
+    assert store.usage().used < 1 << 20

@@ -1,0 +1,36 @@
+"""Tells whether retention will soon drop a batch, so that moving the batch would be pointless."""
+
+from __future__ import annotations
+
+from holdfast.cluster.state.names import AUDIT_TOPIC
+from holdfast.storage import partitions, topics
+from holdfast.storage.partitions import IndexRow
+from holdfast.storage.port import Reader
+
+#: A batch is waited for only in the last of this many parts of its life. So the space that waits stays in
+#: proportion to what a topic keeps, however short its retention is.
+_LAST_PART = 4
+
+
+def expires_soon(reader: Reader, row: IndexRow, now_us: int, within_us: int) -> bool:
+    """Tell whether a batch is expected to be dropped within a time, and is near the end of its life."""
+    topic = topics.read(reader, row.topic_id)
+    state = partitions.read_state(reader, row.topic_id, row.partition)
+    if topic is None or state is None:
+        return True
+    if topic.name == AUDIT_TOPIC:
+        return False  # Some audit records outlive their retention.
+    appended_us = partitions.appended_by(reader, state, row)
+    life_us = 1_000 * topic.retention_ms
+    if life_us and appended_us + life_us - now_us <= min(within_us, life_us // _LAST_PART):
+        return True
+    if not topic.retention_bytes or not state.bytes:
+        return False
+    # Under a limit of size, a batch lives for as long as the partition takes to fill at its past rate.
+    first = partitions.index_at(reader, row.topic_id, row.partition, state.start_offset) or row
+    span_us = state.last_append_us - partitions.appended_by(reader, state, first)
+    life_us = span_us * topic.retention_bytes // state.bytes
+    if state.bytes > topic.retention_bytes and appended_us + life_us <= state.last_append_us:
+        return True
+    # If the batch is long overdue, publishing has slowed down, and the batch may stay for ever.
+    return abs(appended_us + life_us - now_us) < min(within_us, life_us // _LAST_PART)

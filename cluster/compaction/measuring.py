@@ -1,0 +1,100 @@
+"""Measures the log entries that were applied below feature level 5, once, so that they can be freed too."""
+
+from __future__ import annotations
+
+from holdfast.cluster.commands import encode_op
+from holdfast.cluster.compaction.wanted import WantedBatches
+from holdfast.cluster.compaction.work import ROW_WORK, STEP_WORK
+from holdfast.cluster.configuration import applied_level
+from holdfast.cluster.state.context import MEASURING
+from holdfast.cluster.state.limits import StateLimits
+from holdfast.storage import cursors, journal, references
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.port import Reader, Table
+from holdfast.storage.references import BATCH_OVERHEAD, MIN_UNUSED, References
+from holdfast.v1 import log_pb2
+
+#: The work stores its progress and ends after this many steps, so that what it has found is freed meanwhile.
+_MAX_STEPS = 1_000
+_MAX_ENTRIES = StateLimits().step_rows
+#: An entry up to this size is never worth a move.
+_SMALL = BATCH_OVERHEAD + MIN_UNUSED
+
+
+def next_unmeasured(reader: Reader, from_index: int = 0) -> int | None:
+    """Return the log index of the next entry to measure; None if none is left, or the level is too low."""
+    found = next(references.scan(reader, max(from_index, cursors.measured_below(reader))), None)
+    # A measured entry beyond the cursor was applied at level 5, and so were all later ones.
+    if found is None or found[1].size or applied_level(reader) < MEASURING.level:
+        return None
+    return found[0]
+
+
+class Measuring:
+    """Goes on from the stored cursor, or from ``from_index`` if that is later; implements ``work.Work``.
+
+    Attributes:
+        next_index: the entry that is being measured, or where to look for the next one.
+    """
+
+    def __init__(self, from_index: int = 0) -> None:
+        self.done = False
+        self.next_index = self._from_index = from_index
+        self._steps_left = _MAX_STEPS
+        self._op = log_pb2.MeasureOp()
+        self._search: WantedBatches | None = None
+
+    def step(self, reader: Reader) -> bytes | None:
+        """Do a bounded amount of work, and return a framed operation if one is ready.
+
+        Raises:
+            DamagedRowError: a row or an entry is damaged on this node; the next step begins with it.
+        """
+        self._steps_left -= 1
+        try:
+            if self._collect(reader):
+                return None
+        except DamagedRowError:
+            # What was measured is stored first, so that nothing else is lost if the entry has to be skipped.
+            if not self._op.below:
+                raise
+        self.done = not self._op.below
+        return None if self.done else encode_op(log_pb2.Op(measure=self._op))
+
+    def stored(self) -> None:
+        """Go on from the stored cursor, which has stopped at the first entry that changed meanwhile."""
+        self._op, self._search, self.next_index = log_pb2.MeasureOp(), None, self._from_index
+
+    def refused(self, *, no_room: bool = False) -> None:
+        """Go on from the stored cursor, unless the disks are too full for that."""
+        self.stored()
+        self.done = no_room
+
+    def _collect(self, reader: Reader) -> bool:
+        """Add entries to the operation for one step, and tell whether more are to be added."""
+        work = 0
+        while work < STEP_WORK:
+            if self._search is not None:
+                work += self._search.advance(reader)
+                if self._search.done:
+                    self._add(reader, self._search)
+                continue
+            index = next_unmeasured(reader, self.next_index)
+            if index is None or self._steps_left < 0 or len(self._op.entries) == _MAX_ENTRIES:
+                return False
+            work += 2 * ROW_WORK
+            if reader.get_slice(Table.JOURNAL, journal.row_key(index), _SMALL, 1) == b"":
+                self._op.below = self.next_index = index + 1
+            else:
+                self._search, self.next_index = WantedBatches(index), index
+        return True
+
+    def _add(self, reader: Reader, search: WantedBatches) -> None:
+        self._search = None
+        if references.read(reader, search.index).batches != search.expected:
+            return  # A batch was dropped during the search, so the entry is searched again.
+        found = References(search.expected, sum(row.weight for row in search.rows), search.size)
+        # An entry with one batch cannot become sparse later. Its row stays short, which spares a full disk.
+        if found.batches > 1 or found.is_sparse:
+            self._op.entries.add(index=search.index, **found._asdict())
+        self._op.below = self.next_index = search.index + 1

@@ -1,0 +1,122 @@
+"""Three brokers in virtual time get their space back, although their quota is already full."""
+
+import asyncio
+import itertools
+import random
+
+import pytest
+
+from holdfast.cluster.engine import EngineSettings
+from holdfast.cluster.levels import LATEST
+from holdfast.errors import StorageFullError
+
+from .test_services import OPTIONS, Stage
+
+pytestmark = pytest.mark.slow
+
+MIB = 1 << 20
+#: The reserves are half of those of the smallest quota. Records fill 8 MiB.
+ENGINE = EngineSettings(storage_reserve=4 * MIB, follower_reserve=2 * MIB, keep_entries=2)
+QUOTA = 12 * MIB
+
+
+@pytest.fixture
+def stage(request):
+    made = Stage(level=getattr(request, "param", LATEST), engine=ENGINE)
+    for node in made.sim.nodes.values():
+        node.store._quota = QUOTA
+    yield made
+    made.front.close()
+    assert made.front.loops.errors == []
+
+
+def play(stage, story):
+    process = stage.program(story.__name__)
+
+    async def main():
+        async with process.client(OPTIONS) as bus:
+            return await story(bus)
+
+    return stage.run(main(), process, 200.0)
+
+
+async def fill(bus, records):
+    """Commit transactions of ``records(n)`` until one is refused, and return the number of the others."""
+    draw = random.Random(1)
+    for n in itertools.count():
+        try:
+            async with bus.transaction() as tx:
+                for topic, key, size in records(n):
+                    tx.publish(topic, draw.randbytes(size), key=key)
+        except StorageFullError:
+            return n
+    raise AssertionError
+
+
+def shrinks_to(stage, size):
+    stores = [node.store for node in stage.sim.nodes.values()]
+    return stage.sim.run_until(lambda: all(store.usage().used < size for store in stores), 60.0)
+
+
+@pytest.mark.parametrize(
+    ("stage", "receipt_bytes", "left"),
+    [(4, 1, MIB), (LATEST, 1, MIB), (LATEST, 80_000, 7.4 * MIB)],
+    indirect=["stage"],
+    ids=["pinned at level 4", "mostly deleted", "mostly kept"],
+)
+def test_deleting_a_topic_ends_the_refusals_and_changes_no_other_record(stage, receipt_bytes, left):
+    async def read(bus, **options):
+        found = bus.replay(["a", "b"], linearizable=True, **options)
+        return [(record.topic, record.offset, record.value) async for record in found]
+
+    async def before(bus):
+        for topic in "uploads", "a", "b":
+            await bus.create_topic(topic, partitions=1)
+        await fill(
+            bus, lambda n: [("uploads", None, 100_000 - receipt_bytes), ("aab"[n % 3], None, receipt_bytes)]
+        )
+        await bus.delete_topic("uploads")
+        return await bus.cut(), await read(bus)
+
+    async def upgrade(bus):
+        await bus.upgrade_cluster()
+
+    async def after(bus):
+        assert await read(bus) == await read(bus, end=cut) == receipts
+        assert await read(bus, start=cut) == []
+        await bus.publish("a", random.Random(2).randbytes(100_000))
+
+    sim = stage.sim
+    cut, receipts = play(stage, before)
+    assert len(receipts) > 70
+    if sim.settings.max_level < LATEST:
+        for node_id in sim.ids:
+            sim.crash(node_id)
+            sim.nodes[node_id].max_level = LATEST
+            stage.start(node_id)
+            sim.run_for(3)
+        assert sim.elect().store.usage().used > 7.5 * MIB
+        play(stage, upgrade)
+    assert shrinks_to(stage, left)
+    play(stage, after)
+
+
+@pytest.mark.parametrize("partitions", [1, 8])
+def test_compaction_frees_space_although_every_batch_keeps_a_record(stage, partitions):
+    def prices(n):
+        return [("prices", f"{key}" if key % 2 else f"{n}/{key}", 4_000) for key in range(64)]
+
+    async def before(bus):
+        await bus.create_topic("prices", partitions=partitions)
+        written = await fill(bus, prices)
+        await bus.update_topic("prices", compact_after_ms=1)
+        return written
+
+    async def after(bus):
+        await asyncio.sleep(4)
+        assert len([record async for record in bus.replay("prices", linearizable=True)]) == 32 * (written + 1)
+        await bus.publish("prices", random.Random(2).randbytes(300_000))
+
+    written = play(stage, before)
+    assert shrinks_to(stage, 5.5 * MIB)
+    play(stage, after)
