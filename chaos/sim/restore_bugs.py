@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager
 
-from holdfast.chaos.sim.planting import Planted, replaced
+from holdfast.chaos.sim.planting import Planted, replaced, together
+from holdfast.client.consuming.deliveries import Deliveries
 from holdfast.client.consuming.reused_offsets import ReusedOffsets
 from holdfast.client.transport.history import KnownHistory
 
@@ -14,7 +15,10 @@ def _client_ignores_history() -> AbstractContextManager[None]:
 
 
 def _old_acks_count() -> AbstractContextManager[None]:
-    return replaced(ReusedOffsets, "is_outdated", lambda *_: False)
+    return together(
+        replaced(ReusedOffsets, "is_outdated", lambda *_: False),
+        replaced(Deliveries, "came_after", lambda *_: False),
+    )
 
 
 PLANTED = (

@@ -9,6 +9,7 @@ from typing import Any, Generic, Self, TypeVar
 
 from holdfast.client.blocking.fetched import Fetched
 from holdfast.client.blocking.loop_thread import LoopThread
+from holdfast.client.consuming.deliveries import settled_through
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.types import Record
@@ -42,7 +43,7 @@ class SyncConsumer(ABC, Generic[_M]):
         while True:
             record = self._fetched.next()
             if record is not None:
-                yield record._replace(subscription=self._itself)
+                yield settled_through(record, self._itself)
                 if self._membership.auto_ack:
                     self.ack(record)
             elif not self._run(self._fetch()):

@@ -71,10 +71,17 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
         self._run(self._membership.settled(timeout))
 
     def _failed(self, what: Callable[..., object], record: Record, *arguments: object) -> Awaitable[None]:
+        behind: list[Record] = []
         if self._membership.in_order:
-            # Behind it nothing is valid any more.
-            place = record.topic, record.partition
-            self._fetched.withdraw(
-                lambda other: (other.topic, other.partition) == place and other.offset >= record.offset
+            # The records behind a failed one are void, so no thread may begin them.
+            behind = self._fetched.withdraw(
+                lambda other: other[:2] == record[:2] and other.offset >= record.offset
             )
-        return super()._failed(what, record, *arguments)
+
+        def tell() -> None:
+            what(record, *arguments)
+            # If that outcome came too late to count, the member still holds the withdrawn records.
+            for other in behind:
+                self._membership.release(other)
+
+        return self._say(tell)

@@ -7,7 +7,7 @@ application still works on is claimed there again.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, repeat
 from operator import countOf, itemgetter
 from typing import NamedTuple
@@ -388,18 +388,27 @@ class InFlightRecords:
             unclaimed.discard(offset)
             self._note_late(place, [offset])
 
-    def ack_through(self, topic: str, partition: int, offset: int) -> int:
-        """Acknowledge a partition's records up to and including this one; return their number."""
+    def ack_through(
+        self, topic: str, partition: int, offset: int, came_later: Callable[[int], bool] = lambda _: False
+    ) -> int:
+        """Acknowledge a partition's records up to and including this one; return their number.
+
+        Args:
+            came_later: tells whether an offset was delivered after this record. Such an offset is included
+                only if the application has begun it and still holds this record.
+        """
         slot = self.by_place.get((topic, partition))
         if slot is None:
-            claimed = [at for at in self._held.get((topic, partition), ()) if at <= offset]
+            held = self._held.get((topic, partition), {})
+            claimed = [at for at in held if at <= offset and (held.get(offset) is True or not came_later(at))]
             return sum(self._say_later((topic, partition), at, None) for at in claimed)
         # Deliveries come in order, so the first ones are the lowest.
-        done = []
-        for open_offset in slot.open:
+        done, is_open = [], offset in slot.open
+        for open_offset, value in slot.open.items():
             if open_offset > offset:
                 break
-            done.append(open_offset)
+            if (is_open and value & 1) or not came_later(open_offset):
+                done.append(open_offset)
         for open_offset in done:
             slot.acked.setdefault(slot.open.pop(open_offset) >> 1, []).append(open_offset)
         self.open -= len(done)
@@ -460,6 +469,16 @@ class InFlightRecords:
         slot = self.by_place.get((topic, partition))
         value = None if slot is None else slot.open.get(offset)
         return None if slot is None or value is None else (slot.number, value >> 1)
+
+    def unsettled(self, place: Place) -> Iterable[int]:
+        """Return the offsets of an assigned partition for which an outcome would still count."""
+        return (*self.by_place[place].open, *self._unclaimed.get(place, ()))
+
+    def without_unclaimed(self, slot_number: int, offsets: Sequence[int]) -> Sequence[int]:
+        """Return the offsets except those that the application has kept from a broken connection."""
+        slot = self.slots.get(slot_number)
+        unclaimed = None if slot is None else self._unclaimed.get(slot.place)
+        return [offset for offset in offsets if offset not in unclaimed] if unclaimed else offsets
 
     def waiting(self) -> Iterator[tuple[Slot, int]]:
         """Yield the open records that the application has not begun."""

@@ -10,6 +10,7 @@ from typing import TypeAlias
 
 from holdfast.alarm import Alarm
 from holdfast.client.consuming.delivered import Delivered, from_sparse, from_stored
+from holdfast.client.consuming.deliveries import Deliveries
 from holdfast.client.consuming.fetch_ahead import FetchAhead
 from holdfast.client.consuming.group_stream import GroupStream, Stream
 from holdfast.client.consuming.in_flight import InFlightRecords, Nack, Slot
@@ -93,6 +94,7 @@ class MemberStream(GroupStream):
         #: Deliveries: partition, lease and records.
         self._queue: deque[tuple[Slot, int, Delivered]] = deque()
         self._at = 0  # records of the first list that have been taken
+        self._deliveries = Deliveries(self._all_handed)
         self._reused = ReusedOffsets()
         #: Says that a new history dropped acks or nacks. The next ``settled()`` raises it.
         self._dropped: HistoryChangedError | None = None
@@ -389,27 +391,31 @@ class MemberStream(GroupStream):
             self._commit(delivery.committed)
         if delivery.HasField("settled"):
             self._confirmed(delivery.settled)
+        source = self._deliveries.begin(self._owner())
         for stored in delivery.batches[:]:
             self._ahead.came(len(data := stored.batch))
             slot = self._handed.by_place.get((stored.topic, stored.partition))
             number = 0 if slot is None else slot.number
-            self._enqueue(number, delivery.lease, from_stored(stored, data, self._owner()))
+            self._enqueue(number, delivery.lease, from_stored(stored, data, source))
         for sparse in delivery.sparse[:]:
             self._ahead.came(len(data := sparse.batch))
             slot = self._handed.slots.get(sparse.slot)
             place = ("", 0) if slot is None else slot.place
-            self._enqueue(sparse.slot, delivery.lease, from_sparse(place, sparse, data, self._owner()))
+            self._enqueue(sparse.slot, delivery.lease, from_sparse(place, sparse, data, source))
 
     def _enqueue(self, slot_number: int, lease: int, delivered: Delivered) -> None:
         count = len(delivered.offsets)
         self._granted = max(0, self._granted - count)
         if self._metrics is not None:
             self._metrics.received(delivered.topic, self._hello.group, self._server, count)
+        # A plain subscriber claims nothing when it reconnects. Its running work counts for this delivery.
+        anew = self._handed.without_unclaimed(slot_number, delivered.offsets)
         slot = self._handed.deliver(slot_number, lease, delivered.offsets)
         if slot is None:
             self._soon()
             return
         if not self._handed.settled_before:
+            self._deliveries.add(slot.place, anew)
             self._reused.delivered(slot.place, delivered)
         if self._handed.lost:
             self._tell_lost()

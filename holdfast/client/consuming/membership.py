@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
 from datetime import timedelta
+from functools import partial
 from itertools import islice
 from types import TracebackType
 from typing import Self
@@ -27,8 +28,10 @@ from holdfast.errors import (
     FailedPreconditionError,
     HoldfastError,
     InvalidArgumentError,
+    LeaseExpiredError,
     TransactionRequiredError,
 )
+from holdfast.log_limit import LogLimit
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.membership")
@@ -79,6 +82,7 @@ class Membership(MemberStream):
         #: Iterating acknowledges each record when the next one is asked for.
         self.auto_ack = False
         self._on_end = on_end
+        self._refusal_lines = LogLimit(1)
         self.readers = Readers()
         #: The member itself, also where ``self`` is the application's handle.
         self._itself = self
@@ -276,7 +280,7 @@ class Membership(MemberStream):
         # Called for each record there is.
         if self._by_transaction:
             self.check_ack()
-        if self._reused.earlier_ends and self._refuses(record):
+        if (self._reused.earlier_ends or self._deliveries.latest) and self._refuses(record):
             return NOTHING
         self._acks.append(record)
         if not self._flush_planned:
@@ -287,7 +291,7 @@ class Membership(MemberStream):
         """Acknowledge this record and all earlier ones of its partition. Raises the errors of ``ack``."""
         self.check_ack()
         if not self._refuses(record) and self._handed.ack_through(
-            record.topic, record.partition, record.offset
+            record.topic, record.partition, record.offset, partial(self._deliveries.came_after, record)
         ):
             self._soon()
         return NOTHING
@@ -331,7 +335,7 @@ class Membership(MemberStream):
         """Extend a record's lease to ``seconds`` from now. See ``Record.extend``."""
         check_said(seconds, field="seconds")
         by_ms = _milliseconds(seconds) or 0
-        if not self.is_outdated(record) and self._handed.extend(
+        if not (self.is_outdated(record) or self._refuses(record)) and self._handed.extend(
             record.topic, record.partition, record.offset, by_ms
         ):
             self._soon()
@@ -353,14 +357,25 @@ class Membership(MemberStream):
         return self._history_changes != self._connection.history.changes or self._reused.is_outdated(record)
 
     def _refuses(self, record: Record) -> bool:
-        """Refuse the outcome of a record of an earlier history, and return whether it is one."""
-        if not self._reused.is_outdated(record):
+        """Refuse the outcome of an earlier history or an earlier delivery, and return whether it is one."""
+        if self._reused.earlier_ends and self._reused.is_outdated(record):
+            self._refuse_outdated(record.topic, record.partition, record.offset, record.offset)
+            return True
+        if not self._deliveries.came_after(record, record.offset):
             return False
-        self._refuse_outdated(record.topic, record.partition, record.offset, record.offset)
+        error = LeaseExpiredError(
+            f"the record at {record.topic}[{record.partition}]@{record.offset} was delivered again, so a "
+            "call for its earlier delivery does not count; settle the record that came last"
+        )
+        if self._refusal_lines.allows(self._loop.time()):
+            logger.warning("group %s: %s", self.group, error)
+        self._tell(AckRefused(record.topic, record.partition, record.offset, record.offset, error))
         return True
 
     def lease(self, record: Record) -> tuple[int, int] | None:
         """Return a record's slot and lease for a transaction, or None if this member does not hold it."""
+        if self._deliveries.came_after(record, record.offset):
+            return None
         return self._handed.lease(record.topic, record.partition, record.offset)
 
     def consumed(self, records: Iterable[Record]) -> None:

@@ -11,6 +11,7 @@ from contextvars import copy_context
 from functools import partial
 from typing import Any
 
+from holdfast.client.consuming.deliveries import settled_through
 from holdfast.client.consuming.from_threads import FromThreads
 from holdfast.client.handlers.calls import Calls
 from holdfast.client.handlers.classify import Outcome, Verdict
@@ -318,7 +319,7 @@ class Runner:
 
     def _deliver(self, records: list[Record]) -> None:
         if not self._is_async:  # a handler may say something of its record by itself
-            records = [record._replace(subscription=self._from_threads) for record in records]
+            records = [settled_through(record, self._from_threads) for record in records]
         self._do(self._core.deliver(records, self._timers.time()))
 
     # -- decisions out --------------------------------------------------------------------

@@ -42,7 +42,10 @@ class _TestIsBroker(Membership):
         self._disconnected()
 
     def hand(self, partition: int, *offsets: int) -> None:
-        records = [Record("orders", partition, at, None, b"", 0, 0, (), subscription=self) for at in offsets]
+        source = self._deliveries.begin(self)
+        records = [
+            Record("orders", partition, at, None, b"", 0, 0, (), subscription=source) for at in offsets
+        ]
         self._enqueue(partition + 1, 7, Delivered("orders", offsets, lambda: records))
 
     def say(self) -> bus_pb2.Settle:
