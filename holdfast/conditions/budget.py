@@ -95,10 +95,10 @@ class Evaluator:
             a long evaluation is found again.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, budget: Budget | None = None) -> None:
         self.partition: Hashable = None
         self.offset = 0
-        self._budget = Budget()
+        self._budget = budget or Budget()
         self._latest: _LongEvaluation | None = None
         #: The last long evaluation of each expression in each partition.
         self._long: dict[tuple[type, str, Hashable], _LongEvaluation] = {}

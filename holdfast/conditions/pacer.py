@@ -26,8 +26,8 @@ class Pacer(Budget):
         super().__init__()
         self._waiting: dict[asyncio.Event, None] = {}
         self._is_planned = False
-        #: Calls of ``run`` share this evaluator until one of them needs it for a long evaluation.
-        self._spare = Evaluator()
+        #: All calls share this evaluator until one of them needs it for a long evaluation.
+        self._spare = Evaluator(self)
 
     def spend(self, work: int) -> None:
         """Count work that was done, and plan the next turn if this one is over."""
@@ -53,20 +53,28 @@ class Pacer(Budget):
 
     async def run(self, judge: Callable[[Evaluator], _T]) -> _T:
         """Call a function that evaluates expressions on one record, again after each ``UnfinishedError``."""
-        if self.left <= 0:
-            await self.wait()
-        evaluator = self._spare
+        await self.wait()
+        return await self._finish(self._spare, judge)
+
+    async def _finish(self, evaluator: Evaluator, judge: Callable[[Evaluator], _T]) -> _T:
         while True:
             while not evaluator.resume(self):
                 await self.wait()
             try:
                 return judge(evaluator)
             except UnfinishedError:
-                self._spare = Evaluator()
+                self._spare = Evaluator(self)
 
     async def test(self, condition: Condition, subject: Subject) -> bool:
         """Do what ``Condition.test`` does, in as many turns as that takes."""
-        return await self.run(lambda evaluator: evaluator.evaluate(condition, subject))
+        evaluator = self._spare
+        if self.left > 0:  # Most records take this short way.
+            try:
+                return evaluator.evaluate(condition, subject)
+            except UnfinishedError:
+                self._spare = Evaluator(self)
+                return await self._finish(evaluator, lambda it: it.evaluate(condition, subject))
+        return await self.run(lambda it: it.evaluate(condition, subject))
 
     async def matches(self, condition: Condition, record: RecordLike) -> bool:
         """Do what ``Condition.matches`` does, in as many turns as that takes."""

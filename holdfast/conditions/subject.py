@@ -16,12 +16,13 @@ from holdfast.conditions.values import EvaluationError, Timestamp
 #: One evaluation may take this many steps. A list in a record of 1 MiB has half as many items or fewer.
 MAX_STEPS = 1_000_000
 
-#: Decoding JSON costs one unit of work for this many bytes. In a large value, its items are counted too.
-_JSON_BYTES_PER_WORK, _LARGE_JSON = 32, 2_048
+#: Decoding JSON costs one unit of work for this many bytes.
+_JSON_BYTES_PER_WORK = 96
+#: A longer value costs three times as much, and one more unit for each list and map, which are slow to make.
+_LARGE_JSON = 2_048
 #: The standard library's decoder costs this many times as much.
 _SLOW_DECODING = 3
 _HEADER_WORK = 4
-_NOT_BEFORE_ITEMS = bytes(set(range(256)) - set(b"[{,:"))
 
 NESTED_TOO_DEEPLY = "the value is nested too deeply"
 
@@ -112,7 +113,7 @@ class Subject:
         text = self.value.removeprefix(BOM_UTF8)
         work = len(text) // _JSON_BYTES_PER_WORK
         if len(text) > _LARGE_JSON:
-            work += len(text.translate(None, _NOT_BEFORE_ITEMS))
+            work = 3 * work + text.count(b"[") + text.count(b"{")
         try:
             return _decode_json(text)
         except (msgspec.DecodeError, ValueError):

@@ -32,7 +32,7 @@ _WIDTH = 100
 _INTERNAL = re.compile(
     r"\w*(Membership|Subscription)\.(abandon|by_place|check_ack|consumed|fence|handle_among|hear|in_order"
     r"|is_outdated|lease|let_go|release_waiting|settled_before|subscription|take_one)"
-    r"|Table\.progress|\w+Outbox\.(finish|lock|row|take)|\w+\.(to_)?message"
+    r"|Condition\.evaluate\w*|Table\.progress|\w+Outbox\.(finish|lock|row|take)|\w+\.(to_)?message"
 )
 
 _Function = ast.FunctionDef | ast.AsyncFunctionDef

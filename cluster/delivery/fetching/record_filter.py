@@ -59,7 +59,7 @@ class RecordFilter:
         for at in range(first - columns.base, end - columns.base):
             verdict = known.get(inputs[at])
             if verdict is None:
-                if verdicts and budget.is_spent:
+                if verdicts and budget.left <= 0:
                     break
                 evaluator.offset = columns.base + at
                 subject = Subject(
