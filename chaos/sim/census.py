@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator
+from contextlib import suppress
 
 from holdfast.chaos.sim.cluster import SimCluster, SimNode
 from holdfast.cluster.configuration import Configuration, Member, founding
 from holdfast.cluster.levels import FIRST
 from holdfast.errors import StorageError
 from holdfast.storage import journal, membership
+from holdfast.storage.configuration import read_notes
 from holdfast.storage.membership import Membership
+from holdfast.storage.port import Reader
 
 
 class Census:
@@ -49,6 +52,10 @@ class Census:
         """Whether a broker was a member with this data directory, and was never removed."""
         return (node_id, directory) in self._came - self._left
 
+    def was_removed(self, node_id: str) -> bool:
+        """Tell whether a broker of this id was ever removed."""
+        return any(left == node_id for left, _ in self._left)
+
     def forgets(self, node: SimNode) -> bool:
         """Whether a node that lost its disk still has to learn what it promised, or to be let vote again."""
         if self.committed.level == FIRST:
@@ -61,13 +68,32 @@ class Census:
 
     # -- majorities -----------------------------------------------------------------------
 
-    def electorate(self, candidate: SimNode) -> set[str]:
+    def in_force(self) -> list[Configuration]:
+        """Return the committed configuration and every later one in a log, also of a broker that is down."""
+        found = [self.committed]
+        for node in self._cluster.nodes.values():
+            with suppress(StorageError):  # The row was damaged on purpose.
+                notes = read_notes(node.store.durable_view())
+                found += [Configuration.decode(note.content) for note in notes if note.index > self._index]
+            if node.engine is not None and node.engine.core.journal.configuration_index > self._index:
+                found.append(self.counts(node))
+        return found
+
+    def has_majority(self, without: Collection[str] = ()) -> bool:
+        """Tell whether most voters of each configuration in force have their data, leaving out some."""
+        return all(
+            2 * sum(member.node_id not in without and self._has_data(member) for member in voters)
+            > len(voters)
+            for voters in map(_voters, self.in_force())
+        )
+
+    def electorate(self, candidate: SimNode) -> frozenset[str]:
         """Return the voters of which a candidate needs a majority."""
-        return {member.node_id for member in self._voters(self.counts(candidate))}
+        return self.counts(candidate).voters
 
     def votes(self, candidate: SimNode, term: int) -> tuple[int, int]:
         """How many votes for a candidate are on disks, and how many it needs."""
-        voters = self._voters(self.counts(candidate))
+        voters = _voters(self.counts(candidate))
         return sum(self._voted(member, candidate.node_id, term) for member in voters), len(voters) // 2 + 1
 
     def holders(self, leader: SimNode, index: int, term: int) -> tuple[list[str], int]:
@@ -82,7 +108,7 @@ class Census:
             known += leader.engine.core.journal.configurations()
         found = []
         for configuration in known:
-            voters = self._voters(configuration)
+            voters = _voters(configuration)
             holding = [member.node_id for member in voters if self._holds(member, index, term)]
             found.append((holding, len(voters)))
         return max(found, key=lambda count: len(count[0]) / count[1])
@@ -91,45 +117,43 @@ class Census:
         """A leader's turn is over."""
         self._counted[node.node_id] = self.counts(node)
 
-    def _voters(self, configuration: Configuration) -> Sequence[Member]:
-        voters = [member for member in configuration.members if member.votes]
-        if len(voters) == 2 and configuration.level > FIRST:
-            # Of two voters the other one has everything, and goes on alone when one has lost its data.
-            return [member for member in voters if not self._replaced(member)] or voters
-        return voters
-
-    def _replaced(self, member: Member) -> bool:
-        """Another data directory stands for the one that the log knows."""
+    def _has_data(self, member: Member) -> bool:
         node = self._cluster.nodes[member.node_id]
-        return bool(member.directory) and node.directory != member.directory
+        return node.directory == member.directory if member.directory else not node.wiped
+
+    def _disks(self, member: Member) -> Iterator[Reader]:
+        """Yield the disks that stand for a member. An answer may arrive after its disk was taken out."""
+        node = self._cluster.nodes[member.node_id]
+        for directory, disk in ((node.directory, node.store), *node.old_disks.items()):
+            if member.directory in (b"", directory):
+                yield disk.durable_view()
 
     def _voted(self, member: Member, candidate: str, term: int) -> bool:
-        voter = self._cluster.nodes[member.node_id]
-        if not member.directory and voter.wiped:
-            return True  # before it lost its disk, while its answer was on its way
-        votes = list(voter.lost_votes)
-        if not self._replaced(member):
-            try:
-                meta = journal.read_meta(voter.store.durable_view())
-            except StorageError:
-                return True  # damaged on purpose: nobody knows any more
-            votes.append((meta.term, meta.voted_for))
-        # Who has voted since in a later term may well have voted in this one.
-        return any(held > term or (held, voted_for) == (term, candidate) for held, voted_for in votes)
+        return any(_has_vote(disk, candidate, term) for disk in self._disks(member))
 
     def _holds(self, member: Member, index: int, term: int) -> bool:
-        """Whether the entry survives a power cut of the node now, or did before its disk was replaced."""
-        node = self._cluster.nodes[member.node_id]
-        if node.wiped and index <= node.lost_index:
-            return True
-        if self._replaced(member):
-            return False
-        view = node.store.durable_view()
-        try:
-            held = journal.read_term(view, index)
-            if held is None:
-                return journal.read_meta(view).base_index >= index
-            # Of another term, or no longer readable, which is an error.
-            return held == term or journal.expect(view, index).term == term
-        except StorageError:
-            return True  # damaged on purpose, after it was written
+        return any(_has_entry(disk, index, term) for disk in self._disks(member))
+
+
+def _voters(configuration: Configuration) -> list[Member]:
+    return [member for member in configuration.members if member.votes]
+
+
+def _has_vote(disk: Reader, candidate: str, term: int) -> bool:
+    try:
+        meta = journal.read_meta(disk)
+    except StorageError:
+        return True  # The row was damaged on purpose, after it was written.
+    # A broker that has reached a later term may have voted in this one.
+    return meta.term > term or (meta.term, meta.voted_for) == (term, candidate)
+
+
+def _has_entry(disk: Reader, index: int, term: int) -> bool:
+    try:
+        held = journal.read_term(disk, index)
+        if held is None:
+            return journal.read_meta(disk).base_index >= index
+        # Reading the whole entry raises an error if the term differs only because of damage.
+        return held == term or journal.expect(disk, index).term == term
+    except StorageError:
+        return True  # The row was damaged on purpose, after it was written.

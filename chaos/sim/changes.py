@@ -55,7 +55,8 @@ def with_changes(plan: Plan) -> Plan:
     faults += _draw(rng, level, spares, ids, plan.storm)
     # Last, so that what seeds drew before there was a third level stays what it was.
     if level == LATEST and rng.random() < _OLD:
-        level = rng.choice(range(FIRST + 1, LATEST))
+        # Most users upgrade from the last release.
+        level = rng.choice((*range(FIRST + 1, LATEST), LATEST - 1))
         faults += _upgrades(rng, ids[:nodes], plan.storm)
     faults.sort(key=lambda fault: fault.at)
     return replace(plan, nodes=nodes, faults=tuple(faults), level=level, spares=spares)
@@ -79,15 +80,16 @@ def _draw(rng: random.Random, level: int, spares: int, ids: list[str], storm: fl
     at = 0.3 if level > FIRST else 0.3 * storm
     while (at := at + rng.expovariate(1 / pace)) < storm:
         kind = rng.choices(drawn, [CHANGES[kind] for kind in drawn])[0]
-        yield _fault(rng, at, kind, "leader" if rng.random() < 0.3 else rng.choice(ids), ids)
+        yield draw_fault(rng, at, kind, "leader" if rng.random() < 0.3 else rng.choice(ids), ids)
 
 
 def _upgrades(rng: random.Random, ids: list[str], storm: float) -> Iterable[Fault]:
     """One after the other, as operators do. At the first level members change once all are upgraded."""
     for node_id in rng.sample(ids, len(ids)):
-        yield _fault(rng, rng.random() * 0.5 * storm, "upgrade", node_id, ids)
+        yield draw_fault(rng, rng.random() * 0.5 * storm, "upgrade", node_id, ids)
 
 
-def _fault(rng: random.Random, at: float, kind: str, target: str, ids: list[str]) -> Fault:
+def draw_fault(rng: random.Random, at: float, kind: str, target: str, ids: list[str]) -> Fault:
+    """Draw the second broker, the span and the amount of a fault."""
     span = rng.choice((0.05, 0.5, 1.5, 2.5)) * (0.5 + rng.random())
     return Fault(round(at, 4), kind, target, rng.choice(ids), round(span, 4), round(rng.random(), 3))

@@ -21,9 +21,9 @@ from holdfast.cluster.raft.host import AppliedLike, MachineLike
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Completed, Progress, ResultSink, Role
 from holdfast.errors import HoldfastError, StorageError
-from holdfast.storage import configuration, incarnation, journal
+from holdfast.storage import configuration, incarnation
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.port import Table, Writer
+from holdfast.storage.port import Writer
 
 
 class Divergence(AssertionError):
@@ -123,10 +123,10 @@ class SimNode:
 
     #: It has come back with an empty disk and is not known to be a voter again.
     wiped: bool = False
-    #: The last log index of a disk it has lost; what it confirmed up to there is gone.
-    lost_index: int = 0
-    #: Term and vote of the disks it has lost.
-    lost_votes: list[tuple[int, str | None]] = field(default_factory=list)
+    #: The disks that were taken out, by the name of their data directory.
+    old_disks: dict[bytes, SimStore] = field(default_factory=dict)
+    #: Its machine is broken, so attempts to start it do nothing.
+    dead: bool = False
     #: The highest feature level that its release knows; 0: as the settings of the cluster have it.
     max_level: int = 0
     #: Its next turn is to be computed anew: it has turned, or was asked something.
@@ -263,7 +263,7 @@ class SimCluster:
     def start(self, node_id: str) -> SimNode:
         """Start a node's process on what its store holds."""
         node = self.nodes[node_id]
-        if node.engine is not None:
+        if node.engine is not None or node.dead:
             return node
         node.store.power = "on"
         founders = () if node_id in self.spares else self.founders
@@ -328,20 +328,22 @@ class SimCluster:
 
     def wipe(self, node_id: str) -> None:
         """The node dies, and its disk is replaced by an empty one; start it again."""
-        self.crash(node_id)
         node = self.nodes[node_id]
-        last = node.store.keys(Table.JOURNAL)
-        node.lost_index = max(node.lost_index, int.from_bytes(last[-1], "big")) if last else node.lost_index
-        try:
-            meta = journal.read_meta(node.store.durable_view())
-            node.lost_votes.append((meta.term, meta.voted_for))
-        except StorageError:
-            pass  # damaged on purpose: nobody knows any more
-        node.store.wipe()
+        directory = node.directory
+        self.crash(node_id)
+        disk = node.store.wipe()
+        if directory:
+            node.old_disks[directory] = disk
         node.wiped = True
-        if self.founders == [node_id]:
-            # Its settings name nobody else: it would found another cluster if it were not told to join.
+        if 2 * len({node_id, *self.spares}.intersection(self.founders)) > len(self.founders):
+            # A majority of the founders may be empty now, and would found another cluster without --join.
             self.spares.add(node_id)
+
+    def mount(self, node_id: str, directory: bytes) -> None:
+        """Stop a node, and replace its disk by one of its ``old_disks``."""
+        self.wipe(node_id)
+        node = self.nodes[node_id]
+        node.store.exchange(node.old_disks.pop(directory))
 
     def renew(self, node_id: str) -> SimNode:
         """Start a node that is no member on an empty disk, so that it can be added."""

@@ -141,11 +141,16 @@ class SimStore(MemoryStore):
         """The keys of a table, in order."""
         return self._tables[table].keys
 
-    def wipe(self) -> None:
-        """A new, empty disk."""
-        fresh = SimStore(self.sim_clock, self.sim_rng)
+    def wipe(self) -> SimStore:
+        """Put an empty disk in, and return a store with the rows of the old one."""
+        old = SimStore(self.sim_clock, self.sim_rng)
+        self.exchange(old)
+        return old
+
+    def exchange(self, other: SimStore) -> None:
+        """Cut the power, and swap disks with a store that is not in use."""
         self.power_cut()
-        for table, rows in fresh._tables.items():
-            self._tables[table] = rows
-        self._unsynced.clear()
-        self._size = self._committed_size = 0
+        for table in Table:
+            self._tables[table], other._tables[table] = other._tables[table], self._tables[table]
+        self._size, other._size = other._size, self._size
+        self._committed_size, other._committed_size = self._size, other._size

@@ -10,7 +10,9 @@ from holdfast.chaos.sim.planting import Planted, replaced, together
 from holdfast.cluster.configuration import Configuration, applied_level
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.core import RaftCore
+from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.membership.changes import Changes
+from holdfast.cluster.raft.membership.departures import Departures
 from holdfast.cluster.raft.membership.founding import Founding
 from holdfast.cluster.raft.membership.histories import Histories
 from holdfast.cluster.raft.membership.roster import Roster
@@ -93,6 +95,33 @@ def _votes_of_old() -> AbstractContextManager[None]:
     )
 
 
+def _last_of_two_leads() -> AbstractContextManager[None]:
+    """Let one of two voters lead alone when the other one connects from another data directory."""
+    cores: dict[object, RaftCore] = {}
+    stock = Roster.identify
+
+    def identify(self: Roster, follower: Follower) -> None:
+        stock(self, follower)
+        if self.votes and self.voters == (follower,) and follower.connected and follower.forgot:
+            self.voters = ()
+            cores[self].count_voters(())
+
+    return together(_noting_cores(Roster, cores), replaced(Roster, "identify", identify))
+
+
+def _removal_sent_early() -> AbstractContextManager[None]:
+    """Send a broker its removal before that is committed, if at least three voters remain."""
+    cores: dict[object, RaftCore] = {}
+    stock = Departures.withholds_entries
+
+    def withholds_entries(self: Departures, follower: Follower) -> bool:
+        return len(cores[self].roster.configuration.voters) < 3 and stock(self, follower)
+
+    return together(
+        _noting_cores(Departures, cores), replaced(Departures, "withholds_entries", withholds_entries)
+    )
+
+
 def _any_directory() -> AbstractContextManager[None]:
     """A voter that comes back with an empty disk is believed as the one that it was."""
     return replaced(Roster, "accepts_directory", lambda *_: True)
@@ -123,5 +152,7 @@ PLANTED = (
     Planted("rule_without_level", "new brokers apply new rules below their level", _rule_without_level),
     Planted("two_changes", "members change again before the last change is committed", _two_changes),
     Planted("votes_of_old", "votes are counted by the members before the last change", _votes_of_old),
+    Planted("last_of_two_leads", "one of two voters leads alone if the other is empty", _last_of_two_leads),
+    Planted("removal_sent_early", "a broker gets its removal before that is committed", _removal_sent_early),
     Planted("any_directory", "a voter is trusted whatever its data directory", _any_directory),
 )

@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Protocol
 
 import google_crc32c
 
+from holdfast.chaos.sim.census import Census
 from holdfast.chaos.sim.changes import CHANGES
 from holdfast.chaos.sim.cluster import SimCluster, SimNode
 from holdfast.chaos.sim.disk import EMPTY_DISK
 from holdfast.chaos.sim.fault import Fault
+from holdfast.chaos.sim.losses import LOSSES
+from holdfast.chaos.sim.outages import Interruption, Outages
 from holdfast.chaos.sim.plan import KINDS, Plan
 from holdfast.chaos.sim.reshaping import Rebalance
+from holdfast.cluster.levels import FIRST
 from holdfast.cluster.raft.messages import CONFIGURATION
 from holdfast.storage.port import Table
 from holdfast.v1 import peer_pb2
@@ -68,6 +73,7 @@ class Nemesis:
     def __init__(
         self,
         cluster: SimCluster,
+        census: Census,
         plan: Plan,
         clients: Clients,
         note: Callable[[str, str], None],
@@ -75,6 +81,8 @@ class Nemesis:
         reshaping: Rebalance | None = None,
     ) -> None:
         self._cluster = cluster
+        self._census = census
+        self.outages = Outages(cluster, census, note)
         self._reshaping = reshaping
         self._plan = plan
         self._clients = clients
@@ -102,7 +110,7 @@ class Nemesis:
             world.at(start + fault.at, lambda fault=fault: self._begin(fault))  # type: ignore[misc]
 
     def calm(self) -> None:
-        """Undo everything: what comes after is a healthy cluster."""
+        """End all faults, except that a dead minority stays down."""
         self._over = True
         cluster = self._cluster
         network = cluster.network
@@ -128,13 +136,18 @@ class Nemesis:
             cluster.start(node.node_id)
         if self._reshaping is not None:
             self._reshaping.finish_upgrade()
-        self._note("calm", "everything healed and started")
+        if self.rotten is not None:
+            # A dead broker may have the only sound copy of a damaged row.
+            self.outages.revive()
+        self._note("calm", f"everything healed; dead: {' '.join(self.outages.dead) or 'nobody'}")
 
     def operate(self, node: SimNode) -> None:
         """What an operator does about a node that is down though all is calm.
 
         A restart; and when that does not help because the disk is damaged, a new disk.
         """
+        if node.dead:
+            return
         self._restarts[node.node_id] = restarts = self._restarts.get(node.node_id, 0) + 1
         if restarts > 2 and node.node_id in self.excused and not self._joining():
             self.replace_disk(node)
@@ -185,6 +198,23 @@ class Nemesis:
     def _crash(self, fault: Fault, node: SimNode) -> Callable[[], None] | None:
         self._cluster.crash(node.node_id)
         return lambda: self._restart(node)
+
+    def _die(self, fault: Fault, node: SimNode) -> Callable[[], None] | None:
+        self.outages.kill(node)
+        return lambda: self._restart(node)
+
+    def _die_in_change(self, fault: Fault, node: SimNode) -> None:
+        self._in_change(replace(fault, kind="die"))
+
+    def _wipe_in_change(self, fault: Fault, node: SimNode) -> None:
+        self._in_change(replace(fault, kind="wipe"))
+
+    def _in_change(self, fault: Fault) -> None:
+        def strike() -> None:
+            self._note("interrupted", "some brokers may have missed the change of the voters")
+            self._begin(fault)
+
+        Interruption(self._cluster, self._census, fault, strike).arm()
 
     def _crash_all(self, fault: Fault, node: SimNode) -> Callable[[], None] | None:
         for each in self._cluster.ids:
@@ -420,7 +450,7 @@ class Nemesis:
 
         return undo
 
-    def _later(self, delay: float, action: Callable[[], None]) -> None:
+    def _later(self, delay: float, action: Callable[[], object]) -> None:
         """A later step of a fault, unless all is calm by then."""
         world = self._cluster.world
         world.at(world.now + delay, lambda: None if self._over else action())
@@ -525,7 +555,8 @@ class Nemesis:
         return self._spoil(node, lambda table, key: node.store.tear(table, key, int(fault.amount * 1e6)))
 
     def _spoil(self, node: SimNode, spoil: Callable[[Table, bytes], bool]) -> Callable[[], None] | None:
-        if self.rotten not in (None, node.node_id) or self._joining() or not self._spared(node):
+        # Damage may call for a new disk, which only a majority of the other brokers can fill.
+        if not self._may_lose_disk(node) or not self._census.has_majority(without=[node.node_id]):
             return None
         tables = [table for table in _ROTTING if node.store.keys(table)]
         if not tables:
@@ -544,20 +575,49 @@ class Nemesis:
         return _nothing
 
     def _wipe(self, fault: Fault, node: SimNode) -> Callable[[], None] | None:
-        if self.rotten not in (None, node.node_id) or self._joining() or not self._spared(node):
+        if not self._may_lose_disk(node):
             return None
         self._cluster.wipe(node.node_id)
         return lambda: self._restart(node)
 
-    def _spared(self, node: SimNode) -> bool:
-        """Whether what a member holds is on other disks, too, whatever becomes of a change under way."""
-        leader = self._cluster.leader()
-        if leader is None and self._reshaping is not None:
-            return False  # one may be under way in the logs of those that are down
-        known = [] if leader is None or leader.engine is None else leader.engine.core.journal.configurations()
-        configurations = [*known] or [self._cluster.configuration]
-        return all(node.node_id in present and len(present.voters) > 1 for present in configurations) and (
-            len(configurations) == 1
+    def _unmount(self, fault: Fault, node: SimNode) -> Callable[[], None] | None:
+        """Start a broker without its volume. With an amount above one half, another broker is next."""
+        # At the first feature level, brokers cannot tell the two directories of one broker apart.
+        if self._census.committed.level == FIRST or self.rotten or not self._may_lose_disk(node):
+            return None
+        mount = self._start_unmounted(node)
+
+        def undo() -> None:
+            other = self._other(fault, node)
+            if mount() and fault.amount > 0.5 and other.node_id in self._census.committed:
+                self._note("unmount", other.node_id)
+                self._later(fault.span, self._start_unmounted(other))
+
+        return undo
+
+    def _start_unmounted(self, node: SimNode) -> Callable[[], bool]:
+        """Restart a broker on an empty directory, and return a function that tries to mount its volume."""
+        cluster, directory = self._cluster, node.directory
+        cluster.wipe(node.node_id)
+        cluster.start(node.node_id)
+
+        def mount() -> bool:
+            # The manual forbids starting a removed broker on its old directory.
+            if self.rotten or directory not in node.old_disks or self._census.was_removed(node.node_id):
+                return False
+            self._note("mount", node.node_id)
+            cluster.mount(node.node_id, directory)
+            cluster.start(node.node_id)
+            return True
+
+        return mount
+
+    def _may_lose_disk(self, node: SimNode) -> bool:
+        """Tell whether a broker is one of several members, and the disks of all others are sound."""
+        return (
+            self.rotten in (None, node.node_id)
+            and not self._joining()
+            and any(node.node_id in each and len(each.voters) > 1 for each in self._census.in_force())
         )
 
     def _joining(self) -> bool:
@@ -589,7 +649,7 @@ class Nemesis:
 
 #: What begins a fault; gives what ends it, or None when it could not begin.
 _Begin = Callable[[Nemesis, Fault, SimNode], Callable[[], None] | None]
-_FAULTS: dict[str, _Begin] = {kind: getattr(Nemesis, f"_{kind}") for kind in KINDS}
+_FAULTS: dict[str, _Begin] = {kind: getattr(Nemesis, f"_{kind}") for kind in KINDS | LOSSES}
 
 
 def _nothing() -> None:

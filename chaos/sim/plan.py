@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 
 from holdfast.chaos.sim.changes import with_changes
 from holdfast.chaos.sim.fault import Fault
+from holdfast.chaos.sim.losses import with_losses
 from holdfast.cluster.cuts import CUTS
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.settings import EngineSettings
@@ -97,10 +98,7 @@ GUESTS: dict[str, float] = {
     "workers": 0.25,  # members of a defined group, whose handlers fail and die
     "transactors": 0.12,  # members of a group whose records only transactions settle
     "poisoned": 0.1,  # members of a group some of whose records kill them
-    # Members of a group that is redefined, sought, restored and redriven meanwhile. Not drawn, for the judge
-    # knows too little of it: a retry that is not due by the clock of a new leader is taken from who has begun
-    # with it (seed 5039), and a member may have one record twice after a seek (seed 6068).
-    "operator": 0.0,
+    "operator": 0.15,  # members of a group that is redefined, sought, restored and redriven meanwhile
     "once": 0.08,  # members of a group whose records are settled before they are delivered
     "crew": 0.08,  # members whose handlers the SDK runs, some with hooks
 }
@@ -120,6 +118,17 @@ _LATER: dict[str, float] = {
     "refusals": 0.1,  # no client: brokers refuse publishes at random, and publishers reserve capacity
 }
 GUESTS |= _LATER
+#: The feature level that a guest needs. In a run with an upgrade, the guest begins when the level has risen.
+GUEST_LEVELS: dict[str, int] = {
+    "filtered": FILTERS.level,
+    "cuts": CUTS.level,
+    "routes": ROUTES.level,
+    "replays": REPLAYS.level,
+    "erasers": ERASE.level,
+    "compaction": COMPACTION.level,
+    "timers": DELAYS.level,
+    "tenants": TENANTS.level,
+}
 
 #: Scenarios, and the kinds of faults in their plans; none: the scenario draws its own.
 SCENARIOS: dict[str, tuple[str, ...]] = {
@@ -278,7 +287,7 @@ def make_plan(
     """Draw a plan.
 
     Args:
-        changes: False: members and releases stay.
+        changes: False: members and releases stay, and the plan has none of ``LOSSES``.
         kinds: draw from these only, and no changes of members.
         nodes, settings: instead of drawing them; with ``nodes`` members stay, too.
     """
@@ -321,24 +330,12 @@ def make_plan(
     choice = choice if settings < 0 else settings
     batched = random.Random(f"batches/{seed}").random() < _BATCHED
     plan = Plan(seed, count, choice, storm, tuple(faults), order, tuple(guests), level, batched=batched)
-    plan = with_changes(plan) if changes and not kinds and not nodes else plan
-    if plan.level < FILTERS.level:
-        plan = replace(plan, guests=tuple(name for name in plan.guests if name != "filtered"))
-    if plan.level < CUTS.level:
-        plan = replace(plan, guests=tuple(name for name in plan.guests if name != "cuts"))
-    if plan.level < ROUTES.level:
-        plan = replace(plan, guests=tuple(name for name in plan.guests if name != "routes"))
-    if plan.level < REPLAYS.level:
-        plan = replace(plan, guests=tuple(name for name in plan.guests if name != "replays"))
-    if plan.level < ERASE.level:
-        plan = replace(plan, guests=tuple(name for name in plan.guests if name != "erasers"))
-    if plan.level < COMPACTION.level:
-        plan = replace(plan, guests=tuple(name for name in plan.guests if name != "compaction"))
-    if plan.level < DELAYS.level:
-        plan = replace(plan, guests=tuple(name for name in plan.guests if name != "timers"))
-    if plan.level < TENANTS.level:
-        return replace(plan, guests=tuple(name for name in plan.guests if name != "tenants"))
-    return plan
+    if changes and not kinds and not nodes:
+        plan = with_losses(with_changes(plan))
+    final_level = plan.level if plan.spares is None else LATEST
+    return replace(
+        plan, guests=tuple(name for name in guests if GUEST_LEVELS.get(name, FIRST) <= final_level)
+    )
 
 
 def _scenario_plan(seed: int, settings: int) -> Plan | None:

@@ -20,6 +20,7 @@ import msgspec
 
 from holdfast.chaos.sim.changes import CHANGES
 from holdfast.chaos.sim.fault import Fault
+from holdfast.chaos.sim.losses import LOSSES
 from holdfast.chaos.sim.plan import GUESTS, KINDS, LONGEST, SCENARIOS, SETTINGS, Order, Plan
 from holdfast.cluster.levels import FIRST, LATEST
 
@@ -80,7 +81,7 @@ def from_line(text: str) -> Plan:
         raise ValueError(f"not a plan: {line.spares} spares; at most {_MOST_SPARES} brokers wait to be added")
     if line.scenario and line.scenario not in SCENARIOS:
         raise ValueError(f"not a plan: no scenario {line.scenario!r}")
-    known = SCENARIOS.get(line.scenario) or (KINDS if line.spares is None else KINDS | CHANGES)
+    known = SCENARIOS.get(line.scenario) or KINDS | LOSSES | ({} if line.spares is None else CHANGES)
     count = line.nodes + (line.spares or 0)
     nodes = {f"n{number}" for number in range(1, count + 1)}
     faults = []

@@ -25,6 +25,7 @@ PROMISES: dict[str, str] = {
     "histories-mixed": "Different histories have different ids, and do not change each other's logs.",
     "founded-unasked": "Without auto_found, empty brokers elect no leader before an operator asks for it.",
     # After the last fault.
+    "majority-stuck": "A majority of the voters takes records while the other brokers stay dead.",
     "no-recovery": "The cluster is whole again within its time, and its replicas the same.",
     "state-rows": "At rest all members hold the same state, row by row.",
     "clients-hang": "Every call of a client ends.",

@@ -96,7 +96,7 @@ class Rebalance:
     def _replace(self, fault: Fault, node: SimNode) -> Undo | None:
         other = self._cluster.nodes[fault.other]
         spare = self._spare(other if other is not node else node)
-        if spare is None or not self._may_go(node):
+        if spare is None or not self._may_go(node, successors=1):
             return None
         if fault.amount < 0.5:
             # It is dead, and nobody starts it again before all is calm.
@@ -178,13 +178,13 @@ class Rebalance:
         known = [self._census.committed, *(each.configuration for each in self._cluster.nodes.values())]
         return not any(node.node_id in configuration for configuration in known if configuration is not None)
 
-    def _may_go(self, node: SimNode) -> bool:
-        """Whether what is stored stays on enough disks without a node."""
+    def _may_go(self, node: SimNode, successors: int = 0) -> bool:
+        """Tell whether enough voters remain without a node. It takes three to replace a damaged disk."""
         present = self._cluster.configuration
         # The brokers that are up may have outdated members, or none at all.
         left = (present.voters & self._census.committed.voters) - {node.node_id, *self._leaving}
         left -= {member.replaces for member in present.members}
-        return node.node_id in present and len(left) >= (2 if self._spoilt() else 1)
+        return node.node_id in present and len(left) >= (3 - successors if self._spoilt() else 1)
 
     # -- releases -----------------------------------------------------------------------------
 

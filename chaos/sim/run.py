@@ -11,7 +11,8 @@ import msgspec
 
 from holdfast.chaos.checker import Violation, judge
 from holdfast.chaos.checker.delivery_events import Conditions
-from holdfast.chaos.checker.history import Fault, History, Leader, Replica
+from holdfast.chaos.checker.history import Fault, History, Leader, Publish, Replica
+from holdfast.chaos.checker.history import Outcome as CallOutcome
 from holdfast.chaos.sim.cluster import Divergence, SimCluster, SimNode
 from holdfast.chaos.sim.compaction import read_twin
 from holdfast.chaos.sim.erasers import erasures_have_finished, read_erasures
@@ -67,10 +68,12 @@ _CALL_TIMEOUTS = (5.0, 5.0, 0.05, 0.005)
 _GARBAGE = 200_000
 #: How often an operator looks whether all members are up, once all is calm.
 _LOOK_AFTER_S = 0.5
+#: Guests that have waited for an upgrade until the calm run for so many seconds.
+_LATE_GUESTS_S = 2.0
 #: Brokers that are upgraded can go back for so long after the last one.
 _UPGRADE_WAIT_S = 0.7
 #: Kinds of faults after which a node may need a new disk.
-_SPOILING = frozenset(("rot", "torn", "wipe", "bad_snapshot", "foreign"))
+_SPOILING = frozenset(("rot", "torn", "bad_snapshot", "foreign"))
 #: Passes over all rows within which damage must be gone: a node may need a new disk in between.
 _SCRUBS = 8
 #: What plays the scenarios that plans name.
@@ -183,6 +186,7 @@ class Run:
             names.append(self.reshaping.name)
         self.nemesis = Nemesis(
             cluster,
+            self.oracle.census,
             plan,
             _Clients(self.front, self.prober, names),
             self._fault,
@@ -222,6 +226,8 @@ class Run:
         self.load.turned(node)
         if node.wiped and node.engine is not None:
             node.wiped = self.oracle.census.forgets(node)
+        if self.workloads.waiting and (level := self.oracle.census.committed.level) > self.plan.level:
+            self.workloads.start(level)
 
     # -- the run -----------------------------------------------------------------------------
 
@@ -231,7 +237,7 @@ class Run:
         for node_id in cluster.ids:
             cluster.start(node_id)
         cluster.elect(10.0)
-        self.workloads.start()
+        self.workloads.start(self.plan.level)
         self.prober.start()
         self.nemesis.schedule()
         with random_refusals(cluster.world) if "refusals" in self.plan.guests else nullcontext():
@@ -274,15 +280,26 @@ class Run:
     def _come_to_rest(self) -> None:
         cluster = self.cluster
         self.prober.stopped = True
-        if self.reshaping is not None:
-            self._look_after()
+        late_guests = bool(self.workloads.waiting)
+        self._look_after()
+        outage = bool(self.nemesis.outages.dead)
+        if outage and not self._publishing_resumes():
+            return
+        # The level does not rise while a member is dead, so late guests need the whole cluster.
+        settles_in_outage = outage and not late_guests
+        if settles_in_outage:
+            self._settle_clients()
+        self.nemesis.outages.revive()
         if not cluster.run_until(self._healthy, _SETTLE_S):
-            status = {n.node_id: n.engine.status() if n.engine else "down" for n in cluster.nodes.values()}
             self._violate(
-                "no-recovery", f"no healthy cluster {_SETTLE_S:.0f} s after the last fault: {status}"
+                "no-recovery",
+                f"no healthy cluster {_SETTLE_S:.0f} s after the last fault: {self._statuses()}",
             )
             return
-        self._settle_clients()
+        if late_guests:
+            cluster.run_for(_LATE_GUESTS_S)
+        if not settles_in_outage:
+            self._settle_clients()
         self.workloads.finish()
         if not cluster.run_until(lambda: self.workloads.finished, _FINISH_S):
             self._violate(
@@ -298,8 +315,24 @@ class Run:
             cluster.run_until(lambda: erasures_have_finished(cluster), _PROGRESS_S)
         self._await_timers()
         if not cluster.run_until(self._same, _SETTLE_S):
-            status = {n.node_id: n.engine.status() if n.engine else "down" for n in cluster.nodes.values()}
-            self._violate("no-recovery", f"replicas do not come together: {status}")
+            self._violate("no-recovery", f"replicas do not come together: {self._statuses()}")
+
+    def _statuses(self) -> dict[str, object]:
+        return {n.node_id: n.engine.status() if n.engine else "down" for n in self.cluster.nodes.values()}
+
+    def _publishing_resumes(self) -> bool:
+        """Wait until a new record is acknowledged, while a minority of the brokers is dead."""
+        world, events = self.cluster.world, self.history.events
+        first, deadline = len(events), world.now + _SETTLE_S
+        while world.now < deadline:
+            self.cluster.run_for(_LOOK_AFTER_S)
+            if any(isinstance(each, Publish) and each.outcome is CallOutcome.OK for each in events[first:]):
+                return True
+        self._violate(
+            "majority-stuck",
+            f"no record is acknowledged within {_SETTLE_S:.0f} s of calm: {self._statuses()}",
+        )
+        return False
 
     def _settle_clients(self) -> None:
         """Publishing ends; then every group has to come to the end of what it reads."""
@@ -389,7 +422,8 @@ class Run:
         )
 
     def _look_after(self) -> None:
-        """Of two members both are needed: the operator looks whether they are up, also without a leader."""
+        """Act as an operator who keeps a majority of the members up, also while there is no leader."""
+        self.nemesis.outages.restore_majority()
         for node in self.cluster.members:
             if node.engine is None:
                 self.nemesis.operate(node)

@@ -20,6 +20,7 @@ from holdfast.chaos.sim.floods import Flood, Plodder
 from holdfast.chaos.sim.gatekeepers import Gatekeeper
 from holdfast.chaos.sim.keyed_publishers import KeyedPublisher, KeyedTopic
 from holdfast.chaos.sim.operators import Clerk, Desk, Operator
+from holdfast.chaos.sim.plan import GUEST_LEVELS
 from holdfast.chaos.sim.poisoned import Poisoned, Risky
 from holdfast.chaos.sim.publishers import Publisher, Straggler
 from holdfast.chaos.sim.readers import Admin, Replayer
@@ -30,6 +31,7 @@ from holdfast.chaos.sim.tenants import Shared
 from holdfast.chaos.sim.timers import Delayer
 from holdfast.chaos.sim.transactors import Booking, Transactor
 from holdfast.chaos.sim.workers import Fleeting, Work, Worker
+from holdfast.cluster.levels import FIRST, LATEST
 
 #: Topic -> partitions. "short" keeps its last bytes only.
 TOPICS = {"main": 2, "short": 1}
@@ -50,6 +52,38 @@ _WORKS: dict[
     "tenants": (Shared, Worker, "m"),
     "filtered": (Filtered, Worker, "v"),
 }
+
+
+def _keyed_publishers(front: Front, history: History) -> list[Actor]:
+    topic = KeyedTopic(front.cluster.world.stream("keyed"))
+    return [KeyedPublisher(front, history, name, topic) for name in ("k1", "k2")]
+
+
+def _cutters(front: Front, history: History) -> list[Actor]:
+    cuts: list[TakenCut] = []
+    return [Cutter(front, history, name, cuts) for name in ("u1", "u2")]
+
+
+#: The clients of all other guests.
+_PROGRAMS: dict[str, Callable[[Front, History], list[Actor]]] = {
+    "keyed": _keyed_publishers,
+    "floods": lambda front, history: [
+        *(Flood(front, history, name) for name in ("x1", "x2")),
+        Plodder(front, history, "x3", "g9", ["main"]),
+    ],
+    "gatekeepers": lambda front, history: [Gatekeeper(front, history, name) for name in ("a1", "a2")],
+    "cuts": _cutters,
+    "erasers": lambda front, history: [
+        Eraser(front, history, "eraser"),
+        Vacuumer(front, history, "vacuumer"),
+    ],
+    "routes": lambda front, history: [RouteKeeper(front, history, "router")],
+    "compaction": lambda front, history: [Rewriter(front, history, "rewriter")],
+    "timers": lambda front, history: [Delayer(front, history, name) for name in ("l1", "l2")],
+    "replays": replay_actors,
+}
+#: Guests begin in this order. Another order would change what the saved plans do.
+_ORDER = tuple(dict.fromkeys(("keyed", *_WORKS, *_PROGRAMS)))
 
 
 class Workloads:
@@ -76,52 +110,44 @@ class Workloads:
             (0.8, Replayer(front, history, "r1", TOPICS, 1.0)),
         ]
         self.actors = [actor for chance, actor in actors if rng.random() < chance]
-        if "keyed" in guests:
-            keyed = KeyedTopic(front.cluster.world.stream("keyed"))
-            self.actors += [KeyedPublisher(front, history, name, keyed) for name in ("k1", "k2")]
-        #: The defined groups of the run.
-        self.works: list[Work] = []
-        for guest, (make, member, name) in _WORKS.items():
-            if guest in guests:
-                drawn = front.cluster.world.stream(guest)
-                work = make(drawn)
-                rate = drawn.choice((5.0, 20.0))
-                self.actors.append(Publisher(front, history, f"{name}p", {work.topic: 1.0}, rate))
-                self.actors += [member(front, history, f"{name}{at + 1}", work) for at in range(work.members)]
-                self.works.append(work)
-                if isinstance(work, Desk):
-                    self.actors.append(Operator(front, history, "operator", work))
-                if isinstance(work, Calls):
-                    work.clock_gain_s = clock_gain_s
-        if "floods" in guests:
-            self.actors += [Flood(front, history, name) for name in ("x1", "x2")]
-            self.actors.append(Plodder(front, history, "x3", "g9", ["main"]))
-        if "gatekeepers" in guests:
-            self.actors += [Gatekeeper(front, history, name) for name in ("a1", "a2")]
-        if "cuts" in guests:
-            cuts: list[TakenCut] = []
-            self.actors += [Cutter(front, history, name, cuts) for name in ("u1", "u2")]
-        if "erasers" in guests:
-            self.actors += [Eraser(front, history, "eraser"), Vacuumer(front, history, "vacuumer")]
-        if "routes" in guests:
-            self.actors.append(RouteKeeper(front, history, "router"))
-        if "compaction" in guests:
-            self.actors.append(Rewriter(front, history, "rewriter"))
-        if "timers" in guests:
-            self.actors += [Delayer(front, history, name) for name in ("l1", "l2")]
-        if "replays" in guests:
-            self.actors += replay_actors(front, history)
         self._front = front
         self._history = history
+        self._clock_gain_s = clock_gain_s
+        #: The defined groups of the run.
+        self.works: list[Work] = []
+        #: The clients that have not begun, with the feature level that each needs.
+        self.waiting = dict.fromkeys(self.actors, FIRST)
+        for guest in _ORDER:
+            if guest in guests:
+                invited = self._staff(guest) if guest in _WORKS else _PROGRAMS[guest](front, history)
+                self.actors += invited
+                self.waiting |= dict.fromkeys(invited, GUEST_LEVELS.get(guest, FIRST))
+
+    def _staff(self, guest: str) -> list[Actor]:
+        """Draw a guest's defined group, and return its publisher and members."""
+        front, history = self._front, self._history
+        make, member, name = _WORKS[guest]
+        drawn = front.cluster.world.stream(guest)
+        work = make(drawn)
+        self.works.append(work)
+        rate = drawn.choice((5.0, 20.0))
+        actors: list[Actor] = [Publisher(front, history, f"{name}p", {work.topic: 1.0}, rate)]
+        actors += [member(front, history, f"{name}{at + 1}", work) for at in range(work.members)]
+        if isinstance(work, Desk):
+            actors.append(Operator(front, history, "operator", work))
+        if isinstance(work, Calls):
+            work.clock_gain_s = self._clock_gain_s
+        return actors
 
     @property
     def names(self) -> list[str]:
         """Of all clients, as links know them."""
         return [actor.name for actor in self.actors]
 
-    def start(self) -> None:
-        """All begin; nothing is published before the topics are there."""
-        for actor in self.actors:
+    def start(self, level: int = LATEST) -> None:
+        """Start the waiting clients that a cluster of this feature level can serve."""
+        for actor in [actor for actor, needed in self.waiting.items() if needed <= level]:
+            del self.waiting[actor]
             actor.begin()
 
     def ebb(self) -> None:

@@ -11,6 +11,7 @@ from holdfast.chaos.checker.promises import PROMISES
 from holdfast.chaos.drills.catalog import DRILLS, ORDER
 from holdfast.chaos.sim import promises as simulator
 from holdfast.chaos.sim.changes import CHANGES
+from holdfast.chaos.sim.losses import LOSSES
 from holdfast.chaos.sim.plan import KINDS
 from holdfast.chaos.sim.sabotage import SABOTAGES
 from holdfast.rpc.settings import Settings
@@ -53,7 +54,7 @@ def test_every_drill_is_on_the_page() -> None:
 
 
 def test_every_fault_of_the_simulator_is_on_the_page() -> None:
-    assert _names(r"^\| [^|]+\|([^|]*)\|") == KINDS.keys() | CHANGES.keys()
+    assert _names(r"^\| [^|]+\|([^|]*)\|") == KINDS.keys() | CHANGES.keys() | LOSSES.keys()
 
 
 def test_planted_bugs_named_exist() -> None:

@@ -71,7 +71,7 @@ def test_a_node_that_counts_otherwise_is_found(monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.mark.slow
 def test_a_copy_that_is_skipped_without_its_original_is_found():
-    """The bug is planted here, because no drawn seed has an operator who seeks."""
+    """The bug is planted here, because few drawn seeds seek to between an original and its copy."""
 
     def any_copy(_reader, group, headers, *_):
         return (REDRIVE_GROUP, group.encode()) in headers

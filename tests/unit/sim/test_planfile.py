@@ -8,6 +8,7 @@ import pytest
 
 from holdfast.chaos.sim.changes import CHANGES
 from holdfast.chaos.sim.fault import Fault
+from holdfast.chaos.sim.losses import LOSSES
 from holdfast.chaos.sim.plan import SETTINGS, Order, Plan, make_plan
 from holdfast.chaos.sim.planfile import from_line, read_plans, to_line
 from holdfast.chaos.sim.shrink import shrink
@@ -65,7 +66,7 @@ def test_what_a_seed_drew_before_there_were_changes_stays() -> None:
         if plan.spares is None:
             assert not {fault.kind for fault in plan.faults} & CHANGES.keys()
         else:
-            stays = {fault.at for fault in plan.faults if fault.kind not in CHANGES}
+            stays = {fault.at for fault in plan.faults if fault.kind not in CHANGES | LOSSES}
             assert stays <= {fault.at for fault in make_plan(seed, changes=False).faults}
 
 

@@ -74,6 +74,7 @@ WANTED: dict[str, set[str]] = {
     "what runs handlers": {"lane_freed_early", "stop_charges", "let_go_early", "open_unhooked"},
     "a new leader does not know what an old one does": {"lease_outlives_term"},
     "members change": {"two_changes", "votes_of_old", "any_directory"},
+    "a minority decides, or a majority cannot": {"last_of_two_leads", "removal_sent_early"},
     "histories are mixed up": {"any_history", "writes_before_id"},
     "releases apply one log by different rules": {"rule_without_level"},
     "a record is used up twice": {"settle_twice", "transaction_forgets"},
