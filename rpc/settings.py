@@ -309,7 +309,8 @@ class Settings(Section, frozen=True):
     #: All brokers of a new cluster, as `n1=host:clientport/peerport,…` or as a TOML table. Without this
     #: setting, the broker runs alone.
     members: dict[str, Member] = {}
-    #: With an empty data directory, wait to be added to a cluster instead of founding a new one.
+    #: With an empty data directory, wait to be added to a cluster instead of founding a new one. A broker
+    #: that `members` names ignores this setting, so founders and later brokers can share their settings.
     join: bool = False
     #: Let empty brokers found a cluster automatically. If false, they wait for `holdfast cluster found`.
     auto_found: bool = True
@@ -426,6 +427,9 @@ def make(values: Mapping[str, Any] | None = None, /, **more: Any) -> Settings:
         settings = msgspec.convert(data, Settings, strict=False)
     except msgspec.ValidationError as error:
         raise ConfigurationError(f"settings: {_readable(error)}") from None
+    if settings.join and settings.node_id not in settings.members:
+        # The pods of a StatefulSet share their settings, and the list of founders is not for the later ones.
+        settings = msgspec.structs.replace(settings, members={})
     _check(settings)
     return settings
 
@@ -672,7 +676,8 @@ def _check_members(settings: Settings) -> None:
     if settings.node_id not in members:
         raise _bad(
             "members",
-            f"does not name this broker, {settings.node_id!r}; it lists {', '.join(sorted(members))}",
+            f"does not name this broker, {settings.node_id!r}; it lists {', '.join(sorted(members))}. "
+            "To add this broker to their cluster, start it with --join",
         )
     seen: dict[str, str] = {}
     for node_id, member in members.items():

@@ -1,4 +1,4 @@
-# Three brokers. docs/operate/deploy.md says how to start and update them.
+# Three brokers. docs/operate/kubernetes.md says how to start and update them.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -8,6 +8,8 @@ data:
   holdfast.toml: |
     # Only `holdfast cluster found` founds a cluster, so pods on new volumes cannot.
     auto_found = false
+    # A pod that HOLDFAST_MEMBERS does not name waits for `holdfast cluster add`.
+    join = true
     # The volume also holds the write-ahead log, and a second copy of the data while a snapshot arrives.
     quota_bytes = "40GiB"
 
@@ -32,6 +34,8 @@ spec:
   ports:
     - { name: clients, port: 7450 }
     - { name: peers, port: 7451 }
+    - { name: tls-token, port: 7452 }
+    - { name: tls-certificate, port: 7453 }
     - { name: metrics, port: 9464 }
 ---
 # Clients connect to holdfast:7450, and learn the brokers' own names there.
@@ -44,6 +48,8 @@ spec:
     app.kubernetes.io/name: holdfast
   ports:
     - { name: clients, port: 7450, appProtocol: grpc }
+    - { name: tls-token, port: 7452 }
+    - { name: tls-certificate, port: 7453 }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -61,7 +67,7 @@ metadata:
   name: holdfast
 spec:
   serviceName: holdfast-brokers
-  # To change the number, follow docs/operate/brokers.md: scaling alone changes no members.
+  # To change the number, follow docs/operate/kubernetes.md: scaling alone changes no members.
   replicas: 3
   # One broker alone never becomes ready, so all start at once. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
@@ -75,6 +81,8 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: holdfast
+      annotations:
+        kubectl.kubernetes.io/default-container: broker
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -102,9 +110,43 @@ spec:
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: holdfast
+      initContainers:
+        # This container ends at once, unless the ConfigMap holdfast-maintenance names the pod. Then it keeps
+        # the broker from starting, so that you can run vacuum, recover or restore on the volume.
+        - name: maintenance
+          image: holdfast:local
+          command:
+            - python
+            - -c
+            - |
+              import os, signal, sys
+              if os.environ.get("STOPPED_POD") == os.environ["POD"]:
+                  signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+                  print("waiting; to start the broker, delete the ConfigMap holdfast-maintenance and this pod", flush=True)
+                  signal.pause()
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: STOPPED_POD
+              valueFrom:
+                configMapKeyRef: { name: holdfast-maintenance, key: pod, optional: true }
+          envFrom:
+            - secretRef: { name: holdfast-backup, optional: true }
+          resources:
+            requests: { cpu: "1", memory: 1Gi }
+            limits: { memory: 2Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: scratch, mountPath: /tmp }
       containers:
         - name: broker
-          # Build the image from the Dockerfile, push it to your registry, and name it here.
+          # Build the image from the Dockerfile, push it to your registry, and name it here and above.
           image: holdfast:local
           args: [serve]
           env:
@@ -114,6 +156,14 @@ spec:
             - name: HOLDFAST_NODE_ID
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
+            - name: HOLDFAST_ZONE
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
+            - name: HOLDFAST_ADVERTISE
+              value: $(HOLDFAST_NODE_ID).holdfast-brokers.$(NAMESPACE).svc:7450
+            - name: HOLDFAST_PEER_ADVERTISE
+              value: $(HOLDFAST_NODE_ID).holdfast-brokers.$(NAMESPACE).svc:7451
+            # These brokers found the cluster. The list stays the same when you add brokers.
             - name: HOLDFAST_MEMBERS
               value: >-
                 holdfast-0=holdfast-0.holdfast-brokers.$(NAMESPACE).svc:7450/7451,
@@ -124,6 +174,8 @@ spec:
           ports:
             - { name: clients, containerPort: 7450 }
             - { name: peers, containerPort: 7451 }
+            - { name: tls-token, containerPort: 7452 }
+            - { name: tls-certificate, containerPort: 7453 }
             - { name: metrics, containerPort: 9464 }
           # A broker answers once it has opened its data.
           startupProbe:
@@ -159,6 +211,8 @@ spec:
         - name: settings
           configMap:
             name: holdfast
+        - name: scratch
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

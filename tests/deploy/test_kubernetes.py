@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import re
 import shutil
+import subprocess
+import sys
 import warnings
 
+import httpx
 import pytest
 import yaml
 
@@ -20,7 +23,8 @@ from holdfast.sizes import parse_size
 
 from .kit import ROOT, Process
 
-OBJECTS = list(yaml.safe_load_all((ROOT / "deploy/kubernetes/holdfast.yaml").read_text()))
+FILES = sorted((ROOT / "deploy/kubernetes").glob("*.yaml"))
+OBJECTS = [each for file in FILES for each in yaml.safe_load_all(file.read_text())]
 BY_NAME = {(each["kind"], each["metadata"]["name"]): each for each in OBJECTS}
 STATEFUL_SET = BY_NAME["StatefulSet", "holdfast"]["spec"]
 POD = STATEFUL_SET["template"]["spec"]
@@ -34,7 +38,11 @@ STARTUP, LIVENESS, READINESS = (
 def environment(name, folder):
     """Return the variables of a pod, with those of the image, and mount its volumes below a folder."""
     env = dict(re.findall(r"(HOLDFAST_\w+)=(\S+)", (ROOT / "Dockerfile").read_text()))
-    fields = {"metadata.name": name, "metadata.namespace": "shop"}
+    fields = {
+        "metadata.name": name,
+        "metadata.namespace": "shop",
+        "metadata.labels['topology.kubernetes.io/zone']": "eu-1a",
+    }
     for each in CONTAINER["env"]:
         text = each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
         env[each["name"]] = re.sub(r"\$\((\w+)\)", lambda found: env[found[1]], text)
@@ -43,7 +51,7 @@ def environment(name, folder):
         env = {key: f"{folder}{text}" if text.startswith(path) else text for key, text in env.items()}
         (folder / path[1:]).mkdir(parents=True)
     (folder / mounts["data"][1:] / "lost+found").mkdir()
-    (volume,) = POD["volumes"]
+    (volume,) = (each for each in POD["volumes"] if each["name"] in mounts)
     for file, text in BY_NAME["ConfigMap", volume["configMap"]["name"]]["data"].items():
         (folder / mounts[volume["name"]][1:] / file).write_text(text)
     return env
@@ -78,27 +86,38 @@ def test_names_ports_and_sizes_agree(tmp_path):
         assert loaded.members[loaded.node_id].peer == f"{host}:{loaded.peer_listen_address.port}"
     ports = {CONTAINER[f"{kind}Probe"]["grpc"]["port"] for kind in ("startup", "liveness", "readiness")}
     assert ports == {loaded.client_listen_address.port}
+    assert loaded.zone == "eu-1a"
+    for service in (headless, BY_NAME["Service", "holdfast"]):
+        assert {each["port"] for each in service["spec"]["ports"]} >= {7450, 7452, 7453}
     (claim,) = STATEFUL_SET["volumeClaimTemplates"]
     assert parse_size(claim["spec"]["resources"]["requests"]["storage"] + "B") > 2 * loaded.quota_bytes
 
 
 @pytest.fixture
-def pods(tmp_path):
-    ports = dict(zip(NAMES, free_ports(len(NAMES), run=3), strict=True))
+def five_pods(tmp_path):
+    ports = {f"holdfast-{number}": port for number, port in enumerate(free_ports(5, run=3))}
+
+    def on_loopback(found):
+        numbers = (str(ports[found[1]] + int(port) - 7450) for port in found[2].split("/"))
+        return f"127.0.0.1:{'/'.join(numbers)}"
+
     made = []
     for name, port in ports.items():
-        env = environment(name, tmp_path / name)
-        env["HOLDFAST_MEMBERS"] = re.sub(
-            r"=(holdfast-\d)\S+?:7450/7451",
-            lambda found: f"=127.0.0.1:{ports[found[1]]}/{ports[found[1]] + 1}",
-            env["HOLDFAST_MEMBERS"],
-        )
+        env = {
+            variable: re.sub(r"(holdfast-\d)\.holdfast-brokers\.shop\.svc:([\d/]+)", on_loopback, text)
+            for variable, text in environment(name, tmp_path / name).items()
+        }
         for offset, setting in enumerate(("LISTEN", "PEER_LISTEN", "TELEMETRY_PROMETHEUS")):
             env[f"HOLDFAST_{setting}"] = f"127.0.0.1:{port + offset}"
         made.append(Process(CONTAINER["args"], env, port, tmp_path / name / "log"))
     yield made
     for pod in made:
         pod.kill()
+
+
+@pytest.fixture
+def pods(five_pods):
+    return five_pods[: len(NAMES)]
 
 
 @pytest.mark.slow
@@ -138,3 +157,119 @@ def test_start_rolling_update_and_lost_majority(pods, tmp_path, capsys):
     assert pods[0].passes(LIVENESS)
     pods[1].start()
     pods[0].wait(READINESS)
+
+
+def start(pods):
+    for pod in pods:
+        pod.start()
+    for pod in pods:
+        pod.wait(STARTUP)
+
+
+def lose_volumes(pods):
+    for pod in pods:
+        pod.kill()
+        shutil.rmtree(pod.env["HOLDFAST_DATA_DIR"])
+
+
+def add(pods, member):
+    """Add the pods' brokers through a member, and check that they become ready and have the record."""
+    brokers = [
+        f"{pod.env['HOLDFAST_NODE_ID']}={pod.address}/{pod.env['HOLDFAST_PEER_ADVERTISE'].split(':')[1]}"
+        for pod in pods
+    ]
+    assert run(["cluster", "add", *brokers, "-e", member.address]) == 0
+    for pod in pods:
+        pod.wait(READINESS)
+        with holdfast.connect_sync(pod.address, discover=False, context="") as own:
+            assert [record.value for record in own.replay("t")] == [b"kept"]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_scaling_recovery_and_restore(five_pods, pods, tmp_path):
+    first, backup = pods[0], str(tmp_path / "backup")
+    start(five_pods)
+    for line in (
+        "cluster found",
+        "cluster status --wait",
+        "topic create t",
+        "publish t kept",
+        f"backup {backup}",
+    ):
+        assert run([*line.split(), "-e", first.address]) == 0
+    add(five_pods[3:], first)
+
+    # A founder on a new volume must follow a leader that its settings do not name.
+    assert run(["cluster", "lead", "holdfast-4", "-e", first.address]) == 0
+    lose_volumes([pods[1]])
+    pods[1].start()
+    pods[1].wait(READINESS)
+    assert run(["cluster", "remove", "holdfast-3", "holdfast-4", "-e", first.address]) == 0
+    lose_volumes(five_pods[3:])
+
+    data, founders = first.env["HOLDFAST_DATA_DIR"], first.env["HOLDFAST_MEMBERS"]
+    for pod in pods:
+        pod.env["HOLDFAST_MEMBERS"] = ""
+    for lost, command in (
+        (pods[1:], ["recover", data, "--yes"]),
+        (pods, ["restore", backup, "--data-dir", data, "--node-id", "holdfast-0"]),
+    ):
+        first.kill()
+        lose_volumes(lost)
+        assert run(command) == 0
+        start(pods)
+        add(pods[1:], first)
+
+    # The unchanged file is applied again, to a broker that was added and to the restored one.
+    for pod in reversed(pods[:2]):
+        assert pod.terminate(POD["terminationGracePeriodSeconds"]) == 0
+        pod.env["HOLDFAST_MEMBERS"] = founders
+        pod.start()
+        pod.wait(READINESS)
+
+
+def test_maintenance_stops_only_the_named_pod():
+    (container,) = POD["initContainers"]
+    assert CONTAINER["volumeMounts"][0] in container["volumeMounts"]
+    command = [sys.executable, *container["command"][1:]]
+    own, named = (each["name"] for each in container["env"])
+    for env in ({}, {named: "holdfast-0"}):
+        subprocess.run(command, env=env | {own: "holdfast-1"}, check=True, timeout=30)
+    env = dict.fromkeys((own, named), "holdfast-1")
+    with subprocess.Popen(command, env=env, stdout=subprocess.PIPE) as waiting:
+        said = waiting.stdout.readline()
+        waiting.terminate()
+    assert said.startswith(b"waiting")
+    # After a success, Kubernetes would start the broker.
+    assert waiting.returncode == 1
+
+
+def test_the_manual_replaces_every_probe_for_tls():
+    page = (ROOT / "docs/operate/kubernetes.md").read_text()
+    probes = yaml.safe_load(re.search(r"```yaml(.*?)```", page, re.S)[1])
+    checks = {name: probe["grpc"]["service"] for name, probe in CONTAINER.items() if name.endswith("Probe")}
+    assert {name: probe["exec"]["command"][-1] for name, probe in probes.items()} == checks
+
+
+@pytest.mark.slow
+def test_the_console_passes_its_probes_without_brokers(tmp_path):
+    (container,) = BY_NAME["Deployment", "holdfast-console"]["spec"]["template"]["spec"]["containers"]
+    port, no_broker = free_ports(2)
+    line = " ".join(container["args"]).replace("$(NAMESPACE)", "shop")
+    line = line.replace("0.0.0.0:7480", f"127.0.0.1:{port}").replace(
+        "holdfast:7450", f"127.0.0.1:{no_broker}"
+    )
+    console = Process(line.split(), {}, port, tmp_path / "log")
+    try:
+        console.start()
+        console.wait_for_log("console: http")
+        with httpx.Client(base_url=f"http://{console.address}", trust_env=False, timeout=30) as client:
+            for probe in ("readinessProbe", "livenessProbe"):
+                # The kubelet names the pod's address as the host.
+                client.get(
+                    container[probe]["httpGet"]["path"], headers={"Host": "192.0.2.7:7480"}
+                ).raise_for_status()
+            client.get("/metrics", headers={"Host": "holdfast-console.shop.svc:7480"}).raise_for_status()
+    finally:
+        console.kill()
