@@ -143,6 +143,7 @@ def handlers(tracer: Tracer, ratio: float = 1.0) -> dict[type, Handler]:
         end = time.time_ns()
         attributes = {
             "messaging.system": "holdfast",
+            "messaging.operation.name": "deliver",
             "messaging.destination.name": event.topic,
             "messaging.consumer.group.name": event.group,
             "messaging.batch.message_count": event.records,

@@ -236,3 +236,12 @@ def test_the_export_is_encrypted_only_for_https(scheme, first_bytes, monkeypatch
         finally:
             made._give_up()
             closing.join()
+
+
+def test_the_span_of_a_delivery_names_its_operation() -> None:
+    spans = InMemorySpanExporter()
+    made = start(spans=spans)
+    made.sink(delivery.RecordsDelivered("g", "t", records=1, bytes=1))
+    made.close()
+    (span,) = spans.get_finished_spans()
+    assert span.attributes["messaging.operation.name"] == "deliver"
