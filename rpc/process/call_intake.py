@@ -5,7 +5,7 @@ By itself it asks its core for one call of each method, and for the next when th
 so a busy broker takes in some twenty calls a second: too few when all clients come to a new leader. gRPC's
 C++ server keeps many requests open; Python's has no setting for it.
 
-This overrides two private methods. A grpcio without them serves calls at its own pace; a test notices that.
+This overrides two private methods. A grpcio without them serves calls at its own pace; the broker warns then.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ from grpc._cython import cygrpc  # type: ignore[attr-defined]
 AT_ONCE = 16
 
 _AioServer: Any = cygrpc.AioServer
+#: Whether grpcio keeps a queue for each registered method. Version 1.84 does, and 1.82 does not.
+SUPPORTED = hasattr(_AioServer, "_make_request_call_future")
 
 
 class _Requests:

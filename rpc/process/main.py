@@ -16,7 +16,7 @@ from holdfast.errors import RemovedError
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.node.caller import Port
-from holdfast.rpc.process import garbage, logs
+from holdfast.rpc.process import call_intake, garbage, logs
 from holdfast.rpc.process.malloc import give_back, keep_freed_memory
 from holdfast.rpc.settings import Settings, Telemetry
 from holdfast.rpc.telemetry.destinations import endpoint_of
@@ -41,6 +41,12 @@ def run(settings: Settings) -> None:
     logs.configure(settings.log, settings.node_id)
     _check_telemetry(settings.telemetry)
     _check_open(settings)
+    if not call_intake.SUPPORTED:
+        logger.warning(
+            "with grpcio %s, an overloaded broker answers health checks and new clients late; "
+            "use grpcio 1.85 or later for brokers in production",
+            version("grpcio"),
+        )
     # With 128 callers uvloop answers 1.4 times as many gRPC calls a second as asyncio's own loop.
     if not uvloop.run(_main(settings)):
         sys.exit(1)

@@ -39,7 +39,7 @@ def test_every_direct_dependency_is_pinned_within_its_range() -> None:
         assert versions[_canonical(requirement.name)] in requirement.specifier, requirement
 
 
-@pytest.mark.parametrize("minor", [45, 46, 60])
+@pytest.mark.parametrize("minor", [37, 46, 60])
 def test_telemetry_packages_of_any_one_day_are_in_range(minor: int) -> None:
     """Packages that instrument libraries need the release of their own day."""
     ranges = {

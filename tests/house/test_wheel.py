@@ -9,10 +9,13 @@ from __future__ import annotations
 import subprocess
 import sys
 import sysconfig
+import tomllib
 import zipfile
 from pathlib import Path
 
 import pytest
+
+from holdfast.chaos.processes import free_ports
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -21,6 +24,15 @@ def _run(*command: str | Path, cwd: Path) -> str:
     done = subprocess.run(list(map(str, command)), cwd=cwd, capture_output=True, text=True, check=False)
     assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
     return done.stdout
+
+
+def _install(venv: Path, *arguments: str | Path) -> Path:
+    """Create an environment, run ``pip install`` for it, and return its interpreter."""
+    _run(sys.executable, "-m", "venv", "--without-pip", venv, cwd=venv.parent)
+    python = venv / "bin" / "python"
+    pip = (sys.executable, "-m", "pip", "--python", python, "--disable-pip-version-check")
+    _run(*pip, "install", "-q", "--no-compile", *arguments, cwd=venv.parent)
+    return python
 
 
 @pytest.fixture(scope="module")
@@ -62,13 +74,7 @@ def test_wheel_owns_one_name_and_holds_everything(wheel: Path) -> None:
 @pytest.mark.slow
 def test_installed_wheel_works(wheel: Path, tmp_path: Path) -> None:
     venv = tmp_path / "venv"
-    _run(sys.executable, "-m", "venv", "--without-pip", venv, cwd=tmp_path)
-    python = venv / "bin" / "python"
-    _run(
-        *(sys.executable, "-m", "pip", "--python", python, "install", "-q", "--disable-pip-version-check"),
-        *("--no-deps", "--no-index", wheel),
-        cwd=tmp_path,
-    )
+    python = _install(venv, "--no-deps", "--no-index", wheel)
     # The dependencies are those of this environment. Its editable install of Holdfast stays out: it is
     # made visible by a .pth file, and those are read in site directories only, not along this path.
     site = Path(
@@ -82,6 +88,55 @@ def test_installed_wheel_works(wheel: Path, tmp_path: Path) -> None:
     assert _run(venv / "bin" / "holdfast", "--version", cwd=tmp_path).startswith("holdfast 0.")
     assert "serve" in _run(venv / "bin" / "holdfast", "--help", cwd=tmp_path)
 
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="the lowest versions have no wheels for this Python")
+def test_the_lowest_versions_run_a_broker_and_a_handler(wheel: Path, tmp_path: Path) -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    ranges = [*project["dependencies"], *project["optional-dependencies"]["console"]]
+    python = _install(tmp_path / "venv", wheel, *(each.replace(">=", "==") for each in ranges))
+    command = python.with_name("holdfast")
+    assert "--data-dir" in _run(command, "serve", "--help", cwd=tmp_path)
+    address, metrics = (f"127.0.0.1:{port}" for port in free_ports(2))
+    telemetry = ["--set", "telemetry.enabled=true", "--set", f"telemetry.prometheus={metrics}"]
+    serve = [command, "serve", "--listen", address, *telemetry]
+    with subprocess.Popen(
+        serve, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ) as broker:
+        try:
+            handled = _run(python, "-c", _WORKER, address, cwd=tmp_path)
+        finally:
+            broker.terminate()
+            print(log := broker.communicate()[0])
+    assert handled == "Order(books=2)\n"
+    assert broker.returncode == 0
+    assert "Traceback" not in log
+    assert "with grpcio 1.76.0, an overloaded broker" in log
+
+
+_WORKER = """
+import asyncio, dataclasses, sys
+import holdfast, holdfast.web.app, holdfast.web.server
+
+@dataclasses.dataclass
+class Order:
+    books: int
+
+async def main():
+    async with holdfast.connect(sys.argv[1], connect_timeout=60) as bus:
+        await bus.create_topic("orders")
+        await bus.publish("orders", Order(2), key="ada")
+
+        @bus.subscriber("orders", group="billing")
+        async def bill(order: Order):
+            print(order)
+            bus.stop()
+
+        await bus.run()
+
+asyncio.run(main())
+"""
 
 _IMPORTS = """
 import importlib

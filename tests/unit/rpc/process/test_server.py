@@ -53,6 +53,7 @@ async def _streaming_server(serve):
 
 async def test_many_requests_for_calls_stay_open(monkeypatch) -> None:
     """Fail when grpcio has changed the private methods that ``call_intake`` overrides."""
+    assert call_intake.SUPPORTED
     open_requests = 0
     request = call_intake._Server._request_registered_call
 
