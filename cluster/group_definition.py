@@ -78,6 +78,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     tenant_rate_seconds: int = 1
     tenant_concurrency: int = 0  # 0: no limit
     where: str = ""  # empty: no filter
+    dead_letter_filter_errors: bool = False
 
     def reads(self, topic: str) -> bool:
         """Whether the group reads the topic of this name."""
@@ -154,10 +155,13 @@ def keeping_filter(message: bus_pb2.GroupDefinition, has: Definition | None) -> 
     """Return a definition with the filter that the group has, unless it names a filter or its absence.
 
     Clients of earlier releases know no filters, and must not remove one by changing something else.
+    The choice of dead letters for the filter's errors is kept too, while there is a dead-letter topic.
     """
-    if has is None or not has.where or message.HasField("where"):
+    if has is None:
         return message
-    kept = bus_pb2.GroupDefinition(where=has.where)
+    kept = bus_pb2.GroupDefinition(where=has.where or None)
+    if has.dead_letter_filter_errors and message.dead_letter_topic:
+        kept.dead_letter_filter_errors = True
     kept.MergeFrom(message)
     return kept
 
@@ -229,6 +233,8 @@ def to_message(definition: Definition) -> bus_pb2.GroupDefinition:
         message.tenant_concurrency = definition.tenant_concurrency
     if definition.where:
         message.where = definition.where
+    if definition.dead_letter_filter_errors:
+        message.dead_letter_filter_errors = True
     if definition.start_us is not None:
         message.start.time_us = definition.start_us
     elif definition.start_cut is not None:
@@ -340,6 +346,7 @@ def _parse(message: bus_pb2.GroupDefinition) -> Definition:
         "exclude": _exclude(message),
         "semantics": _member(Semantics, message.semantics, "semantics") or Semantics.AT_LEAST_ONCE,
         "ordering": _member(Ordering, message.ordering, "ordering") or Ordering.PARTITION,
+        "dead_letter_filter_errors": message.dead_letter_filter_errors,
     }
     if message.fair_by:
         found["fair_by"] = _tenant(message.fair_by)
@@ -473,6 +480,8 @@ def _check_together(d: Definition) -> None:
         if d.dead_letter_topic:
             raise _invalid("dead_letter_topic", "needs semantics other than at_most_once")
     _check_tenants(d)
+    if d.dead_letter_filter_errors and not d.dead_letter_topic:
+        raise _invalid("dead_letter_topic", "is missing: name one, or set on_filter_error to skip")
     if d.max_attempts and not d.dead_letter_topic:
         raise _invalid("dead_letter_topic", "is missing: that is where records go after retry.max_attempts")
 
@@ -514,6 +523,7 @@ _COMPARED: tuple[tuple[str, Callable[[Definition, Definition], bool]], ...] = (
     ("where", _differs("where")),
     *((number.field, _differs(number.attribute)) for number in _NUMBERS),
     ("dead_letter_topic", _differs("dead_letter_topic")),
+    ("dead_letter_filter_errors", _differs("dead_letter_filter_errors")),
     ("start", _starts_differ),
     ("fair_by", _differs("fair_by")),
     ("tenant_rate", _rates_differ),

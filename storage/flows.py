@@ -18,6 +18,8 @@ from holdfast.storage.port import Reader, Table, Writer
 _ROW = struct.Struct(">QIIqB")
 #: From feature level 4 on, this may follow the owner.
 _RESTART = struct.Struct(">Qq")
+#: From feature level 5 on, this may follow the restart.
+_DISCARDED = struct.Struct(">qq")
 
 
 class FlowRow(msgspec.Struct, frozen=True, gc=False):
@@ -33,6 +35,9 @@ class FlowRow(msgspec.Struct, frozen=True, gc=False):
     restart_index: int = 0
     #: The offset that this entry named.
     restart_offset: int = 0
+    #: The parked records that were discarded since the last seek lie in this range of offsets.
+    discarded_first: int = 0
+    discarded_end: int = 0
 
 
 EMPTY = FlowRow()
@@ -52,8 +57,9 @@ def write(w: Writer, group: str, topic_id: int, partition: int, row: FlowRow) ->
         return
     owner = row.owner.encode()
     head = _ROW.pack(row.fence, row.settled_above, row.retrying, row.settled_at_us, len(owner))
-    restart = _RESTART.pack(row.restart_index, row.restart_offset) if row.restart_index else b""
-    w.put(Table.FLOWS, key, head + owner + restart)
+    discarded = _DISCARDED.pack(row.discarded_first, row.discarded_end) if row.discarded_end else b""
+    restart = _RESTART.pack(row.restart_index, row.restart_offset) if row.restart_index or discarded else b""
+    w.put(Table.FLOWS, key, head + owner + restart + discarded)
 
 
 def scan(r: Reader, group: str) -> Iterator[tuple[int, int, FlowRow]]:
@@ -71,7 +77,9 @@ def count(r: Reader) -> int:
 def _decode(value: bytes) -> FlowRow:
     fence, above, retrying, settled_at, length = _ROW.unpack_from(value)
     end = _ROW.size + length
-    if len(value) not in (end, end + _RESTART.size):
+    restart_end = end + _RESTART.size
+    if len(value) not in (end, restart_end, restart_end + _DISCARDED.size):
         raise StorageError("a row of a group's partition has the wrong length")
     restart = _RESTART.unpack_from(value, end) if len(value) > end else (0, 0)
-    return FlowRow(fence, above, retrying, settled_at, value[_ROW.size : end].decode(), *restart)
+    discarded = _DISCARDED.unpack_from(value, restart_end) if len(value) > restart_end else (0, 0)
+    return FlowRow(fence, above, retrying, settled_at, value[_ROW.size : end].decode(), *restart, *discarded)

@@ -135,9 +135,11 @@ def _dead_apart() -> AbstractContextManager[None]:
             return 0
         return record_stock(context, edit, item, definition, room)
 
-    def counted(self: Progress, partition: GroupPartition, charge: Charge, state: log_pb2.RetryState) -> bool:
+    def counted(
+        self: Progress, partition: GroupPartition, charge: Charge, state: log_pb2.RetryState, now: float
+    ) -> bool:
         if not charge.dead:
-            return counted_stock(self, partition, charge, state)
+            return counted_stock(self, partition, charge, state, now)
         partition.flow.settled_in_log([(charge.offset, charge.offset + 1)])
         return True
 

@@ -140,6 +140,13 @@ class FlowEdit:
         chunk, bit = divmod(offset, bits.CHUNK_BITS)
         return bool(self._chunk(chunk) >> bit & 1)
 
+    def count_unsettled(self, chunk: int, value: int) -> int:
+        """Count the records that are not settled, of those that the bits of a chunk name."""
+        base = chunk * bits.CHUNK_BITS
+        if base >= self.state.next_offset:
+            return 0
+        return ((value & ~self._chunk(chunk)) >> max(self.floor - base, 0)).bit_count()
+
     def first_settled(self, ranges: Iterable[Range]) -> int | None:
         """The first of these records that is settled; None: none is."""
         for first, end in ranges:
@@ -386,6 +393,11 @@ def _or_none(row: FlowRow) -> FlowRow:
     """The row, or none when all it has to say is a time."""
     return (
         row
-        if row.settled_above or row.retrying or row.fence or row.owner or row.restart_index
+        if row.settled_above
+        or row.retrying
+        or row.fence
+        or row.owner
+        or row.restart_index
+        or row.discarded_end
         else flows.EMPTY
     )

@@ -8,7 +8,13 @@ from holdfast.cluster import group_definition
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import GroupCreated, GroupDeleted
-from holdfast.cluster.state.group_view import definition_of, group_message, stored, unknown_group
+from holdfast.cluster.state.group_view import (
+    CAVEATS_SINCE_LEVEL,
+    definition_of,
+    group_message,
+    stored,
+    unknown_group,
+)
 from holdfast.cluster.state.names import check_group_name
 from holdfast.cluster.state.replay_ops import check_deletable, follow_definition
 from holdfast.cluster.state.route_circles import check_group_closes_no_circle
@@ -54,6 +60,7 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
         _check_change(context, op, about, wanted, has)
         if wanted == has and op.implicit == about.implicit:
             return _result(context, name)
+        _note_changes(context, about, wanted, has)
     else:
         about.created_at_us = context.time_us
     check_group_closes_no_circle(w, name, wanted)
@@ -167,6 +174,19 @@ def _check_change(
         error = group_definition.fixed_conflict(wanted, has)
     if error is not None:
         raise error
+
+
+def _note_changes(
+    context: EntryContext, about: log_pb2.GroupRow, wanted: Definition, has: Definition
+) -> None:
+    """Note the changes after which the definition no longer tells what became of earlier records."""
+    if context.level < CAVEATS_SINCE_LEVEL:
+        return
+    if wanted.where != has.where:
+        about.filter_changed_at = context.index
+        about.ClearField("filter_errors")
+    if has.dead_letter_topic not in ("", wanted.dead_letter_topic):
+        about.dead_letter_changed_at = context.index
 
 
 def _check_room(context: EntryContext) -> None:

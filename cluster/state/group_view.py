@@ -13,6 +13,9 @@ from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import groups_pb2, log_pb2
 
+#: From this level on, rows keep the changes after which a settled record may not have been handled.
+CAVEATS_SINCE_LEVEL = 5
+
 
 def group_message(
     reader: Reader, name: str, *, members: bool = True, partitions: bool = True
@@ -40,6 +43,8 @@ def group_message(
     )
     if about.HasField("definition"):
         found.definition.CopyFrom(about.definition)
+    if about.HasField("filter_errors"):
+        found.filter_errors.CopyFrom(about.filter_errors)
     if members:
         _add_members(reader, found)
     if partitions:

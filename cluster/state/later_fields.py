@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 from holdfast.cluster.cuts import CUTS
 from holdfast.cluster.levels import LATEST, Feature
 from holdfast.cluster.state.operations import COMPACTION, DELAYS, ERASE, OPERATIONS
+from holdfast.cluster.state.tallies import TALLIES
 from holdfast.v1 import log_pb2
 from holdfast.v1.records_pb2 import PRIORITY_NORMAL
 
@@ -41,6 +42,11 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.GroupDefinition.tenant_rate_seconds": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_concurrency": TENANTS,
     "holdfast.v1.GroupDefinition.where": FILTERS,
+    "holdfast.v1.GroupDefinition.dead_letter_filter_errors": Feature(
+        5, "dead letters of filters need", "on_filter_error", (False,)
+    ),
+    "holdfast.v1.FlowSettle.tallies": TALLIES,
+    "holdfast.v1.SettleOp.filter_failure": TALLIES,
     "holdfast.v1.GroupDefinition.exclude": Feature(4, "topics that a pattern leaves out need", "exclude"),
     "holdfast.v1.Position.cut": CUTS,
     "holdfast.v1.SettleOp.erased_at": ERASE,

@@ -36,6 +36,8 @@ from holdfast.storage.port import Reader, Writer
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, routes_pb2
 
+_ERROR_TIMES_SINCE_LEVEL = 5
+
 
 def set_route(context: EntryContext, op: log_pb2.SetRouteOp) -> log_pb2.OpResult:
     """Create a route, or change it and keep its positions. The same definition again changes nothing.
@@ -130,6 +132,8 @@ def route_step(
         progress.counts.errors += op.counts.errors
         progress.counts.missed += op.counts.missed
         progress.counts.last_error = op.counts.last_error or progress.counts.last_error
+        if op.counts.errors and context.level >= _ERROR_TIMES_SINCE_LEVEL:
+            progress.last_error_at_us = context.time_us
         routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
     return log_pb2.OpResult()
 

@@ -73,14 +73,15 @@ def describe_routes(
     ends: dict[int, list[int]] = {}
     existing = list(topics.scan(r))
     for route in chosen:
-        row = route.row
+        row, progress = route.row, progress_of(r, route.name)
         message = routes_pb2.Route(
             name=route.name,
             definition=row.definition,
             version=row.version,
             defined_by=row.defined_by,
             defined_at_us=row.defined_at_us,
-            counts=progress_of(r, route.name).counts,
+            counts=progress.counts,
+            last_error_at_us=progress.last_error_at_us,
         )
         sources = route.sources(existing)
         message.waiting_reason = "" if sources else NO_SOURCE

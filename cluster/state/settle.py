@@ -6,6 +6,7 @@ by the same operation, so it is never in both and never in neither.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
@@ -17,6 +18,7 @@ from holdfast.cluster.state.flow_rules import FlowEdit, check_room, open_flow, r
 from holdfast.cluster.state.group_view import definition_of, unknown_group
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.retry_rules import LET_GO, check_cause, next_row
+from holdfast.cluster.state.tallies import count_tallies, store_tallies
 from holdfast.errors import (
     FencedError,
     InvalidArgumentError,
@@ -47,7 +49,8 @@ def settle(
     if op.dead:
         check_not_erased(context, op)
     dead = _check_dead(context, op, definition, blob_start, blob_length)
-    edits = _edits(context, op, definition)
+    counts: Counter[int] = Counter()
+    edits = _edits(context, op, definition, counts)
     check_room(context, [edit for edit in edits if edit is not None])
     for append, checked in dead:
         store_append(context, append, checked, bus_pb2.PublishResponse().acks)
@@ -57,6 +60,7 @@ def settle(
         if edit is not None:
             edit.write()
         add_state(result.settle, wanted, edit, [item.offset for item in wanted.retries])
+    store_tallies(context, op, counts)
     return result
 
 
@@ -124,7 +128,9 @@ def add_state(
             )
 
 
-def _edits(context: EntryContext, op: log_pb2.SettleOp, definition: Definition) -> list[FlowEdit | None]:
+def _edits(
+    context: EntryContext, op: log_pb2.SettleOp, definition: Definition, counts: Counter[int]
+) -> list[FlowEdit | None]:
     limits = context.limits
     room = limits.max_retries - retries.count(context.w)
     chunks = 0
@@ -137,6 +143,7 @@ def _edits(context: EntryContext, op: log_pb2.SettleOp, definition: Definition) 
                 raise _stale("a dead letter comes from a partition that is gone")
             continue
         floor = _floor(edit, wanted)
+        count_tallies(edit, wanted, counts)
         chunks += edit.settle(ranges_of(edit, wanted.base, wanted.runs), coming=floor)
         if chunks > limits.max_settle_runs:
             raise too_large(chunks, "chunks of runs", limits.max_settle_runs)

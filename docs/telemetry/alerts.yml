@@ -193,15 +193,17 @@ groups:
           summary: 'New records are stamped {{ $value | humanizeDuration }} ahead of the clock of broker {{ $labels.instance }}'
           description: 'Check the clocks of all brokers, then run: holdfast cluster rewind-clock'
 
+      # The series begins with the first failures, which increase() does not see.
       - alert: HoldfastFilterFails
         expr: >-
-          sum by (group) (rate(holdfast_group_skipped_total{reason="filter_error"}[15m])) > 0
-          unless on (group) sum by (group) (rate(holdfast_group_skipped_total{reason="filtered"}[15m])) > 0
-          unless on (group) sum by (group) (rate(holdfast_deliver_records_total[15m])) > 0
-        for: 15m
+          sum by (group) (
+          increase(holdfast_group_skipped_total{reason="filter_error"}[15m]) > 0
+          or (holdfast_group_skipped_total{reason="filter_error"} > 0
+          unless holdfast_group_skipped_total{reason="filter_error"} offset 15m))
         labels: {severity: warning}
         annotations:
-          summary: 'The filter of group {{ $labels.group }} fails on every record, so the group skips all records'
+          summary: 'The filter of group {{ $labels.group }} failed on about {{ $value | humanize }} records, which were not delivered'
+          description: 'For the last error and its cure, run: holdfast group describe {{ $labels.group }}'
 
       - alert: HoldfastRouteWaits
         expr: max by (route) (holdfast_route_waiting) == 1

@@ -25,6 +25,10 @@ def as_dict(group: GroupInfo) -> dict[str, Any]:
         "created_at": _time(group.created_at),
         "definition": None if group.definition is None else _definition(group.definition),
     }
+    if group.last_filter_error_at is not None:
+        found["filter_errors"] = group.filter_errors
+        found["last_filter_error"] = group.last_filter_error
+        found["last_filter_error_at"] = _time(group.last_filter_error_at)
     if group.members:
         found["members"] = [
             {
@@ -74,6 +78,8 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
         print_json(as_dict(group) | more)
         return
     say(f"{group.name}: {_summary(group)}")
+    if group.last_filter_error_at is not None:
+        say(f"{plain(group.filter_errors_in_words)} ({_time(group.last_filter_error_at)})")
     if diagnosis is not None:
         say(diagnosis.in_words(group.definition))
     if group.members:
@@ -156,6 +162,13 @@ def _summary(group: GroupInfo) -> str:
         parts.append(_retrying(definition))
         if definition.ack_timeout is not None:
             parts.append(f"ack timeout {_duration(to_seconds(definition.ack_timeout, 0))}")
+    if definition.where:
+        fate = (
+            f"go to {definition.dead_letter}"
+            if definition.on_filter_error == "dead_letter"
+            else "are skipped"
+        )
+        parts.append(f"records on which the filter fails {fate}")
     if definition.fair_by:
         parts.append(_tenants(definition))
     if group.implicit:
@@ -209,6 +222,7 @@ def _definition(definition: GroupDefinition) -> dict[str, Any]:
         "tenant_rate": definition.tenant_rate,
         "tenant_concurrency": definition.tenant_concurrency,
         "where": definition.where,
+        "on_filter_error": definition.on_filter_error,
     }
 
 

@@ -9,10 +9,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import timedelta
 
-from holdfast.conditions.expression import Condition
-from holdfast.conditions.pacer import loop_pacer
-from holdfast.conditions.subject import Subject
-from holdfast.conditions.values import EvaluationError
 from holdfast.places import format_place
 from holdfast.sizes import counted
 
@@ -35,14 +31,6 @@ class Failures:
         """Count failures, of which the last one has this place and error."""
         self.count += records
         self.last_error = f"{format_place(topic, partition, offset)}: {error}"
-
-    async def matches(self, condition: Condition, subject: Subject, partition: int, offset: int) -> bool:
-        """Tell whether a search finds a record, and count a failure."""
-        try:
-            return await loop_pacer().test(condition, subject)
-        except EvaluationError as error:
-            self.add(subject.topic, partition, offset, str(error))
-            return False
 
     def in_words(self, what: str) -> str:
         """Return a sentence that begins with ``what``, such as "the filter"; empty without failures."""

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Protocol, TypeVar
 from weakref import WeakKeyDictionary
 
 from holdfast.conditions.budget import TURN_WORK, Budget, Evaluator, UnfinishedError
 from holdfast.conditions.expression import Condition, RecordLike
+from holdfast.conditions.failures import Failures
 from holdfast.conditions.subject import Subject
 from holdfast.conditions.values import EvaluationError
 
@@ -17,6 +18,15 @@ _T = TypeVar("_T")
 #: After a turn that overdraws the budget by more than this, the loop rests for about twice the excess work.
 _FREE_OVERDRAFT, _REST_PER_WORK_S = 2 * TURN_WORK, 0.5e-6
 _MAX_REST_S = 0.25
+
+
+class PlacedRecord(RecordLike, Protocol):
+    """Describes a record with its place in the topic."""
+
+    @property
+    def partition(self) -> int: ...
+    @property
+    def offset(self) -> int: ...
 
 
 class Pacer(Budget):
@@ -76,12 +86,13 @@ class Pacer(Budget):
                 return await self._finish(evaluator, lambda it: it.evaluate(condition, subject))
         return await self.run(lambda it: it.evaluate(condition, subject))
 
-    async def matches(self, condition: Condition, record: RecordLike) -> bool:
-        """Do what ``Condition.matches`` does, in as many turns as that takes."""
+    async def matches(self, condition: Condition, record: PlacedRecord, failures: Failures) -> bool:
+        """Do what ``Condition.matches`` does, in as many turns as that takes, and count a failure."""
         subject = Subject(record.topic, record.key, record.value, record.headers, record.timestamp_us)
         try:
             return await self.test(condition, subject)
-        except EvaluationError:
+        except EvaluationError as error:
+            failures.add(record.topic, record.partition, record.offset, str(error))
             return False
 
     def _plan(self) -> None:

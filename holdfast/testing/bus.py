@@ -33,12 +33,13 @@ from holdfast.client.calls.routes import set_route_request
 from holdfast.client.calls.timers import TimerCalls
 from holdfast.client.client import Client
 from holdfast.client.handlers.calls import SideCall
+from holdfast.client.handlers.group_setup import filter_warnings
 from holdfast.client.handlers.host import failure_of, pass_on, settling
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.subscriber import Handler, Options, Subscribe, subscriber
 from holdfast.client.model.cut import Cut, from_cut
 from holdfast.client.model.encoding import Value, to_value
-from holdfast.client.model.events import ReplayOffered, SubscriptionEvent
+from holdfast.client.model.events import ReplayOffered, SubscriptionEvent, Welcomed
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.parameters import method_like_function
 from holdfast.client.model.positions import Place
@@ -303,6 +304,9 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         )
 
         def heard(event: SubscriptionEvent) -> None:
+            if isinstance(event, Welcomed) and replay is None and member.definition is not None:
+                for warning in filter_warnings(handler, member.definition):
+                    logger.warning("group %s: %s", options.group, warning)
             pass_on(event, runner)
 
         def join_replay(offer: ReplayOffered) -> LocalRunner:

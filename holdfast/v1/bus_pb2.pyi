@@ -395,7 +395,7 @@ class Holding(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class GroupDefinition(_message.Message):
-    __slots__ = ("topics", "patterns", "semantics", "ordering", "retry", "ack_timeout_ms", "dead_letter_topic", "start", "max_unacked", "max_retrying", "max_lease_ms", "fair_by", "tenant_rate", "tenant_rate_seconds", "tenant_concurrency", "where", "exclude")
+    __slots__ = ("topics", "patterns", "semantics", "ordering", "retry", "ack_timeout_ms", "dead_letter_topic", "start", "max_unacked", "max_retrying", "max_lease_ms", "fair_by", "tenant_rate", "tenant_rate_seconds", "tenant_concurrency", "where", "exclude", "dead_letter_filter_errors")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     PATTERNS_FIELD_NUMBER: _ClassVar[int]
     SEMANTICS_FIELD_NUMBER: _ClassVar[int]
@@ -413,6 +413,7 @@ class GroupDefinition(_message.Message):
     TENANT_CONCURRENCY_FIELD_NUMBER: _ClassVar[int]
     WHERE_FIELD_NUMBER: _ClassVar[int]
     EXCLUDE_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTER_FILTER_ERRORS_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedScalarFieldContainer[str]
     patterns: _containers.RepeatedScalarFieldContainer[str]
     semantics: Semantics
@@ -430,7 +431,8 @@ class GroupDefinition(_message.Message):
     tenant_concurrency: int
     where: str
     exclude: TopicPatterns
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., semantics: _Optional[_Union[Semantics, str]] = ..., ordering: _Optional[_Union[Ordering, str]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., ack_timeout_ms: _Optional[int] = ..., dead_letter_topic: _Optional[str] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., max_unacked: _Optional[int] = ..., max_retrying: _Optional[int] = ..., max_lease_ms: _Optional[int] = ..., fair_by: _Optional[str] = ..., tenant_rate: _Optional[int] = ..., tenant_rate_seconds: _Optional[int] = ..., tenant_concurrency: _Optional[int] = ..., where: _Optional[str] = ..., exclude: _Optional[_Union[TopicPatterns, _Mapping]] = ...) -> None: ...
+    dead_letter_filter_errors: bool
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., semantics: _Optional[_Union[Semantics, str]] = ..., ordering: _Optional[_Union[Ordering, str]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., ack_timeout_ms: _Optional[int] = ..., dead_letter_topic: _Optional[str] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., max_unacked: _Optional[int] = ..., max_retrying: _Optional[int] = ..., max_lease_ms: _Optional[int] = ..., fair_by: _Optional[str] = ..., tenant_rate: _Optional[int] = ..., tenant_rate_seconds: _Optional[int] = ..., tenant_concurrency: _Optional[int] = ..., where: _Optional[str] = ..., exclude: _Optional[_Union[TopicPatterns, _Mapping]] = ..., dead_letter_filter_errors: bool = ...) -> None: ...
 
 class TopicPatterns(_message.Message):
     __slots__ = ("patterns",)
@@ -749,12 +751,14 @@ class ReceiveRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., max_records: _Optional[int] = ..., wait_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class ReceiveResponse(_message.Message):
-    __slots__ = ("records", "ack_timeout_ms")
+    __slots__ = ("records", "ack_timeout_ms", "notice")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     ACK_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    NOTICE_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[ReceivedRecord]
     ack_timeout_ms: int
-    def __init__(self, records: _Optional[_Iterable[_Union[ReceivedRecord, _Mapping]]] = ..., ack_timeout_ms: _Optional[int] = ...) -> None: ...
+    notice: Notice
+    def __init__(self, records: _Optional[_Iterable[_Union[ReceivedRecord, _Mapping]]] = ..., ack_timeout_ms: _Optional[int] = ..., notice: _Optional[_Union[Notice, _Mapping]] = ...) -> None: ...
 
 class ReceivedRecord(_message.Message):
     __slots__ = ("record", "token")

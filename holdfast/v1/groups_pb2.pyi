@@ -28,6 +28,11 @@ class RecordCaveat(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RECORD_CAVEAT_DEAD_LETTERS_REMOVED: _ClassVar[RecordCaveat]
     RECORD_CAVEAT_SEARCH_TIMED_OUT: _ClassVar[RecordCaveat]
     RECORD_CAVEAT_FILTERED: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_FILTER_FAILED: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_FILTER_CHANGED: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_MOVED: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_DISCARDED: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_AT_MOST_ONCE: _ClassVar[RecordCaveat]
 
 class RecordStage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -64,6 +69,11 @@ RECORD_CAVEAT_RECORD_REMOVED: RecordCaveat
 RECORD_CAVEAT_DEAD_LETTERS_REMOVED: RecordCaveat
 RECORD_CAVEAT_SEARCH_TIMED_OUT: RecordCaveat
 RECORD_CAVEAT_FILTERED: RecordCaveat
+RECORD_CAVEAT_FILTER_FAILED: RecordCaveat
+RECORD_CAVEAT_FILTER_CHANGED: RecordCaveat
+RECORD_CAVEAT_MOVED: RecordCaveat
+RECORD_CAVEAT_DISCARDED: RecordCaveat
+RECORD_CAVEAT_AT_MOST_ONCE: RecordCaveat
 RECORD_STAGE_UNSPECIFIED: RecordStage
 RECORD_STAGE_NOT_DELIVERED: RecordStage
 RECORD_STAGE_DELIVERED: RecordStage
@@ -83,7 +93,7 @@ BOTTLENECK_RESTING: Bottleneck
 BOTTLENECK_DELIVERY: Bottleneck
 
 class Group(_message.Message):
-    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions")
+    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -91,6 +101,7 @@ class Group(_message.Message):
     CREATED_AT_US_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    FILTER_ERRORS_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: _bus_pb2.GroupDefinition
     generation: int
@@ -98,7 +109,18 @@ class Group(_message.Message):
     created_at_us: int
     members: _containers.RepeatedCompositeFieldContainer[GroupMember]
     partitions: _containers.RepeatedCompositeFieldContainer[GroupPartition]
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ...) -> None: ...
+    filter_errors: FilterErrors
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., filter_errors: _Optional[_Union[FilterErrors, _Mapping]] = ...) -> None: ...
+
+class FilterErrors(_message.Message):
+    __slots__ = ("count", "last_error", "last_error_at_us")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    LAST_ERROR_FIELD_NUMBER: _ClassVar[int]
+    LAST_ERROR_AT_US_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    last_error: str
+    last_error_at_us: int
+    def __init__(self, count: _Optional[int] = ..., last_error: _Optional[str] = ..., last_error_at_us: _Optional[int] = ...) -> None: ...
 
 class GroupMember(_message.Message):
     __slots__ = ("id", "name", "fixed", "grace_ms", "joined_at_us")
@@ -351,7 +373,7 @@ class RecordInRoute(_message.Message):
     def __init__(self, route: _Optional[str] = ..., stage: _Optional[_Union[RouteStage, str]] = ..., copy: _Optional[_Union[RetryPlace, _Mapping]] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class RecordInGroup(_message.Message):
-    __slots__ = ("group", "stage", "member", "retry", "dead_letter", "taken_off", "redriven_as", "caveat")
+    __slots__ = ("group", "stage", "member", "retry", "dead_letter", "taken_off", "redriven_as", "caveat", "newer_caveat", "filter_error")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     STAGE_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -360,6 +382,8 @@ class RecordInGroup(_message.Message):
     TAKEN_OFF_FIELD_NUMBER: _ClassVar[int]
     REDRIVEN_AS_FIELD_NUMBER: _ClassVar[int]
     CAVEAT_FIELD_NUMBER: _ClassVar[int]
+    NEWER_CAVEAT_FIELD_NUMBER: _ClassVar[int]
+    FILTER_ERROR_FIELD_NUMBER: _ClassVar[int]
     group: str
     stage: RecordStage
     member: str
@@ -368,7 +392,9 @@ class RecordInGroup(_message.Message):
     taken_off: bool
     redriven_as: RetryPlace
     caveat: RecordCaveat
-    def __init__(self, group: _Optional[str] = ..., stage: _Optional[_Union[RecordStage, str]] = ..., member: _Optional[str] = ..., retry: _Optional[_Union[Retry, _Mapping]] = ..., dead_letter: _Optional[_Union[RetryPlace, _Mapping]] = ..., taken_off: bool = ..., redriven_as: _Optional[_Union[RetryPlace, _Mapping]] = ..., caveat: _Optional[_Union[RecordCaveat, str]] = ...) -> None: ...
+    newer_caveat: RecordCaveat
+    filter_error: str
+    def __init__(self, group: _Optional[str] = ..., stage: _Optional[_Union[RecordStage, str]] = ..., member: _Optional[str] = ..., retry: _Optional[_Union[Retry, _Mapping]] = ..., dead_letter: _Optional[_Union[RetryPlace, _Mapping]] = ..., taken_off: bool = ..., redriven_as: _Optional[_Union[RetryPlace, _Mapping]] = ..., caveat: _Optional[_Union[RecordCaveat, str]] = ..., newer_caveat: _Optional[_Union[RecordCaveat, str]] = ..., filter_error: _Optional[str] = ...) -> None: ...
 
 class DiagnoseGroupRequest(_message.Message):
     __slots__ = ("name",)

@@ -17,6 +17,11 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class Tally(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    TALLY_UNSPECIFIED: _ClassVar[Tally]
+    TALLY_FILTER_ERROR: _ClassVar[Tally]
+
 class RetryCause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     RETRY_CAUSE_UNSPECIFIED: _ClassVar[RetryCause]
@@ -46,6 +51,8 @@ class AddressKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ADDRESS_KIND_UNSPECIFIED: _ClassVar[AddressKind]
     ADDRESS_KIND_CLIENT: _ClassVar[AddressKind]
     ADDRESS_KIND_PEER: _ClassVar[AddressKind]
+TALLY_UNSPECIFIED: Tally
+TALLY_FILTER_ERROR: Tally
 RETRY_CAUSE_UNSPECIFIED: RetryCause
 RETRY_CAUSE_NACK: RetryCause
 RETRY_CAUSE_EXPIRED: RetryCause
@@ -334,7 +341,7 @@ class OpResult(_message.Message):
     def __init__(self, error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., append: _Optional[_Union[_bus_pb2.PublishResponse, _Mapping]] = ..., topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_groups_pb2.Group, _Mapping]] = ..., settle: _Optional[_Union[SettleResult, _Mapping]] = ..., transact: _Optional[_Union[TransactResult, _Mapping]] = ..., marked: _Optional[_Iterable[_Union[MarkedRecord, _Mapping]]] = ..., more: bool = ..., next_rewind: _Optional[_Union[RewindClockOp, _Mapping]] = ...) -> None: ...
 
 class GroupRow(_message.Message):
-    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed")
+    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at")
     class MissedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -348,13 +355,19 @@ class GroupRow(_message.Message):
     TOPICS_SEEN_FIELD_NUMBER: _ClassVar[int]
     REPLAY_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
+    FILTER_ERRORS_FIELD_NUMBER: _ClassVar[int]
+    FILTER_CHANGED_AT_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTER_CHANGED_AT_FIELD_NUMBER: _ClassVar[int]
     definition: _bus_pb2.GroupDefinition
     implicit: bool
     created_at_us: int
     topics_seen: _containers.RepeatedScalarFieldContainer[int]
     replay: str
     missed: _containers.ScalarMap[int, int]
-    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ...) -> None: ...
+    filter_errors: _groups_pb2.FilterErrors
+    filter_changed_at: int
+    dead_letter_changed_at: int
+    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ...) -> None: ...
 
 class PutGroupOp(_message.Message):
     __slots__ = ("group", "definition", "create_only", "implicit")
@@ -419,19 +432,21 @@ class FlowStart(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class SettleOp(_message.Message):
-    __slots__ = ("group", "flows", "dead", "erased_at")
+    __slots__ = ("group", "flows", "dead", "erased_at", "filter_failure")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     FLOWS_FIELD_NUMBER: _ClassVar[int]
     DEAD_FIELD_NUMBER: _ClassVar[int]
     ERASED_AT_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FAILURE_FIELD_NUMBER: _ClassVar[int]
     group: str
     flows: _containers.RepeatedCompositeFieldContainer[FlowSettle]
     dead: _containers.RepeatedCompositeFieldContainer[AppendOp]
     erased_at: int
-    def __init__(self, group: _Optional[str] = ..., flows: _Optional[_Iterable[_Union[FlowSettle, _Mapping]]] = ..., dead: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., erased_at: _Optional[int] = ...) -> None: ...
+    filter_failure: FilterFailure
+    def __init__(self, group: _Optional[str] = ..., flows: _Optional[_Iterable[_Union[FlowSettle, _Mapping]]] = ..., dead: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., erased_at: _Optional[int] = ..., filter_failure: _Optional[_Union[FilterFailure, _Mapping]] = ...) -> None: ...
 
 class FlowSettle(_message.Message):
-    __slots__ = ("topic_id", "partition", "fence", "floor", "base", "runs", "retries")
+    __slots__ = ("topic_id", "partition", "fence", "floor", "base", "runs", "retries", "tallies")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     FENCE_FIELD_NUMBER: _ClassVar[int]
@@ -439,6 +454,7 @@ class FlowSettle(_message.Message):
     BASE_FIELD_NUMBER: _ClassVar[int]
     RUNS_FIELD_NUMBER: _ClassVar[int]
     RETRIES_FIELD_NUMBER: _ClassVar[int]
+    TALLIES_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     fence: int
@@ -446,7 +462,26 @@ class FlowSettle(_message.Message):
     base: int
     runs: _containers.RepeatedScalarFieldContainer[int]
     retries: _containers.RepeatedCompositeFieldContainer[RetryItem]
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., fence: _Optional[int] = ..., floor: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., retries: _Optional[_Iterable[_Union[RetryItem, _Mapping]]] = ...) -> None: ...
+    tallies: _containers.RepeatedCompositeFieldContainer[TalliedRecords]
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., fence: _Optional[int] = ..., floor: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., retries: _Optional[_Iterable[_Union[RetryItem, _Mapping]]] = ..., tallies: _Optional[_Iterable[_Union[TalliedRecords, _Mapping]]] = ...) -> None: ...
+
+class TalliedRecords(_message.Message):
+    __slots__ = ("tally", "chunk", "bits")
+    TALLY_FIELD_NUMBER: _ClassVar[int]
+    CHUNK_FIELD_NUMBER: _ClassVar[int]
+    BITS_FIELD_NUMBER: _ClassVar[int]
+    tally: Tally
+    chunk: int
+    bits: bytes
+    def __init__(self, tally: _Optional[_Union[Tally, str]] = ..., chunk: _Optional[int] = ..., bits: _Optional[bytes] = ...) -> None: ...
+
+class FilterFailure(_message.Message):
+    __slots__ = ("where", "last_error")
+    WHERE_FIELD_NUMBER: _ClassVar[int]
+    LAST_ERROR_FIELD_NUMBER: _ClassVar[int]
+    where: str
+    last_error: str
+    def __init__(self, where: _Optional[str] = ..., last_error: _Optional[str] = ...) -> None: ...
 
 class RetryItem(_message.Message):
     __slots__ = ("offset", "cause", "delay_ms", "lane", "error", "dead")
@@ -683,12 +718,14 @@ class RouteRow(_message.Message):
     def __init__(self, definition: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., version: _Optional[int] = ..., defined_by: _Optional[str] = ..., defined_at_us: _Optional[int] = ...) -> None: ...
 
 class RouteProgress(_message.Message):
-    __slots__ = ("generation", "counts")
+    __slots__ = ("generation", "counts", "last_error_at_us")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
+    LAST_ERROR_AT_US_FIELD_NUMBER: _ClassVar[int]
     generation: int
     counts: _routes_pb2.RouteCounts
-    def __init__(self, generation: _Optional[int] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ...) -> None: ...
+    last_error_at_us: int
+    def __init__(self, generation: _Optional[int] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ..., last_error_at_us: _Optional[int] = ...) -> None: ...
 
 class StartReplayOp(_message.Message):
     __slots__ = ("name", "definition", "windows", "started_by")

@@ -68,7 +68,7 @@ class GetSummaryRequest(_message.Message):
     def __init__(self, contains: _Optional[str] = ..., topic: _Optional[str] = ..., failures_only: bool = ..., skip: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class GetSummaryResponse(_message.Message):
-    __slots__ = ("as_of_us", "topics", "groups", "topic_count", "group_count", "route_rates")
+    __slots__ = ("as_of_us", "topics", "groups", "topic_count", "group_count", "route_rates", "failing_filters")
     class RouteRatesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -76,19 +76,28 @@ class GetSummaryResponse(_message.Message):
         key: str
         value: float
         def __init__(self, key: _Optional[str] = ..., value: _Optional[float] = ...) -> None: ...
+    class FailingFiltersEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     AS_OF_US_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     TOPIC_COUNT_FIELD_NUMBER: _ClassVar[int]
     GROUP_COUNT_FIELD_NUMBER: _ClassVar[int]
     ROUTE_RATES_FIELD_NUMBER: _ClassVar[int]
+    FAILING_FILTERS_FIELD_NUMBER: _ClassVar[int]
     as_of_us: int
     topics: _containers.RepeatedCompositeFieldContainer[TopicSummary]
     groups: _containers.RepeatedCompositeFieldContainer[GroupSummary]
     topic_count: int
     group_count: int
     route_rates: _containers.ScalarMap[str, float]
-    def __init__(self, as_of_us: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicSummary, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[GroupSummary, _Mapping]]] = ..., topic_count: _Optional[int] = ..., group_count: _Optional[int] = ..., route_rates: _Optional[_Mapping[str, float]] = ...) -> None: ...
+    failing_filters: _containers.ScalarMap[str, str]
+    def __init__(self, as_of_us: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicSummary, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[GroupSummary, _Mapping]]] = ..., topic_count: _Optional[int] = ..., group_count: _Optional[int] = ..., route_rates: _Optional[_Mapping[str, float]] = ..., failing_filters: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class TopicSummary(_message.Message):
     __slots__ = ("name", "partitions", "records", "bytes", "appended_per_second", "dead_letters")

@@ -25,7 +25,7 @@ class RouteDefinition(_message.Message):
     def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., target: _Optional[str] = ..., where: _Optional[str] = ..., new_key: _Optional[str] = ..., dead_letter_topic: _Optional[str] = ...) -> None: ...
 
 class Route(_message.Message):
-    __slots__ = ("name", "definition", "version", "defined_by", "defined_at_us", "waiting_reason", "lag", "counts", "positions")
+    __slots__ = ("name", "definition", "version", "defined_by", "defined_at_us", "waiting_reason", "lag", "counts", "positions", "last_error_at_us")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -35,6 +35,7 @@ class Route(_message.Message):
     LAG_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    LAST_ERROR_AT_US_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: RouteDefinition
     version: int
@@ -44,7 +45,8 @@ class Route(_message.Message):
     lag: int
     counts: RouteCounts
     positions: _containers.RepeatedCompositeFieldContainer[RoutePosition]
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[RouteDefinition, _Mapping]] = ..., version: _Optional[int] = ..., defined_by: _Optional[str] = ..., defined_at_us: _Optional[int] = ..., waiting_reason: _Optional[str] = ..., lag: _Optional[int] = ..., counts: _Optional[_Union[RouteCounts, _Mapping]] = ..., positions: _Optional[_Iterable[_Union[RoutePosition, _Mapping]]] = ...) -> None: ...
+    last_error_at_us: int
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[RouteDefinition, _Mapping]] = ..., version: _Optional[int] = ..., defined_by: _Optional[str] = ..., defined_at_us: _Optional[int] = ..., waiting_reason: _Optional[str] = ..., lag: _Optional[int] = ..., counts: _Optional[_Union[RouteCounts, _Mapping]] = ..., positions: _Optional[_Iterable[_Union[RoutePosition, _Mapping]]] = ..., last_error_at_us: _Optional[int] = ...) -> None: ...
 
 class RouteCounts(_message.Message):
     __slots__ = ("routed", "errors", "missed", "last_error")

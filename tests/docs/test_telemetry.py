@@ -54,6 +54,7 @@ QUIET = {
     'holdfast_clock_jumps_total{instance="n1"}': "0x480",
     'holdfast_clock_ahead_seconds{instance="n1"}': "0x480",
     'holdfast_group_skipped_total{group="f",reason="filter_error"}': "0x480",
+    'holdfast_group_skipped_total{group="f",reason="filtered"}': "0+10x480",
     'holdfast_timers_waiting{topic="t"}': "500000x480",
     'holdfast_timers_waiting{topic="u"}': "1x480",
     'holdfast_timers_overdue_seconds{topic="t"}': "0.1x480",
@@ -86,6 +87,12 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     ),
     "a filter fails on all records": (
         {'holdfast_group_skipped_total{group="f",reason="filter_error"}': "0+10x480"},
+        {"HoldfastFilterFails"},
+    ),
+    "a filter fails once among many records": (
+        {
+            'holdfast_group_skipped_total{group="f",reason="filter_error"}': "_x472 1x8",
+        },
         {"HoldfastFilterFails"},
     ),
     "timers wait for their topic": (

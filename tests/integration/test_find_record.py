@@ -163,7 +163,7 @@ async def test_the_command_follows_a_redriven_event(bus, tmp_path):
     assert "parking parked" in event
     assert "other done" in event
     assert "deathly done" in copy
-    assert "other settled it was redriven for another group" in copy
+    assert "other filtered it was redriven for another group" in copy
 
 
 async def test_the_letter_of_a_deleted_group_does_not_count_for_a_new_one(bus):

@@ -5,6 +5,7 @@ A group stores that a record is settled, and not how. Its dead letter and its re
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -13,18 +14,20 @@ from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.dead_letters.redrive import Found
 from holdfast.cluster.delivery.dead_letters.search import Search
-from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.group_definition import Definition, Semantics
 from holdfast.cluster.state.group_view import definition_of, stored
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
-from holdfast.headers import REDRIVE_GROUP, REDRIVE_PREVIOUS
+from holdfast.headers import REDRIVE_PREVIOUS
 from holdfast.records import decode_batch
-from holdfast.storage import acks, flow_keys, groups, partitions, retries, topics
+from holdfast.redrives import addressee
+from holdfast.storage import acks, flow_keys, flows, groups, partitions, retries, topics
 from holdfast.storage.bits import CHUNK_BITS
+from holdfast.storage.flows import FlowRow
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
 from holdfast.storage.topics import TopicRow
-from holdfast.v1 import groups_pb2
+from holdfast.v1 import groups_pb2, log_pb2
 
 
 class Place(NamedTuple):
@@ -36,11 +39,12 @@ class Place(NamedTuple):
 
 
 class StoredRecord(NamedTuple):
-    """Holds a record, its place and the time of its append."""
+    """Holds a record, its place, and the time and log index of its append."""
 
     place: Place
     append_time_us: int
     record: Plain
+    appended_at: int
 
 
 class Whereabouts(NamedTuple):
@@ -50,14 +54,16 @@ class Whereabouts(NamedTuple):
         retry: the record failed, and waits or is parked.
         dead_topic: where the dead letter of a settled record would be.
         created_us: when the group was made.
-        caveat: why a settled record without a dead letter may not have been handled.
+        caveats: why a settled record without a dead letter may not have been handled; the first one counts.
+        filter_error: why the present filter fails on the record.
     """
 
     settled: bool
     retry: RetryRow | None = None
     dead_topic: TopicRow | None = None
     created_us: int = 0
-    caveat: groups_pb2.RecordCaveat = groups_pb2.RECORD_CAVEAT_UNSPECIFIED
+    caveats: tuple[groups_pb2.RecordCaveat, ...] = ()
+    filter_error: str = ""
 
 
 def read_record(reader: Reader, place: Place) -> StoredRecord | None:
@@ -71,7 +77,10 @@ def read_record(reader: Reader, place: Place) -> StoredRecord | None:
         return None
     batch = decode_batch(partitions.read_batch(reader, row))
     return StoredRecord(
-        place, row.append_time_us, record_format.column(batch, place.offset - row.base_offset)
+        place,
+        row.append_time_us,
+        record_format.column(batch, place.offset - row.base_offset),
+        row.appended_at,
     )
 
 
@@ -98,19 +107,49 @@ def find(
     if place.offset >= floor and not acks.read(reader, flow, chunk) >> bit & 1:
         return Whereabouts(settled=False, retry=retries.read(reader, flow, place.offset))
     dead = topics.find(reader, definition.dead_letter_topic) if definition.dead_letter_topic else None
-    created_us = stored(row).created_at_us
-    caveat = groups_pb2.RECORD_CAVEAT_UNSPECIFIED
+    about = stored(row)
+    found = Whereabouts(settled=True, dead_topic=dead, created_us=about.created_at_us)
     if record is None:
-        caveat = groups_pb2.RECORD_CAVEAT_RECORD_REMOVED
-    elif _is_filtered(definition, record, evaluator):
-        caveat = groups_pb2.RECORD_CAVEAT_FILTERED
-    elif dict(record.record.headers).get(REDRIVE_GROUP, group.encode()) != group.encode():
-        caveat = groups_pb2.RECORD_CAVEAT_FOR_ANOTHER_GROUP
-    elif _is_before_start(reader, definition, created_us, record):
-        caveat = groups_pb2.RECORD_CAVEAT_BEFORE_START
-    elif definition.dead_letter_topic and _lacks_letters(reader, dead, record, created_us):
-        caveat = groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED
-    return Whereabouts(settled=True, dead_topic=dead, created_us=created_us, caveat=caveat)
+        return found._replace(caveats=(groups_pb2.RECORD_CAVEAT_RECORD_REMOVED,))
+    matches, error = _judge(definition, record, evaluator)
+    flow_row = flows.read(reader, group, place.topic.id, place.partition)
+    caveats = [*_caveats_before_filter(group, about, definition, flow_row, record)]
+    if error:
+        caveats.append(groups_pb2.RECORD_CAVEAT_FILTER_FAILED)
+    if not matches:
+        caveats.append(groups_pb2.RECORD_CAVEAT_FILTERED)
+    if flow_row.discarded_first <= place.offset < flow_row.discarded_end:
+        caveats.append(groups_pb2.RECORD_CAVEAT_DISCARDED)
+    if _may_predate(about.dead_letter_changed_at, flow_row, record) or (
+        definition.dead_letter_topic and _lacks_letters(reader, dead, record, about.created_at_us)
+    ):
+        caveats.append(groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED)
+    if definition.semantics == Semantics.AT_MOST_ONCE:
+        caveats.append(groups_pb2.RECORD_CAVEAT_AT_MOST_ONCE)
+    return found._replace(caveats=tuple(caveats), filter_error=error)
+
+
+def _caveats_before_filter(
+    group: str, about: log_pb2.GroupRow, definition: Definition, flow: FlowRow, record: StoredRecord
+) -> Iterator[groups_pb2.RecordCaveat]:
+    """Yield the reasons for which the group's present filter may never have seen a settled record."""
+    addressed_to = addressee(record.record.headers)
+    if addressed_to not in (None, group):
+        yield groups_pb2.RECORD_CAVEAT_FOR_ANOTHER_GROUP
+    if _is_before_start(definition, about.created_at_us, record):
+        yield groups_pb2.RECORD_CAVEAT_BEFORE_START
+    # After a seek, a group may get the original instead of its own older copy.
+    if record.place.offset < flow.restart_offset or (
+        addressed_to and record.appended_at <= flow.restart_index
+    ):
+        yield groups_pb2.RECORD_CAVEAT_MOVED
+    if _may_predate(about.filter_changed_at, flow, record):
+        yield groups_pb2.RECORD_CAVEAT_FILTER_CHANGED
+
+
+def _may_predate(index: int, flow: FlowRow, record: StoredRecord) -> bool:
+    """Tell whether a record behind the position of the last seek may have been settled before a log entry."""
+    return max(record.appended_at, flow.restart_index) <= index
 
 
 def letter_searches(dead: TopicRow, place: Place, record: StoredRecord | None) -> list[Search]:
@@ -145,22 +184,21 @@ def copy_search(place: Place, dead: Found) -> Search:
     )
 
 
-def _is_filtered(definition: Definition, stored: StoredRecord, evaluator: Evaluator) -> bool:
+def _judge(definition: Definition, stored: StoredRecord, evaluator: Evaluator) -> tuple[bool, str]:
+    """Return whether a record matches the present filter, and the error if the filter fails."""
     if not definition.where:
-        return False
+        return True, ""
     record = stored.record
     subject = Subject(stored.place.topic.name, record.key, record.value, record.headers, record.timestamp_us)
     try:
-        return not evaluator.evaluate(Condition(definition.where), subject)
-    except EvaluationError:
-        return True
+        return evaluator.evaluate(Condition(definition.where), subject), ""
+    except EvaluationError as error:
+        return False, str(error)
 
 
-def _is_before_start(reader: Reader, definition: Definition, created_us: int, record: StoredRecord) -> bool:
+def _is_before_start(definition: Definition, created_us: int, record: StoredRecord) -> bool:
     if definition.start_cut is not None:
-        place = record.place
-        row = partitions.index_at(reader, place.topic.id, place.partition, place.offset)
-        return row is not None and row.appended_at <= definition.start_cut[1]
+        return record.appended_at <= definition.start_cut[1]
     if record.append_time_us >= created_us:
         return False
     if definition.start_us is None:
@@ -175,6 +213,11 @@ def _lacks_letters(reader: Reader, dead: TopicRow | None, record: StoredRecord, 
         return True
     number = record_format.partition_of(record.record, record.place.partition, dead.partitions)
     state = partitions.read_state(reader, dead.id, number)
-    if state is None or not state.start_offset or state.last_append_us < since_us:
+    if state is None or state.last_append_us < since_us:
         return False
-    return partitions.offset_at_time(reader, dead.id, number, since_us, "append") == state.start_offset
+    if state.rewrites.removed and state.rewrites.changed_at > record.appended_at:
+        return True
+    return (
+        state.start_offset > 0
+        and partitions.offset_at_time(reader, dead.id, number, since_us, "append") == state.start_offset
+    )

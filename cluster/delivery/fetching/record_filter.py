@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 from enum import IntEnum
+from typing import NamedTuple
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.conditions import Condition, EvaluationError, Subject
@@ -22,17 +23,24 @@ class Verdict(IntEnum):
     REMOVED = 3
 
 
+class Failure(NamedTuple):
+    """Names the condition that failed on a record, and the error."""
+
+    where: str
+    error: str
+
+
 class RecordFilter:
     """Judges records by conditions, which must all be true.
 
     Attributes:
         wheres: the texts of the conditions.
-        last_error: why a condition failed on a record most recently.
+        failures: by offset, of the records to which the last call of ``judge`` gave FILTER_ERROR.
     """
 
     def __init__(self, wheres: tuple[str, ...]) -> None:
         self.wheres = wheres
-        self.last_error = ""
+        self.failures: dict[int, Failure] = {}
         self._conditions = [Condition(where) for where in wheres]
         self._variables = {name for each in self._conditions for name in each.variables} - {"topic"}
         self._evaluator = Evaluator()
@@ -54,7 +62,8 @@ class RecordFilter:
         times = batch.timestamps_us if "timestamp" in named else None
         # Many records share their headers, or their key: each different value is judged once.
         inputs: Sequence[Hashable] = (len(named) == 1 and (keys or headers)) or range(batch.count)
-        known: dict[Hashable, Verdict] = {}
+        known: dict[Hashable, Verdict | Failure] = {}
+        self.failures = {}
         verdicts = bytearray()
         for at in range(first - columns.base, end - columns.base):
             verdict = known.get(inputs[at])
@@ -73,15 +82,17 @@ class RecordFilter:
                     verdict = known[inputs[at]] = self._test(subject)
                 except UnfinishedError:
                     break
+            if isinstance(verdict, Failure):
+                self.failures[columns.base + at] = verdict
+                verdict = Verdict.FILTER_ERROR
             verdicts.append(verdict)
         return bytes(verdicts)
 
-    def _test(self, subject: Subject) -> Verdict:
-        try:
-            for condition in self._conditions:
+    def _test(self, subject: Subject) -> Verdict | Failure:
+        for condition in self._conditions:
+            try:
                 if not self._evaluator.evaluate(condition, subject):
                     return Verdict.FILTERED
-        except EvaluationError as error:
-            self.last_error = str(error)
-            return Verdict.FILTER_ERROR
+            except EvaluationError as error:
+                return Failure(condition.text, str(error))
         return Verdict.DELIVER

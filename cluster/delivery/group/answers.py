@@ -195,7 +195,7 @@ class Answers:
             partition.flow.raise_floor(flow.floor)
             for retry in flow.retries:
                 charge = charges.get((key, retry.offset))
-                if charge is not None and self._progress.counted(partition, charge, retry):
+                if charge is not None and self._progress.counted(partition, charge, retry, now):
                     made.append(charge)
             self._progress.end_exhausted(partition, now)
             if moved:

@@ -55,7 +55,9 @@ class Progress:
         for charged in partition.flow.take_dying():
             self.charge(partition, charged, log_pb2.RETRY_CAUSE_LET_GO, now)
 
-    def counted(self, partition: GroupPartition, charge: Charge, retry: log_pb2.RetryState) -> bool:
+    def counted(
+        self, partition: GroupPartition, charge: Charge, retry: log_pb2.RetryState, now: float
+    ) -> bool:
         """Apply the log's result of a charge to the flow; return False if the charge took no effect."""
         flow, offset = partition.flow, retry.offset
         if retry.state:
@@ -64,6 +66,9 @@ class Progress:
         elif charge.dead or offset in flow.window:  # it died, or was trimmed meanwhile
             flow.settled_in_log([(offset, offset + 1)])
             return charge.dead
+        elif charge.by_filter:
+            self._settling.charge(charge, now)
+            return False
         else:  # there was no room for its row; or it had one, which somebody has deleted
             flow.unfail(offset)
             charge.lose(

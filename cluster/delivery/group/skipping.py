@@ -10,11 +10,11 @@ parked record. Every fetch calls ``pass_removed`` in the snapshot from which it 
 
 from __future__ import annotations
 
-import logging
 import re
 
 from holdfast.cluster.delivery.events import RecordsSkipped
 from holdfast.cluster.delivery.fetching.record_filter import RecordFilter, Verdict
+from holdfast.cluster.delivery.group.filter_failures import FilterFailures
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from
@@ -27,15 +27,11 @@ from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import IndexRow, PartitionState
 from holdfast.storage.port import Reader
 
-logger = logging.getLogger(__name__)
-
 #: Records that are judged in one step, so that a large batch does not hold up other groups.
 STEP = 2_048
 #: The work of one step, and the bytes of a decoded batch for which reading it costs one more unit.
 _BATCH_COST = 64
 _BYTES_PER_COST = 512
-#: Seconds between two log lines about the errors of one group's filter.
-_LOG_EVERY = 600.0
 
 _SKIPPED_RUN = re.compile(b"[^%c]+" % Verdict.DELIVER)
 
@@ -49,7 +45,7 @@ class Skipping:
         self._filter: RecordFilter | None = None
         #: The stored definition that was last found to have the filter in use.
         self._confirmed = b""
-        self._log_at = float("-inf")
+        self._failures = FilterFailures(state, settling)
 
     def judges(self, flow: Flow, state: PartitionState) -> bool:
         """Tell whether records from the cursor on may have to be skipped; if not, none is judged."""
@@ -93,8 +89,11 @@ class Skipping:
         budget.spend(_BATCH_COST + reading + len(verdicts))
         if not verdicts:
             return None
+        to_skip = verdicts
+        if self._filter is not None and Verdict.FILTER_ERROR in verdicts:
+            to_skip = self._failures.take(reader, flow, first, verdicts, self._filter.failures, now)
         flow.judged = first + len(verdicts)
-        self.skip(flow, first, verdicts, now)
+        self.skip(flow, first, to_skip, now)
         self._report(flow, verdicts, now)
         return before - budget.left
 
@@ -219,16 +218,6 @@ class Skipping:
         for verdict in Verdict:
             if verdict is not Verdict.DELIVER and (records := verdicts.count(verdict)):
                 self._state.context.tell(RecordsSkipped(name, verdict.name.lower(), records))
-        if self._filter is not None and Verdict.FILTER_ERROR in verdicts and now >= self._log_at:
-            self._log_at = now + _LOG_EVERY
-            logger.warning(
-                "group %r skips records of %s on which its filter fails: %s; use has() for fields that may "
-                "be missing; holdfast_group_skipped_total counts these records",
-                name,
-                flow.topic,
-                self._filter.last_error,
-                extra={"group": name, "topic": flow.topic},
-            )
 
 
 def _without(ranges: list[Range], held: list[Range]) -> tuple[list[Range], list[int]]:

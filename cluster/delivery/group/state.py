@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.group_definition import Definition, Ordering
 from holdfast.errors import HoldfastError
 from holdfast.storage.topics import TopicRow
+from holdfast.v1 import bus_pb2
 
 
 class GroupState:
@@ -69,6 +70,8 @@ class GroupState:
         self.throughput = Throughput()
         self.replay: Replaying | None = None
         self.offer = NO_OFFER
+        #: The latest warning to the members, until a call of ``Receive`` takes it.
+        self.notice: bus_pb2.Notice | None = None
 
     @property
     def owned(self) -> bool:

@@ -237,6 +237,11 @@ class FlowRows(ABC):
         self.seen = max(self.seen, ranges[-1][1])
         self._advance()
 
+    def charge_unsent(self, offset: int) -> None:
+        """Make a record that was not begun wait for a charge, so that the cursor does not deliver it."""
+        self.retrying.charge(offset, 0)
+        self.seen = max(self.seen, offset + 1)
+
     # -- what may go out ----------------------------------------------------
 
     @property

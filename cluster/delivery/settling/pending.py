@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from holdfast.cluster.delivery.events import DeadRecord
@@ -55,6 +55,8 @@ class Charge:
     dead: bool = False
     #: For telemetry and the log, of a record that dies.
     death: DeadRecord | None = None
+    #: The filter failed on the record. The charge is never undone, because the record would be delivered.
+    by_filter: bool = False
 
     def end(self) -> None:
         """Release the receipt, because the charge is durable or no longer needed."""
@@ -76,6 +78,8 @@ class Portion:
     floor: int | None = None
     chunks: dict[int, int] = field(default_factory=dict)
     receipts: list[Receipt] = field(default_factory=list)
+    #: The bits of the offsets that count in a tally, by tally and chunk.
+    tallies: dict[tuple[log_pb2.Tally, int], int] = field(default_factory=dict)
 
     def note(self, receipt: Receipt) -> None:
         """Attach a receipt, unless it is the one attached last."""
@@ -90,6 +94,13 @@ class Portion:
         for chunk, value in other.chunks.items():
             self.chunks[chunk] = self.chunks.get(chunk, 0) | value
         self.receipts += other.receipts
+        for key, value in other.tallies.items():
+            self.tallies[key] = self.tallies.get(key, 0) | value
+
+    def tally(self, tally: log_pb2.Tally, ranges: Iterable[Range]) -> None:
+        """Mark ranges of offsets that count in a tally when they are settled."""
+        for chunk, value in bits.chunks_of(ranges).items():
+            self.tallies[tally, chunk] = self.tallies.get((tally, chunk), 0) | value
 
     def take(self, limit: int) -> tuple[Portion, int]:
         """Split off up to ``limit`` runs, and return them with their count; receipts go with the last run."""
@@ -108,9 +119,17 @@ class Portion:
                 taken.chunks[chunk] = part
             if part != value:
                 self.chunks[chunk] = value & ~part
-                return taken, runs
+                break
             del self.chunks[chunk]
-        taken.receipts, self.receipts = self.receipts, []
+        if not self.chunks:
+            taken.receipts, self.receipts = self.receipts, []
+        tallies, self.tallies = self.tallies, {}
+        for (tally, chunk), value in tallies.items():
+            left = value & self.chunks.get(chunk, 0)
+            if left:
+                self.tallies[tally, chunk] = left
+            if left != value:
+                taken.tallies[tally, chunk] = value & ~left
         return taken, runs
 
     def ranges(self) -> Iterator[Range]:
@@ -119,13 +138,17 @@ class Portion:
             yield from bits.ranges_of(chunk, self.chunks[chunk])
 
     def write(self, flow: log_pb2.FlowSettle) -> None:
-        """Write the floor and the runs into an operation."""
+        """Write the floor, the runs and the tallies into an operation."""
         if self.floor is not None:
             flow.floor = self.floor
         base, runs = runs_of(self.ranges())
         if runs:
             flow.base = base
             flow.runs.extend(runs)
+        for (tally, chunk), value in self.tallies.items():
+            flow.tallies.add(
+                tally=tally, chunk=chunk, bits=value.to_bytes((value.bit_length() + 7) // 8, "little")
+            )
 
     def end(self) -> None:
         """Release the receipts, because the offsets are durable or no longer needed."""

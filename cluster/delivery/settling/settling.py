@@ -88,6 +88,8 @@ class Settling:
 
     def __init__(self, group: str, limits: StateLimits, delay: float, short: float) -> None:
         self.in_flight: Settlement | None = None
+        #: Describes the latest record on which the filter failed; None: no failures are to be counted.
+        self.filter_failure: log_pb2.FilterFailure | None = None
         self._group = group
         self._limits = limits
         self._delay = delay
@@ -127,6 +129,12 @@ class Settling:
             self._chunks += 1
         if receipt is not None:
             portion.note(receipt)
+
+    def tally(
+        self, key: PartitionKey, tally: log_pb2.Tally, ranges: Iterable[tuple[int, int]], now: float
+    ) -> None:
+        """Have ranges of offsets counted by the operation that settles them; queue them in the same turn."""
+        self._portion(key, now).tally(tally, ranges)
 
     def follow(self, key: PartitionKey, receipt: Receipt) -> None:
         """Keep a receipt open until all offsets queued so far for a partition are durable."""
@@ -170,8 +178,9 @@ class Settling:
         self._restart(self.waiting_since)
 
     def take_charges(self) -> list[Charge]:
-        """Remove and return all queued charges."""
-        taken, self._charges = self._charges, []
+        """Remove and return the queued charges that can be undone."""
+        taken = [charge for charge in self._charges if not charge.by_filter]
+        self._charges = [charge for charge in self._charges if charge.by_filter]
         self._restart(self.waiting_since)
         return taken
 
@@ -280,6 +289,10 @@ class Settling:
                     op.dead.append(letter.append)
                     op.erased_at = letter.erased_at
                     batches.append(letter.batch)
+            if self.filter_failure is not None:
+                _tally_filter_letters(flow, charged)
+                if flow.tallies:
+                    op.filter_failure.CopyFrom(self.filter_failure)
         framed = encode_op(log_pb2.Op(settle=op), batches)
         taken = [charge for charge, _ in charges]
         self.in_flight = Settlement(framed, portions, taken, began, bool(batches))
@@ -392,6 +405,14 @@ class Settling:
             self._portions[key] = portion
         self._charges = charges + self._charges
         self._restart(since)
+
+
+def _tally_filter_letters(flow: log_pb2.FlowSettle, charged: list[tuple[Charge, DeadLetter | None]]) -> None:
+    """Have the records counted that become dead letters because the filter failed on them."""
+    dead = sorted(charge.offset for charge, letter in charged if charge.by_filter and letter is not None)
+    counted = Portion()
+    counted.tally(log_pb2.TALLY_FILTER_ERROR, [(offset, offset + 1) for offset in dead])
+    counted.write(flow)
 
 
 def _letter(charge: Charge, make_letter: MakeLetter) -> DeadLetter | None:

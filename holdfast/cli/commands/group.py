@@ -176,6 +176,14 @@ Where = Annotated[
         help="Deliver only the records that match this condition. 'none' removes the filter.",
     ),
 ]
+OnFilterError = Annotated[
+    str | None,
+    typer.Option(
+        "--on-filter-error",
+        metavar="skip|dead-letter",
+        help="What happens to a record on which the filter fails. A new group skips it.",
+    ),
+]
 _TIMEOUT = 10.0
 
 
@@ -261,6 +269,7 @@ def create(
     tenant_rate: TenantRate = None,
     tenant_concurrency: TenantConcurrency = None,
     where: Where = None,
+    on_filter_error: OnFilterError = None,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = _TIMEOUT,
     as_json: Json = False,
@@ -285,6 +294,7 @@ def create(
         tenant_rate,
         tenant_concurrency,
         where,
+        on_filter_error,
     )
     pauses = _pauses(attempts, backoff, multiplier, jitter)
     from holdfast.cli.group_output import show
@@ -321,6 +331,7 @@ def update(
     tenant_rate: TenantRate = None,
     tenant_concurrency: TenantConcurrency = None,
     where: Where = None,
+    on_filter_error: OnFilterError = None,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = _TIMEOUT,
     as_json: Json = False,
@@ -343,6 +354,7 @@ def update(
         tenant_rate,
         tenant_concurrency,
         where,
+        on_filter_error,
     )
     pauses = _pauses(attempts, backoff, multiplier, jitter)
     if not fields and not pauses:
@@ -433,6 +445,7 @@ def _fields(
     tenant_rate: str | None,
     tenant_concurrency: int | None,
     where: str | None,
+    on_filter_error: str | None,
 ) -> dict[str, Any]:
     """The fields of a definition that were given."""
     found: dict[str, Any] = {}
@@ -466,6 +479,8 @@ def _fields(
             # An unset variable of the shell must not remove a filter.
             raise typer.BadParameter("is empty; to have no filter, give 'none'.", param_hint="--where")
         found["where"] = "" if where.strip().lower() == "none" else where
+    if on_filter_error is not None:
+        found["on_filter_error"] = on_filter_error.lower().replace("-", "_")
     return found
 
 

@@ -150,11 +150,7 @@ def _parse_place(words: list[str]) -> Place:
 
 
 def _stage(each: holdfast.RecordInGroup) -> str:
-    if each.redriven_as is not None:
-        return "redriven"
-    if each.caveat == "filtered":
-        return "filtered"
-    return "settled" if each.stage == "done" and each.caveat else each.stage
+    return each.outcome if each.redriven_as is None else "redriven"
 
 
 def _details(each: holdfast.RecordInGroup) -> str:
@@ -172,6 +168,8 @@ def _details(each: holdfast.RecordInGroup) -> str:
         if retry.errors:
             parts.append(readable(retry.errors[-1][1].encode()))
     if each.dead_letter is not None:
+        if each.filter_error:
+            parts.append(f"the filter failed: {each.filter_error}")
         parts.append(f"its dead letter is {format_place(*each.dead_letter)}")
     if each.redriven_as is not None:
         parts.append(f"its copy is {format_place(*each.redriven_as)}")
@@ -200,6 +198,8 @@ def _as_dict(found: holdfast.FoundRecord) -> dict[str, Any]:
                 "taken_off": each.taken_off,
                 "redriven_as": each.redriven_as,
                 "caveat": each.caveat,
+                "outcome": each.outcome,
+                "filter_error": each.filter_error,
             }
             for each in found.groups
         ],

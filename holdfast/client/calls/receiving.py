@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
 
@@ -15,6 +16,8 @@ from holdfast.client.transport.failures import from_result
 from holdfast.client.transport.feature_level import check_filter_level
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.v1 import bus_pb2
+
+logger = logging.getLogger(__name__)
 
 _RECEIVE: Method[bus_pb2.ReceiveRequest, bus_pb2.ReceiveResponse] = Method(
     "EventBus", "Receive", bus_pb2.ReceiveResponse
@@ -65,11 +68,12 @@ class ReceiveCalls(Calls):
         seconds = to_seconds(timeout, self.options.timeout)
         await check_filter_level(self._connected, request.definition, seconds)
         waiting = request.wait_ms / 1000
-        return from_received(
-            await self._connected.call(
-                _RECEIVE, request, waiting + seconds, try_seconds=waiting + _ANSWER_SECONDS
-            )
+        answer = await self._connected.call(
+            _RECEIVE, request, waiting + seconds, try_seconds=waiting + _ANSWER_SECONDS
         )
+        if answer.HasField("notice"):
+            logger.warning("group %s: %s", group, answer.notice.text)
+        return from_received(answer)
 
     async def settle(
         self,

@@ -9,8 +9,9 @@ from itertools import repeat
 
 from holdfast.client.model.inputs import to_condition
 from holdfast.client.model.types import Batch
-from holdfast.conditions import Condition, Subject
+from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.failures import Failures
+from holdfast.conditions.pacer import loop_pacer
 from holdfast.redrives import is_copy, is_repeated_as_letter
 
 logger = logging.getLogger(__name__)
@@ -25,7 +26,7 @@ class ReplayFilter:
 
     async def apply(self, batch: Batch) -> Batch:
         """Return the matching records of a batch, which may be none."""
-        kept, failures = [], self._failures
+        kept, pacer, failures = [], loop_pacer(), self._failures
         # Only the columns that the condition names are decoded.
         named, count = self._condition.variables, len(batch)
         subjects = map(
@@ -36,14 +37,16 @@ class ReplayFilter:
             batch.headers if "headers" in named else repeat(()),
             batch.timestamps_us if "timestamp" in named else repeat(0),
         )
-        for at, (subject, offset) in enumerate(zip(subjects, batch.offsets, strict=True)):
-            had_failed = failures.count > 0
-            if await failures.matches(self._condition, subject, batch.partition, offset):
-                kept.append(at)
-            elif failures.count and not had_failed:
-                logger.warning(
-                    "the replay skips records on which its condition fails: %s", failures.last_error
-                )
+        for at, subject in enumerate(subjects):
+            try:
+                if await pacer.test(self._condition, subject):
+                    kept.append(at)
+            except EvaluationError as error:
+                failures.add(batch.topic, batch.partition, batch.offsets[at], str(error))
+                if failures.count == 1:
+                    logger.warning(
+                        "the replay skips records on which its condition fails: %s", failures.last_error
+                    )
         return batch.select(kept)
 
     def close(self) -> None:

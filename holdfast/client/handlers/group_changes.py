@@ -107,4 +107,5 @@ def _options(message: GroupDefinition) -> dict[str, object]:
         "patterns": list(definition.patterns),
         **{f"retry.{name}": getattr(definition.retry, name) for name in _RETRY},
         **{name: getattr(definition, name) or None for name in _OTHERS},
+        "on_filter_error": definition.on_filter_error or "skip",
     }

@@ -19,7 +19,7 @@ from holdfast.client.handlers.context import Context
 from holdfast.client.handlers.hooks import Hook
 from holdfast.client.handlers.pruning import Prune
 from holdfast.client.model.cut import Cut
-from holdfast.client.model.groups import Start, add_filter
+from holdfast.client.model.groups import OnFilterError, Start, add_filter
 from holdfast.client.model.inputs import check_name
 from holdfast.client.model.payloads import Decoder, decoder_for, guarded
 from holdfast.client.model.positions import to_position
@@ -101,6 +101,7 @@ class Options:
     tenant_concurrency: int | None = None
     where: str | Condition | None = None
     on_replay: OnReplay | None = None
+    on_filter_error: OnFilterError | None = None
 
     def __post_init__(self) -> None:
         _require(bool(self.topics) and all(_is_name(t) for t in self.topics), "topics", "must name topics")
@@ -159,6 +160,9 @@ class Options:
         if self.dead_letter is None:
             needed = self.retry is not None and bool(self.retry.attempts)
             _require(not needed, "dead_letter", "is missing: that is where records go after retry.attempts")
+            _require(
+                self.on_filter_error != "dead_letter", "dead_letter", "is missing: on_filter_error needs it"
+            )
             return
         _require(_is_name(self.dead_letter), "dead_letter", "must name a topic")
         _require(self.dead_letter not in self.topics, "dead_letter", "is one of the topics the handler reads")
@@ -248,7 +252,7 @@ class Options:
         if self.max_unacked is not None:
             made.max_unacked = self.max_unacked
         add_tenants(made, self.fair_by, self.tenant_rate, self.tenant_concurrency)
-        add_filter(made, self.where)
+        add_filter(made, self.where, self.on_filter_error)
         if self.start is not None:
             made.start.CopyFrom(to_position(self.start, "start"))
         return made
@@ -388,6 +392,7 @@ def subscriber(
     tenant_rate: TenantRate | None = None,
     tenant_concurrency: int | None = None,
     where: str | Condition | None = None,
+    on_filter_error: OnFilterError | None = None,
     on_replay: OnReplay | None = None,
     on_made: Callable[[Handler[Any, Any]], None] | None = None,
 ) -> Subscribe:
@@ -443,6 +448,8 @@ def subscriber(
             or text such as "600/m" or "5/h".
         tenant_concurrency: the maximum number of records of one tenant that all members hold together.
         where: the group's filter, such as ``"headers.region == 'eu'"``. An empty string means no filter.
+        on_filter_error: what happens to a record on which the filter fails: "skip" (default) or
+            "dead_letter", which needs ``dead_letter``. With None the group keeps its choice.
         on_replay: "run" passes the records of named replays to the handler. A function receives them instead
             of the handler. With None, the worker gets no replayed records.
         on_made: called with the new handler.
@@ -482,6 +489,7 @@ def subscriber(
         tenant_rate=tenant_rate,
         tenant_concurrency=tenant_concurrency,
         where=where,
+        on_filter_error=on_filter_error,
         on_replay=on_replay,
     )
     check_name(group, "group")

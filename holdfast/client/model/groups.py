@@ -20,11 +20,13 @@ from holdfast.client.model.routes import RecordInRoute, from_record_in_route
 from holdfast.client.model.tenants import TenantRate, add_tenants, tenant_rate_of
 from holdfast.client.model.times import moment, seconds_of, to_us
 from holdfast.conditions import Condition
+from holdfast.conditions.failures import Failures
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2, groups_pb2
 
 Semantics: TypeAlias = Literal["at_least_once", "at_most_once", "exactly_once"]
 Ordering: TypeAlias = Literal["partition", "key", "none"]
+OnFilterError: TypeAlias = Literal["skip", "dead_letter"]
 Start: TypeAlias = Literal["earliest", "latest"] | datetime | Cut
 
 _SEMANTICS = {
@@ -37,6 +39,7 @@ _ORDERING = {
     "key": bus_pb2.ORDERING_KEY,
     "none": bus_pb2.ORDERING_NONE,
 }
+_ON_FILTER_ERROR = {"skip": False, "dead_letter": True}
 _U64 = (1 << 64) - 1
 
 
@@ -84,6 +87,8 @@ class GroupDefinition:
         where: the group's filter, such as ``"headers.region == 'eu'"``. Other records are settled without
             being delivered. An empty string removes the filter. With None the group keeps it, also in
             ``put_group``.
+        on_filter_error: what happens to a record on which the filter fails: "skip" (default) or
+            "dead_letter", which needs ``dead_letter``. With None the group keeps its choice.
 
     Raises:
         InvalidArgumentError: a field has the wrong type, or is none of its choices.
@@ -105,6 +110,7 @@ class GroupDefinition:
     tenant_rate: TenantRate | None = None
     tenant_concurrency: int | None = None
     where: str | Condition | None = None
+    on_filter_error: OnFilterError | None = None
 
     def __post_init__(self) -> None:
         for name in ("ack_timeout", "max_lease"):
@@ -166,6 +172,8 @@ class GroupInfo:
         generation: grows with every change of definition, members or owners.
         implicit: whether a subscription without a definition created the group.
         members, partitions: filled by ``group`` and ``seek_group``.
+        filter_errors: the records on which the present filter has failed.
+        last_filter_error: the place of the last such record, the cause, and what to do.
     """
 
     name: str
@@ -175,6 +183,14 @@ class GroupInfo:
     created_at: datetime
     members: tuple[GroupMember, ...] = ()
     partitions: tuple[GroupPartition, ...] = ()
+    filter_errors: int = 0
+    last_filter_error: str = ""
+    last_filter_error_at: datetime | None = None
+
+    @property
+    def filter_errors_in_words(self) -> str:
+        """Return a sentence about the filter's failures; empty without any."""
+        return Failures(self.filter_errors, self.last_filter_error).in_words("the filter")
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,13 +222,24 @@ Caveat: TypeAlias = Literal[
     "dead letters removed",
     "search timed out",
     "filtered",
+    "filter failed",
+    "filter changed",
+    "moved",
+    "discarded",
+    "at most once",
 ]
+_CERTAIN_OUTCOMES = {"filtered": "filtered", "for another group": "filtered", "filter failed": "failed"}
 _CAVEAT_WORDS = {
     "filtered": "it does not match the group's filter",
+    "filter failed": "it was not delivered, because the filter failed",
+    "filter changed": "it was handled or skipped: the group's filter has changed since it was published",
+    "moved": "it was handled or skipped: a seek has moved the group",
+    "discarded": "it may have been parked and then discarded",
+    "at most once": "it may be lost: the group settles records before it delivers them",
     "before start": "it may have been skipped: it is older than the group's start",
     "for another group": "it was redriven for another group: handlers skip it, other members do not",
     "record removed": "retention, compaction or an erase may have removed it before the group had it",
-    "dead letters removed": "it may be dead: the dead-letter topic does not reach back so far",
+    "dead letters removed": "it may be dead: dead letters were removed, or went to another topic",
     "search timed out": "it may be dead: the search timed out, try `holdfast dead-letter list`",
 }
 
@@ -228,6 +255,7 @@ class RecordInGroup:
         taken_off: the dead letter was redriven or discarded.
         redriven_as: topic, partition and offset of the copy that a redrive appended to the same topic.
         caveat: why a record that is done may not have been handled, or a dead one may lack ``redriven_as``.
+        filter_error: if the filter failed on the record, the cause and what to do.
     """
 
     group: str
@@ -238,11 +266,20 @@ class RecordInGroup:
     taken_off: bool = False
     redriven_as: tuple[str, int, int] | None = None
     caveat: Caveat | None = None
+    filter_error: str = ""
+
+    @property
+    def outcome(self) -> str:
+        """Return the stage, or "filtered", "failed" or "unknown" for a record that is done with a caveat."""
+        if self.stage != "done" or self.caveat is None:
+            return self.stage
+        return _CERTAIN_OUTCOMES.get(self.caveat, "unknown")
 
     @property
     def caveat_in_words(self) -> str:
         """Return what the caveat means; empty without one."""
-        return "" if self.caveat is None else _CAVEAT_WORDS[self.caveat]
+        words = "" if self.caveat is None else _CAVEAT_WORDS[self.caveat]
+        return f"{words}: {self.filter_error}" if self.caveat == "filter failed" else words
 
 
 @dataclass(frozen=True, slots=True)
@@ -304,16 +341,20 @@ def to_definition(definition: GroupDefinition) -> bus_pb2.GroupDefinition:
     if definition.max_retrying is not None:
         found.max_retrying = to_whole(definition.max_retrying, "max_retrying")
     add_tenants(found, definition.fair_by, definition.tenant_rate, definition.tenant_concurrency)
-    add_filter(found, definition.where)
+    add_filter(found, definition.where, definition.on_filter_error)
     return found
 
 
-def add_filter(message: bus_pb2.GroupDefinition, where: str | Condition | None) -> None:
-    """Put a filter into a definition, unless it is None.
+def add_filter(
+    message: bus_pb2.GroupDefinition, where: str | Condition | None, on_error: OnFilterError | None
+) -> None:
+    """Put a filter and the choice for its errors into a definition, each unless it is None.
 
     Raises:
         InvalidArgumentError: it is no condition; ``metadata["column"]`` says where the mistake is.
     """
+    if on_error is not None:
+        message.dead_letter_filter_errors = bool(_choice(_ON_FILTER_ERROR, on_error, "on_filter_error"))
     if where == "":
         message.where = ""
     elif where is not None:
@@ -354,6 +395,7 @@ def from_definition(message: bus_pb2.GroupDefinition) -> GroupDefinition:
         fair_by=message.fair_by or None,
         tenant_rate=tenant_rate_of(message),
         tenant_concurrency=number(message, "tenant_concurrency"),
+        on_filter_error="dead_letter" if message.dead_letter_filter_errors else None,
     )
     # The filter is set without a check, because a newer broker may know conditions that this client does not.
     object.__setattr__(definition, "where", message.where or None)
@@ -362,12 +404,16 @@ def from_definition(message: bus_pb2.GroupDefinition) -> GroupDefinition:
 
 def from_group(group: groups_pb2.Group) -> GroupInfo:
     """A group as the wire has it."""
+    errors = group.filter_errors
     return GroupInfo(
         name=group.name,
         definition=from_definition(group.definition) if group.HasField("definition") else None,
         generation=group.generation,
         implicit=group.implicit,
         created_at=moment(group.created_at_us),
+        filter_errors=errors.count,
+        last_filter_error=errors.last_error,
+        last_filter_error_at=moment(errors.last_error_at_us) if errors.count else None,
         members=tuple(
             [
                 GroupMember(each.id, each.name, each.fixed, each.grace_ms / 1000, moment(each.joined_at_us))
@@ -422,6 +468,11 @@ _CAVEATS: dict[int, Caveat] = {
     groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED: "dead letters removed",
     groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT: "search timed out",
     groups_pb2.RECORD_CAVEAT_FILTERED: "filtered",
+    groups_pb2.RECORD_CAVEAT_FILTER_FAILED: "filter failed",
+    groups_pb2.RECORD_CAVEAT_FILTER_CHANGED: "filter changed",
+    groups_pb2.RECORD_CAVEAT_MOVED: "moved",
+    groups_pb2.RECORD_CAVEAT_DISCARDED: "discarded",
+    groups_pb2.RECORD_CAVEAT_AT_MOST_ONCE: "at most once",
 }
 
 
@@ -442,7 +493,8 @@ def from_found(found: groups_pb2.FindRecordResponse) -> FoundRecord:
                 _from_place(each.dead_letter),
                 each.taken_off,
                 _from_place(each.redriven_as),
-                _CAVEATS.get(each.caveat),
+                _CAVEATS.get(each.newer_caveat) or _CAVEATS.get(each.caveat),
+                each.filter_error,
             )
             for each in found.groups
         ),

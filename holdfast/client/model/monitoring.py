@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from holdfast.client.model.groups import RetryingRecord, from_retry
@@ -99,6 +99,8 @@ class Summary:
         groups: the one with the oldest unsettled record first.
         topic_count, group_count: how many there are on all pages.
         route_rates: copies a second, by the name of the route.
+        failing_filters: with ``failures_only``, the groups whose filter has failed in the last hour. Each has
+            a sentence with the count and the last error.
     """
 
     as_of: datetime
@@ -107,6 +109,7 @@ class Summary:
     topic_count: int
     group_count: int
     route_rates: Mapping[str, float]
+    failing_filters: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,7 +193,14 @@ def from_summary(answer: pb.GetSummaryResponse) -> Summary:
         for it in answer.groups
     ]
     counts = answer.topic_count, answer.group_count
-    return Summary(moment(answer.as_of_us), tuple(topics), tuple(groups), *counts, dict(answer.route_rates))
+    return Summary(
+        moment(answer.as_of_us),
+        tuple(topics),
+        tuple(groups),
+        *counts,
+        dict(answer.route_rates),
+        dict(answer.failing_filters),
+    )
 
 
 def from_stuck_record(message: pb.StuckRecord) -> StuckRecord:

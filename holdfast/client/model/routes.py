@@ -32,6 +32,7 @@ class RouteInfo:
         errors: records that gave an error or were too large for the target.
         missed: records that retention removed before the route read them.
         last_error: the latest error, with the place of its record.
+        last_error_at: the time of that error. Brokers store it from feature level 5 on.
     """
 
     name: str
@@ -51,6 +52,7 @@ class RouteInfo:
     errors: int
     missed: int
     last_error: str
+    last_error_at: datetime | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +126,7 @@ def from_route(message: routes_pb2.Route) -> RouteInfo:
         errors=counts.errors,
         missed=counts.missed,
         last_error=counts.last_error,
+        last_error_at=moment(message.last_error_at_us) if message.last_error_at_us else None,
     )
 
 

@@ -12,6 +12,7 @@ from holdfast.v1 import bus_pb2, cluster_pb2, topics_pb2
 
 #: The level of filters, exclusions, and members that are sent only their own topics.
 GROUPS_LEVEL = 4
+_FILTER_LETTERS_LEVEL = 5
 #: A new cluster reaches its level within moments: so many looks, so many seconds apart, wait for that.
 _LOOKS = 30
 _PAUSE_S = 0.1
@@ -25,7 +26,10 @@ async def check_filter_level(
     Raises:
         FailedPreconditionError: the cluster's feature level is too low.
     """
-    if definition.where:
+    level = GROUPS_LEVEL
+    if definition.dead_letter_filter_errors:
+        feature, field, level = "dead letters of filters", "on_filter_error", _FILTER_LETTERS_LEVEL
+    elif definition.where:
         feature, field = "filters of groups", "where"
     elif definition.exclude.patterns:
         feature, field = "exclusions of groups", "exclude"
@@ -33,7 +37,7 @@ async def check_filter_level(
         feature, field = "cuts", "start"
     else:
         return
-    await _check_level(connection, feature, field, timeout)
+    await _check_level(connection, feature, field, timeout, level)
 
 
 async def check_compaction_level(
@@ -49,22 +53,28 @@ async def check_compaction_level(
 
 
 async def _check_level(
-    connection: Connection, feature: str, field: str, timeout: float | timedelta | None
+    connection: Connection,
+    feature: str,
+    field: str,
+    timeout: float | timedelta | None,
+    needed: int = GROUPS_LEVEL,
 ) -> None:
-    level = await level_of(connection, timeout)
-    if level < GROUPS_LEVEL:
+    level = await level_of(connection, timeout, needed)
+    if level < needed:
         raise FailedPreconditionError(
-            f"{feature} need feature level {GROUPS_LEVEL}, and the cluster is at level {level}; "
-            "once every broker runs release 0.4 or later: holdfast cluster upgrade",
-            metadata={"field": field, "level": str(level), "needed": str(GROUPS_LEVEL)},
+            f"{feature} need feature level {needed}, and the cluster is at level {level}; "
+            f"once every broker runs release 0.{needed} or later: holdfast cluster upgrade",
+            metadata={"field": field, "level": str(level), "needed": str(needed)},
         )
 
 
-async def level_of(connection: Connection, timeout: float | timedelta | None = None) -> int:
-    """Return the cluster's feature level, after a short wait if it may be about to reach ``GROUPS_LEVEL``."""
+async def level_of(
+    connection: Connection, timeout: float | timedelta | None = None, needed: int = GROUPS_LEVEL
+) -> int:
+    """Return the cluster's feature level, after a short wait if it may be about to reach ``needed``."""
     for _ in range(_LOOKS):
         status = await connection.call(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout)
-        if status.level >= GROUPS_LEVEL or status.highest_level < GROUPS_LEVEL:
+        if status.level >= needed or status.highest_level < needed:
             break
         await asyncio.sleep(_PAUSE_S)
     return max(status.level, 1)

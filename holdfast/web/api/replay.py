@@ -13,8 +13,8 @@ from msgspec import Struct
 from pydantic import BaseModel, Field
 
 from holdfast import Batch, Client, Condition, Record
-from holdfast.conditions import Subject
 from holdfast.conditions.failures import Failures
+from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError
 from holdfast.web.api import cloud_events
 from holdfast.web.api.bodies import JSON, Name, respond
@@ -91,6 +91,7 @@ class _Reader:
         self._end = None if query.end is None else parse_place(cursor.end or query.end, "end")
         self._condition = Condition(query.where) if query.where else None
         self._format = cloud_events.to_structured if query.format == "cloudevents" else fields_of
+        self._pacer = loop_pacer()
         self.cursor = cursor
         self.failures = Failures()
 
@@ -110,10 +111,8 @@ class _Reader:
     async def take(self, record: Record) -> bytes | None:
         """Move the cursor past a record, and return the record as JSON if it matches the condition."""
         self.cursor.offsets[record.partition] = record.offset + 1
-        if self._condition is not None:
-            subject = Subject(record.topic, record.key, record.value, record.headers, record.timestamp_us)
-            if not await self.failures.matches(self._condition, subject, record.partition, record.offset):
-                return None
+        if self._condition and not await self._pacer.matches(self._condition, record, self.failures):
+            return None
         return msgspec.json.encode(self._format(record))
 
     def take_failures(self) -> dict[str, int | str]:

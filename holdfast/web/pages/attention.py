@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from typing import Literal
 
 from holdfast import Activity, ActivitySample, ClusterHealth, RouteInfo, StuckRecord, Summary, TokenInfo
+from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.sizes import counted
 from holdfast.web.pages.actions import command
 from holdfast.web.pages.values import preview
@@ -125,7 +126,7 @@ def of_cluster(
 def of_groups(
     behind: Summary, failing: Summary, stuck: dict[str, StuckRecord], now: datetime
 ) -> Iterator[Finding]:
-    """Yield the findings about stuck keys, groups that are behind, and dead letters.
+    """Yield the findings about stuck keys, failing filters, groups that are behind, and dead letters.
 
     Args:
         stuck: the record that has been stuck longest, for the groups that were examined.
@@ -142,6 +143,9 @@ def of_groups(
         else:
             advice = f"Fix the cause in the handler. Its last error: {record.retry.errors[-1][1]}"
         yield Finding("warn", title, advice, link("groups", name), command("group retries", name))
+    for name, failures in sorted(failing.failing_filters.items()):
+        title = f"The filter of group {name} fails"
+        yield Finding("warn", title, f"{failures}.", link("groups", name), command("group describe", name))
     late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in stuck]
     for group in late[:_MAX_OF_A_KIND]:
         advice = (
@@ -164,8 +168,20 @@ def of_groups(
             )
 
 
-def of_routes(routes: Iterable[RouteInfo]) -> Iterator[Finding]:
-    """Yield the findings about routes that cannot copy."""
+def of_routes(routes: Sequence[RouteInfo], now: datetime) -> Iterator[Finding]:
+    """Yield the findings about routes that wait or fail."""
     for route in [route for route in routes if route.state == "waiting"][:_MAX_OF_A_KIND]:
         title, advice = f"Route {route.name} is waiting", f"Remove the cause: {route.reason}"
         yield Finding("warn", title, advice, "/routing", command("route describe", route.name))
+    for route in [route for route in routes if _is_failing(route, now)][:_MAX_OF_A_KIND]:
+        advice = Failures(route.errors, route.last_error).in_words("The route") + "."
+        yield Finding(
+            "warn", f"Route {route.name} fails", advice, "/routing", command("route describe", route.name)
+        )
+
+
+def _is_failing(route: RouteInfo, now: datetime) -> bool:
+    if route.last_error_at is None:
+        # Below feature level 5, errors have no time.
+        return route.errors > route.routed and route.version == 1
+    return route.last_error_at >= max(route.defined_at, now - FAILING_FOR)

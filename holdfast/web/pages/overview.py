@@ -44,7 +44,7 @@ async def overview(request: Request, visitor: CurrentVisitor) -> Response:
             stuck, routes, tokens = await asyncio.gather(
                 _stuck_records(bus, behind, failing, now), bus.routes(), _tokens(visitor)
             )
-            findings += attention.of_routes(routes)
+            findings += attention.of_routes(routes, now)
         except HoldfastError as error:
             unchecked.append(error)
     if isinstance(behind, Summary) and isinstance(failing, Summary):

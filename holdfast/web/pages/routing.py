@@ -8,6 +8,7 @@ from functools import partial
 from fastapi import APIRouter, Request, Response
 
 from holdfast import Client, Condition, Delayed, Record, RouteTrial
+from holdfast.conditions.failures import Failures
 from holdfast.conditions.pacer import loop_pacer
 from holdfast.web.pages import flow_map
 from holdfast.web.pages.actions import finish
@@ -86,6 +87,6 @@ async def cancel_delayed(bus: Bus, form: Form) -> Response:
 async def _try(bus: Client, topic: str, where: str) -> tuple[RouteTrial, list[Record], list[str]]:
     condition = Condition(where)
     trial = await bus.test_route(topic, where=condition, last=_TRIED)
-    matches = partial(loop_pacer().matches, condition)
+    matches = partial(loop_pacer().matches, condition, failures=Failures())  # The trial reports them.
     newest = await read_newest(bus, await bus.topic(topic), 10, matches=matches)
     return trial, newest.records, condition.warnings

@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from holdfast import Client, Condition, Cut, Record, TopicInfo
-from holdfast.conditions import Subject
 from holdfast.conditions.failures import Failures
+from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError
 from holdfast.sizes import counted
 from holdfast.web.offsets import format_offsets, parse_offsets
@@ -70,10 +70,7 @@ class Query:
         """Tell whether a record has the key and meets the condition."""
         if self.key and record.key != self.key.encode():
             return False
-        if self.condition is None:
-            return True
-        subject = Subject(record.topic, record.key, record.value, record.headers, record.timestamp_us)
-        return await self.failures.matches(self.condition, subject, record.partition, record.offset)
+        return self.condition is None or await loop_pacer().matches(self.condition, record, self.failures)
 
     def problems(self) -> str:
         """Return sentences about the condition's failures and mistakes, to be appended to the status."""

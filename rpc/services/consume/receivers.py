@@ -89,7 +89,7 @@ class Receivers:
                 found = self._again(request.request_id) or await self._take(request, access)
                 if found is not None:
                     self._wake()  # there may be more, for others
-                    return found
+                    return self._with_notice(found)
                 now = self._loop.time()
                 if now >= until and full:
                     most = self._settings.max_receivers_per_group
@@ -97,8 +97,16 @@ class Receivers:
                         f"{most} calls have records of group {self._name!r}: settle some first"
                     )
                 if now >= until and (self._ready or now >= until + self._settings.call_timeout):
-                    return bus_pb2.ReceiveResponse()
+                    return self._with_notice(bus_pb2.ReceiveResponse())
                 await self._wait(until if until > now else now + _PULSE_S)
+
+    def _with_notice(self, response: bus_pb2.ReceiveResponse) -> bus_pb2.ReceiveResponse:
+        """Add the group's latest warning to a response, unless another call has taken it."""
+        group = self._host.live.groups.get(self._name)
+        if group is not None and group.state.notice is not None:
+            response.notice.CopyFrom(group.state.notice)
+            group.state.notice = None
+        return response
 
     def _again(self, request_id: str) -> bus_pb2.ReceiveResponse | None:
         """Return the earlier response to a repeated call, or None if none of its records is still held."""

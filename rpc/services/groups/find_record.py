@@ -131,7 +131,14 @@ class FindRecordService(Service):
 
     def _fill(self, each: groups_pb2.RecordInGroup, place: Place, found: Whereabouts) -> None:
         if found.settled:
-            each.stage, each.caveat = groups_pb2.RECORD_STAGE_DONE, found.caveat
+            each.stage = groups_pb2.RECORD_STAGE_DONE
+            # Clients of release 0.4 take a caveat that they do not know for none.
+            known = (caveat for caveat in found.caveats if caveat <= groups_pb2.RECORD_CAVEAT_FILTERED)
+            each.caveat = next(known, groups_pb2.RECORD_CAVEAT_UNSPECIFIED)
+            if found.caveats and found.caveats[0] != each.caveat:
+                each.newer_caveat = found.caveats[0]
+            if each.newer_caveat == groups_pb2.RECORD_CAVEAT_FILTER_FAILED:
+                each.filter_error = found.filter_error
             return
         each.member = self._member(each.group, place)
         each.stage = groups_pb2.RECORD_STAGE_NOT_DELIVERED

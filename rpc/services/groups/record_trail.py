@@ -58,7 +58,8 @@ class RecordTrail:
                 pass
             for hit in search.hits:
                 letter = record_format.read(hit.record)
-                latest[letter.death.group] = Found(hit.partition, hit.offset, hit.append_time_us, letter)
+                if not letter.death.replay:  # The letter of a named replay says nothing of the live group.
+                    latest[letter.death.group] = Found(hit.partition, hit.offset, hit.append_time_us, letter)
         is_whole = all(search.done for search in searches)
         for each, created_us in groups:
             if each.group in latest and latest[each.group].dead_us >= created_us:
@@ -90,6 +91,7 @@ class RecordTrail:
     async def _mark_dead(self, each: groups_pb2.RecordInGroup, dead: TopicRow, found: Found) -> None:
         each.stage = groups_pb2.RECORD_STAGE_DEAD
         each.ClearField("caveat")
+        each.ClearField("newer_caveat")
         fill_place(each.dead_letter, Place(dead, found.partition, found.offset))
         with self._store.read() as reader:
             each.taken_off = not still_listed(reader, dead, [found])

@@ -83,9 +83,10 @@ class GroupsService(Service):
         op.put_group.group = request.name
         op.put_group.definition.CopyFrom(group_definition.to_message(definition))
         # The state machine keeps the filter that the group has by then, unless the caller has named one.
-        op.put_group.definition.ClearField("where")
-        if request.definition.HasField("where"):
-            op.put_group.definition.where = request.definition.where
+        for field in ("where", "dead_letter_filter_errors"):
+            op.put_group.definition.ClearField(field)
+            if request.definition.HasField(field):
+                setattr(op.put_group.definition, field, getattr(request.definition, field))
         op.put_group.create_only = request.create_only
         result, _ = await self._node.submit(op, timeout, event)
         return result.group

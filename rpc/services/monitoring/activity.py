@@ -9,6 +9,7 @@ from collections.abc import Callable
 from datetime import datetime
 
 from holdfast.cluster.results import Progress
+from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.errors import HoldfastError
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free
@@ -147,6 +148,18 @@ class ActivityService(Service):
                 parked=group.parked,
                 settled_per_second=scanner.rate(name),
             )
+        if request.failures_only:
+            self._add_failing_filters(answer, page)
+
+    def _add_failing_filters(self, answer: pb.GetSummaryResponse, page: slice) -> None:
+        since_us = self._group_scan.as_of_us - FAILING_FOR.total_seconds() * 1_000_000
+        failing = [
+            (name, errors)
+            for name, errors in self._group_scan.scan.filter_errors.items()
+            if errors.last_error_at_us > since_us and self._policy.may(Need(None, "group", name))
+        ]
+        for name, errors in failing[page]:
+            answer.failing_filters[name] = Failures(errors.count, errors.last_error).in_words("The filter")
 
     def _shows_topic(self, name: str) -> bool:
         return self._policy.may(Need(None, "topic", name))

@@ -6,7 +6,6 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from functools import lru_cache
 from typing import Generic, NamedTuple, TypeVar
 
 from holdfast.cluster.delivery.log.lag import LagReader
@@ -15,8 +14,8 @@ from holdfast.cluster.state.names import is_hidden
 from holdfast.cluster.state.route_view import progress_of, scan_routes
 from holdfast.rpc.services.common.node import Node
 from holdfast.storage import groups, members, partitions, topics
-from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader, Store
+from holdfast.v1 import groups_pb2
 
 _T = TypeVar("_T")
 
@@ -56,12 +55,14 @@ class Scan(Generic[_T]):
     Attributes:
         totals: the counter of each name, from which its rate follows.
         dead_letters: records that wait, by dead-letter topic; only a scan of groups fills it.
+        filter_errors: of the groups that have any; only a scan of groups fills it.
         rows: how many rows the scan has read.
     """
 
     found: dict[str, _T] = field(default_factory=dict)
     totals: dict[str, int] = field(default_factory=dict)
     dead_letters: dict[str, int] = field(default_factory=dict)
+    filter_errors: dict[str, groups_pb2.FilterErrors] = field(default_factory=dict)
     rows: int = 0
 
 
@@ -160,7 +161,10 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
             for name in names:
                 row = groups.read(reader, name)
                 if row is not None and not is_hidden(name):
-                    dead.add(_dead_letter_topic(row.definition))
+                    about = stored(row)
+                    dead.add(about.definition.dead_letter_topic)
+                    if about.HasField("filter_errors"):
+                        scan.filter_errors[name] = about.filter_errors
                     _count_group(scan, lags, name, seats[name])
         if len(names) < _STEP:
             break
@@ -194,8 +198,3 @@ def _count_dead_letters(scan: Scan[GroupCount], reader: Reader, name: str) -> No
         flows = list(LagReader(reader).dead_letters(topic))
         scan.dead_letters[name] = sum(flow.records for flow in flows)
         scan.rows += sum(flow.looked for flow in flows)
-
-
-@lru_cache(maxsize=4_096)
-def _dead_letter_topic(definition: bytes) -> str:
-    return stored(GroupRow(definition=definition)).definition.dead_letter_topic

@@ -8,9 +8,11 @@ import pytest
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.events import RecordsSkipped
+from holdfast.cluster.delivery.settling.pending import Portion
 from holdfast.cluster.state.group_view import group_message
 from holdfast.errors import GroupConflictError, InvalidArgumentError
 from holdfast.records import encode_batch
+from holdfast.storage import bits, partitions
 from holdfast.v1 import bus_pb2, log_pb2
 
 from .live_kit import GROUP, Client, World, definition
@@ -30,7 +32,7 @@ KINDS = SETTLED_BY_ACKS | {
 
 
 def joined(where=WANTED, credits=1_000, **fields):
-    world = World({"t": 1})
+    world = World({"t": 1, "dead": 1})
     client = Client(world, "a", credits=credits, definition=definition(where=where, **fields))
     world.run()
     return world, client
@@ -48,6 +50,11 @@ def publish_others(world, records):
     world.do(encode_op(log_pb2.Op(append=op), [batch]))
     first = world.end("t", 0)
     world.values.update({("t", 0, first + at): b"" for at in range(records)})
+
+
+def filter_errors(world):
+    with world.store.read() as reader:
+        return group_message(reader, GROUP).filter_errors.count
 
 
 def skipped(world, reason):
@@ -100,9 +107,11 @@ def test_one_retry_and_60_000_other_records_do_not_pause_a_partition():
 
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("kind", SETTLED_BY_ACKS)
-def test_exactly_the_matches_are_handled_through_failures_and_new_leaders(kind, seed):
+@pytest.mark.parametrize("letters", [False, True])
+def test_exactly_the_matches_are_handled_through_failures_and_new_leaders(kind, seed, letters):
     draw = random.Random(seed)
-    world, client = joined(credits=3, **SETTLED_BY_ACKS[kind])
+    fields = {"dead_letter_topic": "dead", "dead_letter_filter_errors": letters, **SETTLED_BY_ACKS[kind]}
+    world, client = joined(f"{WANTED} || key == 'n3' && json.a", credits=3, **fields)
     keys, handled = [], set()
     for step in range(400):
         pick = draw.random() if step < 100 else 1.0
@@ -127,6 +136,27 @@ def test_exactly_the_matches_are_handled_through_failures_and_new_leaders(kind, 
     world.advance(0.5)
     assert set(offsets(client)) == handled == {at for at, key in enumerate(keys) if key.startswith(b"y")}
     assert world.floor() == len(keys)
+    assert filter_errors(world) == keys.count(b"n3")
+    with world.store.read() as reader:
+        assert partitions.read_state(reader, world.topics["dead"], 0).next_offset == letters * keys.count(
+            b"n3"
+        )
+
+
+def test_a_repeated_or_split_operation_counts_each_failure_once():
+    world, _ = joined(credits=0, ordering=NONE)
+    publish_others(world, 5_000)
+    failed = [(0, 2), (3, 4), (4_090, 4_100)]
+    portion = Portion(chunks=bits.chunks_of(failed))
+    portion.tally(log_pb2.TALLY_FILTER_ERROR, failed)
+    counts = []
+    for where in (WANTED, "an earlier filter", WANTED, WANTED):
+        op = log_pb2.SettleOp(group=GROUP, filter_failure=log_pb2.FilterFailure(where=where))
+        portion.take(1)[0].write(op.flows.add(topic_id=world.topics["t"]))
+        for _ in range(2):
+            world.do(encode_op(log_pb2.Op(settle=op)))
+        counts.append(filter_errors(world))
+    assert counts == [2, 2, 8, 12]
 
 
 def test_a_record_on_which_the_filter_fails_is_counted_and_stops_nothing(caplog):
@@ -135,7 +165,7 @@ def test_a_record_on_which_the_filter_fails_is_counted_and_stops_nothing(caplog)
     world.publish("t", 0, b"n")
     world.run()
     assert (offsets(client), skipped(world, "filter_error")) == ([2], 3)
-    assert sum("skips records of t on which its filter fails" in text for text in caplog.messages) == 1
+    assert sum("the filter failed on" in text for text in caplog.messages) == 1
 
 
 def test_a_record_that_is_published_after_a_change_is_judged_by_the_new_filter():

@@ -105,7 +105,7 @@ class Base:
     def fail_once(self, due_us: int = 0) -> None:
         """Report that the log has counted one failed attempt of the first record."""
         retry = log_pb2.RetryState(offset=0, attempts=1, state=State.WAITING, due_us=due_us)
-        assert self.progress.counted(self.partition, Charge(KEY, 0, NACK, 0), retry)
+        assert self.progress.counted(self.partition, Charge(KEY, 0, NACK, 0), retry, 0.0)
 
 
 # -- Progress -----------------------------------------------------------------

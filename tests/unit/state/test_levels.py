@@ -10,16 +10,17 @@ import pytest
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.levels import FIRST, LATEST, Feature
 from holdfast.cluster.state import later_fields, limits
+from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.operations import OPERATIONS
 from holdfast.errors import StorageError
-from holdfast.storage import partitions
+from holdfast.storage import flows, groups, partitions
 from holdfast.storage.digests import recompute_digest
-from holdfast.v1 import log_pb2
+from holdfast.v1 import bus_pb2, log_pb2
 
 from .random_log import RandomLog
 from .replica_kit import Replica, acks, create, keyed
-from .settle_kit import sweep
+from .settle_kit import PARK, flow, grow, item, restore, settle, sweep
 
 
 @pytest.fixture
@@ -91,3 +92,21 @@ def test_a_level_that_is_not_known_stops_the_replica() -> None:
     replica.follow(LATEST + 1, "9.1.0")
     with pytest.raises(StorageError, match=rf"feature level {LATEST + 1} .* Holdfast 9\.1\.0 or later"):
         replica.run(create("a"))
+
+
+def test_failures_changes_and_discards_of_a_group_are_stored_from_level_5_on() -> None:
+    replica = Replica(level=4)
+    replica.topic("t")
+    replica.do(grow(1, 0, 10))
+    for level, offset in ((4, 0), (5, 2)):
+        replica.follow(level)
+        for where in ("true", ""):
+            wanted = bus_pb2.GroupDefinition(topics=["t"], where=where)
+            replica.do(encode_op(log_pb2.Op(put_group=log_pb2.PutGroupOp(group="g", definition=wanted))))
+        part = flow(offsets=[offset], retries=[item(offset + 1, PARK)])
+        part.tallies.add(tally=log_pb2.TALLY_FILTER_ERROR, bits=bytes([1 << offset]))
+        replica.do(settle("g", part))
+        replica.do(restore("g", flow(offsets=[offset + 1]), discard=True))
+        about, row = stored(groups.read(replica.w, "g")), flows.read(replica.w, "g", 1, 0)
+        found = about.filter_errors.count, about.filter_changed_at > 0, row.discarded_first
+        assert found == ((1, True, 3) if level == 5 else (0, False, 0))

@@ -8,7 +8,7 @@ import pytest
 
 import holdfast
 from holdfast import BacklogLimit, GroupDefinition
-from holdfast.errors import HoldfastError, PermissionDeniedError
+from holdfast.errors import DuplicateKeysError, HoldfastError, PermissionDeniedError
 from holdfast.rpc.overload import backlog
 from holdfast.testing import TestBus
 
@@ -132,3 +132,27 @@ async def test_a_quota_holds_publishes(test, bus):
         async with bus.transaction(timeout=0.2) as transaction:
             transaction.publish("t", b"refused")
     assert len(test.records("t")) == 1
+
+
+async def test_timers_that_were_accepted_deliver_after_the_size_limit_is_lowered(bus, test):
+    await bus.create_topic("reminders", partitions=1)
+    await bus.publish_later("reminders", b"x" * 2_000, delay=1)
+    await bus.set_schedule("tick", "reminders", b"y" * 2_000, every=60)
+    await bus.change_topic("reminders", max_record_bytes=1_024)
+    await test.advance(61)
+    assert {record.value[:1] for record in test.records("reminders")} == {b"x", b"y"}
+
+
+async def test_a_repeated_transaction_delays_again_unless_it_refuses_a_partial_repeat(bus, test):
+    async def order(**options):
+        async with bus.transaction(**options) as tx:
+            tx.publish("sales", b"order", idempotency_key="17")
+            tx.publish_later("sales", b"reminder", delay=1)
+
+    await bus.create_topic("sales", partitions=1, idempotency_ttl_ms=60_000)
+    await order()
+    await order()
+    with pytest.raises(DuplicateKeysError):
+        await order(refuse_partial_repeat=True)
+    await test.advance(2)
+    assert [record.value for record in test.records("sales")] == [b"order", b"reminder", b"reminder"]

@@ -375,3 +375,30 @@ async def test_without_brokers_a_page_retries_and_an_action_does_not():
         page, action = await http.get("/groups"), await http.post("/groups/billing/move")
     assert (page.status_code, "data-retry" in page.text) == (503, True)
     assert (action.status_code, "data-retry" in action.text) == (503, False)
+
+
+async def test_failing_conditions_show_until_they_are_corrected():
+    bus = holdfast.connect("broker.invalid:7450")
+    app = create_app(Settings(endpoints=[]), lambda token: bus)
+    async with TestBus(bus, start=datetime.now(UTC)) as test, bus, browser(app) as http:
+        world = SimpleNamespace(http=http)
+
+        async def define(where):
+            await bus.set_route("big", "orders", to="large", where=where, start="earliest")
+            await bus.put_group("fraud", GroupDefinition(topics="orders", where=where))
+
+        for topic in ("orders", "large"):
+            await bus.create_topic(topic, partitions=1)
+        await bus.publish("orders", {"amount": "199.99"})
+        await define("json.amount > 1")
+        await bus.receive("fraud")
+        await test.advance(1)
+        overview = words(await get(world, "/"))
+        assert "Route big fails" in overview
+        assert "The filter of group fraud fails" in overview
+        search = await get(world, "/topics/orders/search", where="json.amount > 1 || key == 1")
+        assert "never true" in search
+        for page in (overview, search, await get(world, "/groups/fraud")):
+            assert "failed on 1 record, last on orders[0]@0" in page
+        await define("double(json.amount) > 1")
+        assert "The cluster is healthy" in await get(world, "/")

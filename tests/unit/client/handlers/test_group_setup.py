@@ -69,6 +69,7 @@ async def run_advice(bus, text):
         {"retry": Retry(attempts=4, initial=0.5, maximum=90, multiplier=3, jitter=0), "dead_letter": "dead"},
         {"ack_timeout": 7.5, "max_unacked": 10},
         {"fair_by": "tenant", "tenant_rate": "600/m", "tenant_concurrency": 2},
+        {"dead_letter": "dead", "on_filter_error": "dead_letter"},
         {"fair_by": ""},
     ],
 )
