@@ -21,7 +21,7 @@ from holdfast.v1 import bus_pb2, log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A warning is repeated after this many seconds, or when the count has grown by this factor.
+#: A warning is repeated after this many seconds, when the count has grown by this factor, or for new members.
 _WARN_EVERY, _WARN_GROWTH = 600.0, 10
 
 
@@ -33,7 +33,7 @@ class FilterFailures:
         self._settling = settling
         self._failures = Failures()
         self._warn_at = float("-inf")
-        self._warn_count = 0
+        self._warn_count = self._warned_generation = 0
 
     def take(
         self,
@@ -63,7 +63,8 @@ class FilterFailures:
             )
             if skipped:
                 self._settling.tally(flow.key, log_pb2.TALLY_FILTER_ERROR, ranges_from(skipped), now)
-        if now >= self._warn_at or self._failures.count >= self._warn_count:
+        may_have_new_members = self._state.generation != self._warned_generation
+        if may_have_new_members or now >= self._warn_at or self._failures.count >= self._warn_count:
             self._warn(flow.topic, last, now)
         return bytes(left)
 
@@ -82,6 +83,7 @@ class FilterFailures:
     def _warn(self, topic: str, last: Failure, now: float) -> None:
         state = self._state
         self._warn_at, self._warn_count = now + _WARN_EVERY, self._failures.count * _WARN_GROWTH
+        self._warned_generation = state.generation
         fate = f"go to {state.definition.dead_letter_topic}" if self._makes_letter(last) else "are skipped"
         what = "the filter" if state.replay is None else "a condition of the replay"
         text = f"{self._failures.in_words(what)}. Such records {fate}"

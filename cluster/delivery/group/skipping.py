@@ -175,7 +175,8 @@ class Skipping:
         if row is None:
             return False
         if row.definition != self._confirmed:
-            if stored(row).definition.where != where:
+            new, loaded = stored(row).definition, self._state.definition
+            if new.where != where or new.dead_letter_filter_errors != loaded.dead_letter_filter_errors:
                 return False
             self._confirmed = row.definition
         return True

@@ -188,6 +188,30 @@ def test_a_record_that_is_published_after_a_change_is_judged_by_the_new_filter()
     assert offsets(client) == [1, 0, 1], "a seek brings skipped records back"
 
 
+def test_a_member_that_joins_later_hears_of_the_next_failure():
+    world, _ = joined("json.a", ordering=NONE)
+    world.publish("t", 0, b"n")
+    world.settle_down()
+    later = Client(world, "b", definition=definition(ordering=NONE))
+    world.run()
+    world.publish("t", 0, b"n")
+    world.run()
+    assert "failed on 2 records" in later.got("notice")[0].text
+
+
+@pytest.mark.parametrize("kind", SETTLED_BY_ACKS)
+def test_no_failure_is_skipped_once_dead_letters_are_chosen(kind):
+    world, _ = joined("json.a", **KINDS[kind])
+    chosen = definition(dead_letter_topic="dead", dead_letter_filter_errors=True, **KINDS[kind])
+    world.do(encode_op(log_pb2.Op(put_group=log_pb2.PutGroupOp(group=GROUP, definition=chosen))))
+    world.publish("t", 0, b"n")
+    world.settle_down()  # The group has not heard of the change yet.
+    world.leader.changed([GROUP], world.index)
+    world.advance(1)
+    with world.store.read() as reader:
+        assert partitions.read_state(reader, world.topics["dead"], 0).next_offset == 1
+
+
 def test_a_definition_that_says_nothing_of_the_filter_keeps_it():
     world, _ = joined()
 
