@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict
+from datetime import datetime
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -276,7 +277,8 @@ def _show(route: holdfast.RouteInfo, as_json: bool) -> None:
         print_json(_as_dict(route))
         return
     facts = {
-        "route": f"{route.name}, version {route.version}, set by {route.defined_by} at {_defined_at(route)}",
+        "route": f"{route.name}, version {route.version}, "
+        f"set by {route.defined_by} at {_time(route.defined_at)}",
         "from": _sources(route),
         "to": route.to,
         "where": route.where,
@@ -305,15 +307,15 @@ def _sources(route: holdfast.RouteInfo) -> str:
     return ", ".join((*route.topics, *route.patterns))
 
 
-def _defined_at(route: holdfast.RouteInfo) -> str:
+def _time(moment: datetime) -> str:
     from holdfast.cli.times import format_time
     from holdfast.client.model.times import to_us
 
-    return format_time(to_us(route.defined_at))
+    return format_time(to_us(moment))
 
 
 def _as_dict(route: holdfast.RouteInfo) -> dict[str, Any]:
-    return asdict(route) | {"defined_at": _defined_at(route)}
+    return {name: _time(it) if isinstance(it, datetime) else it for name, it in asdict(route).items()}
 
 
 def _verdict_dict(verdict: holdfast.RouteVerdict) -> dict[str, Any]:

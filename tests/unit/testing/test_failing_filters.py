@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from decimal import Decimal
 
@@ -9,6 +10,7 @@ import pytest
 
 from holdfast import GroupDefinition, Nack
 from holdfast.cli import group_output
+from holdfast.cli.commands import route as route_command
 from holdfast.errors import InvalidArgumentError
 
 WRONG, RIGHT = "json.amount >= 100", "double(json.amount) >= 100"
@@ -194,3 +196,11 @@ async def test_a_handler_warns_of_a_doubtful_filter(bus, test, caplog, where, sa
 
     await test.settle()
     assert caplog.text.count(says) == 1
+
+
+async def test_a_route_with_an_error_can_be_printed_as_json(bus, test):
+    await bus.set_route("copy", "payments", to="dead", where=WRONG, start="earliest")
+    await test.advance(1)
+    printed = json.loads(json.dumps(route_command._as_dict(await bus.route("copy"))))
+    assert printed["last_error_at"].endswith("Z")
+    assert "double()" in printed["last_error"]
