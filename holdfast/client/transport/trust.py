@@ -30,7 +30,8 @@ _AGAIN_SECONDS = 1.0
 _SILENT_SECONDS = 5.0
 #: Of gRPC, when somebody was there and did not get on with us.
 _HANDSHAKE = re.compile(
-    r"failed to connect.*(socket closed|reset|handshake|verification|check peer)", re.IGNORECASE | re.DOTALL
+    r"failed to connect.*(socket closed|reset|handshake|verification|check peer|peer certificate)",
+    re.IGNORECASE | re.DOTALL,
 )
 
 #: OpenSSL's numbers (``X509_V_ERR_...``).

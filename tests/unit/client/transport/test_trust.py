@@ -20,7 +20,7 @@ from holdfast.client.options import ClientOptions
 from holdfast.client.transport import trust
 from holdfast.client.transport.broker_search import BrokerSearch
 from holdfast.client.transport.credentials import Credentials
-from holdfast.client.transport.trust import explain_refusal
+from holdfast.client.transport.trust import explain_refusal, is_about_trust
 from holdfast.errors import (
     ConfigurationError,
     InvalidArgumentError,
@@ -169,6 +169,12 @@ async def test_only_the_name_is_wrong(world: World, monkeypatch: pytest.MonkeyPa
         said = await refused(cluster, ca=world.me / "ca.crt")
     assert "only the name is wrong" in said
     assert "for n1, bus.example.com, and the client calls 127.0.0.1" in said
+
+
+def test_the_words_of_grpcio_1_76_for_a_wrong_name_are_recognised() -> None:
+    assert is_about_trust(
+        "failed to connect to all addresses; last error: Peer name 127.0.0.1 is not in peer certificate"
+    )
 
 
 async def test_somebody_who_is_away_is_waited_for(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
