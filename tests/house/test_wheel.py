@@ -116,7 +116,7 @@ def test_the_lowest_versions_run_a_broker_and_a_handler(wheel: Path, tmp_path: P
 
 
 _WORKER = """
-import asyncio, dataclasses, sys
+import asyncio, dataclasses, os, sys
 import holdfast, holdfast.web.app, holdfast.web.server
 
 @dataclasses.dataclass
@@ -130,12 +130,20 @@ async def main():
 
         @bus.subscriber("orders", group="billing")
         async def bill(order: Order):
-            print(order)
+            print(order, flush=True)
             bus.stop()
 
         await bus.run()
 
 asyncio.run(main())
+
+# A fork needs the open stream to end, which an old grpcio does not do when its channel closes.
+with holdfast.connect_sync(sys.argv[1]) as bus:
+    bus.publish("orders", Order(3))
+    if not os.fork():
+        bus.publish("orders", Order(4))
+        os._exit(0)
+    assert os.wait()[1] == 0
 """
 
 _IMPORTS = """

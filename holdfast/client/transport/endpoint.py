@@ -251,6 +251,7 @@ class Endpoint:
         channel = self._channel()
         method = getattr(channel.grpc, kind)(path, request_serializer=write, response_deserializer=read)
         call = method(*request, **self._call_options())
+        channel.streams[call] = None
         if self._credentials.follows_files:
             self._link.carry(channel, call)
             self._streams[call] = self._credentials.version

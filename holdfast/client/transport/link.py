@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import grpc
 
@@ -21,6 +22,15 @@ class Channel:
         #: Calls made often, by path.
         self.unary: dict[str, Any] = {}
         self.calls = 0
+        #: The keys are the streams on this channel. A set would have no fixed order for the simulator.
+        self.streams: WeakKeyDictionary[Any, None] = WeakKeyDictionary()
+
+    async def close(self, grace: float | None) -> None:
+        """Close the channel, and cancel the streams that grpcio 1.82 and older would leave running."""
+        await self.grpc.close(grace)
+        for stream in list(self.streams):
+            if not stream.done():
+                stream.cancel()
 
 
 class Link:
@@ -78,12 +88,12 @@ class Link:
         if self._channel is not None:
             channels.append(self._channel)
             self._channel = None
-        await asyncio.gather(*[channel.grpc.close(grace) for channel in channels], *self._ends)
+        await asyncio.gather(*[channel.close(grace) for channel in channels], *self._ends)
 
     def _close_unused(self, channel: Channel) -> None:
         if channel.calls:
             return
         self._old.discard(channel)
-        end = asyncio.get_running_loop().create_task(channel.grpc.close(None))
+        end = asyncio.get_running_loop().create_task(channel.close(None))
         self._ends.add(end)
         end.add_done_callback(self._ends.discard)
