@@ -1,0 +1,17 @@
+"""Tells which extra to install when an adapter's library is missing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+
+@contextmanager
+def needs_extra(extra: str) -> Iterator[None]:
+    """Add the command that installs ``extra`` to the error of a failed import."""
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        raise ModuleNotFoundError(
+            f"{error}; install it with: pip install 'holdfast[{extra}]'", name=error.name
+        ) from error
