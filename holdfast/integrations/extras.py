@@ -13,5 +13,5 @@ def needs_extra(extra: str) -> Iterator[None]:
         yield
     except ModuleNotFoundError as error:
         raise ModuleNotFoundError(
-            f"{error}; install it with: pip install 'holdfast[{extra}]'", name=error.name
+            f"{error}; in Holdfast's source folder, run: pip install '.[{extra}]'", name=error.name
         ) from error
