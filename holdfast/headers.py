@@ -49,6 +49,8 @@ REDRIVE_KEEPS_KEY = REDRIVE + "keeps-key"
 SCHEDULE = "holdfast-schedule"
 #: Of copies that a route made: ROUTE/TOPIC/PARTITION/OFFSET, the route and the place of the original.
 ROUTE = "holdfast-route"
+#: Of the tombstone that an erase appends, with an empty value.
+ERASED = "holdfast-erased"
 
 #: W3C trace context.
 TRACEPARENT = "traceparent"

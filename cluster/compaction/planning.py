@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
+from holdfast.cluster.state.route_view import offsets_of, scan_routes
 from holdfast.storage import compactions, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -44,10 +46,15 @@ def plan_round(reader: Reader, topic_id: int, partition: int, now_us: int) -> Pl
     progress = compactions.read(reader, topic_id, partition)
     clean_below = old_below = max(progress.clean_below, state.start_offset)
     waited_us = expired_below = 0
+    routed_below = None
     for below, since_us in progress.tombstones:
         overdue_us = now_us - since_us - 1_000 * topic.tombstone_ttl_ms
         if overdue_us < 0:
             break
+        if routed_below is None:
+            routed_below = min(_route_offsets(reader, topic, partition), default=state.next_offset)
+        if below > routed_below:
+            break  # The route's target would keep the deleted keys for good.
         expired_below, waited_us = below, max(waited_us, overdue_us)
     if clean_below < state.next_offset:
         first = partitions.index_at(reader, topic_id, partition, clean_below)
@@ -62,3 +69,11 @@ def plan_round(reader: Reader, topic_id: int, partition: int, now_us: int) -> Pl
     left = clean_below - state.start_offset - state.rewrites.removed
     is_due = 2 * (old_below - clean_below) >= left or waited_us >= left * _WAIT_PER_RECORD_US
     return Plan(topic, partition, clean_below, old_below, expired_below, is_due)
+
+
+def _route_offsets(reader: Reader, topic: TopicRow, partition: int) -> Iterator[int]:
+    """Yield the next offset of each route that copies a partition into a compacted topic."""
+    for route in scan_routes(reader):
+        target = topics.find(reader, route.definition.target) if route.reads(topic.name) else None
+        if target is not None and target.compact_after_ms:
+            yield offsets_of(reader, route.name, topic)[partition]

@@ -10,6 +10,7 @@ import xxhash
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.work import ROW_WORK, STEP_WORK
+from holdfast.cluster.delivery.dead_letters.destinations import dead_letter_topics
 from holdfast.cluster.delivery.dead_letters.record_format import group_of
 from holdfast.cluster.delivery.dead_letters.redrive import KEEP_MS
 from holdfast.cluster.delivery.log.offset_ranges import Range, runs_of
@@ -39,7 +40,7 @@ def with_removed_letters(reader: Reader) -> list[tuple[TopicRow, int, int]]:
             names.add(definition.dead_letter_topic)
     return [
         (topic, partition, state.rewrites.changed_at)
-        for topic in filter(None, (topics.find(reader, name) for name in sorted(names) if name))
+        for topic in filter(None, (topics.find(reader, name) for name in dead_letter_topics(reader, names)))
         for _, partition, state in partitions.scan_states(reader, topic.id)
         if state.rewrites.removed
     ]

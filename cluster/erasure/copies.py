@@ -11,7 +11,7 @@ from holdfast.cluster.group_definition import fits_pattern
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.route_view import scan_routes
 from holdfast.headers import route_origin
-from holdfast.storage import groups, partitions, topics
+from holdfast.storage import groups, lineage, partitions, topics
 from holdfast.storage.port import Reader
 
 
@@ -35,7 +35,7 @@ def _originals(record: Plain) -> Iterator[tuple[str, int, int]]:
 
 
 def other_topics(r: Reader, covered: Collection[str]) -> list[str]:
-    """List the further topics that routes and groups copy records of these topics to, also indirectly."""
+    """List the further topics that records of these topics are or were copied to, also indirectly."""
     by_name: defaultdict[str, set[str]] = defaultdict(set)
     by_pattern: defaultdict[str, set[str]] = defaultdict(set)
     for names, patterns, outputs in _copiers(r):
@@ -54,7 +54,10 @@ def other_topics(r: Reader, covered: Collection[str]) -> list[str]:
 
 
 def _copiers(r: Reader) -> Iterator[tuple[Collection[str], Collection[str], Collection[str]]]:
-    """Yield the topics and patterns that each route and group reads, and the topics that it appends to."""
+    """Yield the topics and patterns that are or were copied, each time with the topics that get copies."""
+    for topic in topics.scan(r):
+        sources = lineage.sources(r, topic.id)
+        yield sources, {lineage.ANY_TOPIC}.intersection(sources), (topic.name,)
     for route in scan_routes(r):
         yield route.definition.topics, route.definition.patterns, route.outputs
     for name in groups.list_groups(r):

@@ -11,12 +11,13 @@ from holdfast.cluster.delivery.dead_letters.record_format import Plain, append_o
 from holdfast.cluster.erasure.copies import is_copy_of_removed
 from holdfast.cluster.state.erase import DELAYED_PASS, MAIN_PASS, definition_of_erasure, progress_of_erasure
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.deletions import ERASE_HEADERS, is_deletion
 from holdfast.records import DecodedBatch, decode_batch
 from holdfast.storage import delayed, partitions, topics
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
-from holdfast.v1 import log_pb2, records_pb2
+from holdfast.v1 import erasures_pb2, log_pb2, records_pb2
 
 #: The work of one call of ``Search.advance``, counted in records. It takes a few milliseconds.
 SLICE_RECORDS = 4_000
@@ -39,9 +40,11 @@ class Search:
         topic: the name of the topic in which the step has found something; empty: it has found nothing.
     """
 
-    def __init__(self, reader: Reader, number: int) -> None:
-        self._hashes = frozenset(definition_of_erasure(reader, number).key_hashes)
-        self._progress = progress = progress_of_erasure(reader, number) or log_pb2.ErasureProgress()
+    def __init__(
+        self, erasure: erasures_pb2.Erasure, progress: log_pb2.ErasureProgress, number: int = 0
+    ) -> None:
+        self._hashes = frozenset(erasure.key_hashes)
+        self._progress = progress
         self.step = log_pb2.EraseStepOp(number=number, revision=progress.revision, next=progress.cursor)
         self.topic = ""
         self._draft = RewriteDraft()
@@ -49,6 +52,17 @@ class Search:
         self._tombstones: dict[tuple[int, bytes], None] = {}
         self._slices = 0
         self._budget = 0
+
+    @classmethod
+    def of_stored(cls, reader: Reader, number: int) -> Search:
+        """Return the search for the next step of the running erasure with this number."""
+        progress = progress_of_erasure(reader, number) or log_pb2.ErasureProgress()
+        return cls(definition_of_erasure(reader, number), progress, number)
+
+    @property
+    def records(self) -> int:
+        """Return the number of records that the step removes from partitions."""
+        return self._draft.removed
 
     def advance(self, reader: Reader) -> bool:
         """Search one slice, and tell whether the step is ready. A step's findings are from one snapshot.
@@ -77,11 +91,13 @@ class Search:
     def encode(self, now_us: int) -> bytes:
         """Return the framed operation of a step that is ready."""
         step, batches = self.step, self._draft.batches
-        step.records = self._draft.removed
+        step.records = self.records
         if self._draft:
             step.rewrite.CopyFrom(self._draft.op.rewrite)
         if self._tombstones:
-            placed = [(partition, Plain(key, b"", now_us)) for partition, key in self._tombstones]
+            placed = [
+                (partition, Plain(key, b"", now_us, ERASE_HEADERS)) for partition, key in self._tombstones
+            ]
             append, tombstones = append_op(step.topic_id, placed)
             step.tombstones.CopyFrom(append)
             batches += tombstones
@@ -147,6 +163,7 @@ class Search:
     def _goes(self, reader: Reader, topic: TopicRow, batch: DecodedBatch, at: int) -> bool:
         """Tell whether this pass removes a record that has an erased key."""
         record = column(batch, at)
-        if topic.compact_after_ms and not record.value and not record.headers:
+        deletes = is_deletion(record.key, record.value, compacted=bool(topic.compact_after_ms))
+        if deletes and tuple(record.headers) in ((), ERASE_HEADERS):
             return False  # An open table may not have read this tombstone yet.
         return self._progress.pass_number == MAIN_PASS or is_copy_of_removed(reader, record)

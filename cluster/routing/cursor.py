@@ -227,6 +227,8 @@ class Cursor:
         condition = self.rule.condition
         if condition is None or condition.variables != {"headers"} or condition.header_names is None:
             return None
+        if not all(batch.columns.values):
+            return None  # A deletion does not share the result of other records with its headers.
         if len(self._results) > _MAX_CACHED_RESULTS:
             self._results.clear()
         return batch.header_values(condition.header_names)

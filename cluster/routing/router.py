@@ -76,7 +76,7 @@ class Router:
             cursor = self._cursors.get(route.name)
             try:
                 if cursor is None or cursor.binding != binding:
-                    rule = Rule(route.name, route.definition, target, self._limits)
+                    rule = Rule(route.name, route.definition, target, self._limits, binding.sources)
                     cursor = Cursor(rule, binding, self._max_step_bytes)
                 cursors[route.name] = cursor
                 if not binding.sources:

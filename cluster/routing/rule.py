@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from holdfast import headers as names
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, failed_place
 from holdfast.conditions import Condition, EvaluationError, KeyExpression, Subject
 from holdfast.conditions.budget import Evaluator
+from holdfast.deletions import KEY_ADVICE, is_deletion, is_from_erase, judge_deletion
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import routes_pb2
@@ -17,6 +20,7 @@ class Rule:
     Args:
         target: its limit of a record's size applies; None: only ``limits`` apply.
         limits: the broker's limits of keys and records.
+        sources: the topics whose records are judged. Only the compacted ones have deletions.
 
     Attributes:
         condition: None: every record matches.
@@ -32,6 +36,7 @@ class Rule:
         definition: routes_pb2.RouteDefinition,
         target: TopicRow | None = None,
         limits: BatchLimits = DEFAULT_LIMITS,
+        sources: Iterable[TopicRow] = (),
     ) -> None:
         self.name = name
         self.group = f"_route/{name}"
@@ -39,6 +44,16 @@ class Rule:
         self._new_key = KeyExpression(definition.new_key) if definition.new_key else None
         self._max_key_bytes = limits.max_key_bytes
         self._max_record_bytes = (target and target.max_record_bytes) or limits.max_record_bytes
+        self._compacted_sources = {topic.name for topic in sources if topic.compact_after_ms}
+        self._has_compacted_target = bool(target and target.compact_after_ms)
+
+    @property
+    def warnings(self) -> list[str]:
+        """Return a sentence if the route may be unable to pass deletions on to its compacted target."""
+        needs_more = self._new_key is not None and self._new_key.variables & {"json", "headers"}
+        if needs_more and self._compacted_sources and self._has_compacted_target:
+            return [f"new_key fails on a tombstone that lacks what it reads, so {KEY_ADVICE}"]
+        return []
 
     def judge(self, topic: str, record: Plain, evaluator: Evaluator) -> Plain | None:
         """Return the copy of a single record without the route's header, or None if it is not copied.
@@ -54,7 +69,36 @@ class Rule:
 
     def matches(self, subject: Subject, evaluator: Evaluator) -> bool:
         """Tell whether a record meets the condition. Raises the errors of ``Evaluator.evaluate``."""
+        if not subject.value:
+            if is_from_erase(subject.value, subject.headers):
+                return False
+            if self._is_deletion(subject):
+                return self._takes_deletion(subject, evaluator)
         return self.condition is None or evaluator.evaluate(self.condition, subject)
+
+    def _is_deletion(self, subject: Subject) -> bool:
+        return is_deletion(subject.key, subject.value, compacted=subject.topic in self._compacted_sources)
+
+    def _takes_deletion(self, deletion: Subject, evaluator: Evaluator) -> bool:
+        matches = judge_deletion(filter(None, [self.condition]), deletion, evaluator)
+        if self._has_compacted_target:
+            return matches is not False
+        # An ordinary target has no key to delete, so a deletion that cannot be copied is no error.
+        try:
+            self._key_of(deletion, evaluator)
+        except EvaluationError:
+            return False
+        return matches is True
+
+    def _key_of(self, subject: Subject, evaluator: Evaluator) -> bytes:
+        if self._new_key is None:
+            return subject.key or b""
+        try:
+            return evaluator.evaluate(self._new_key, subject)
+        except EvaluationError:
+            if self._is_deletion(subject):
+                raise EvaluationError(f"new_key fails on this tombstone, so {KEY_ADVICE}") from None
+            raise
 
     def passes_over(self, topic: str, record: Plain) -> bool:
         """Tell whether a record was redriven for someone else, and this route has judged its original."""
@@ -76,7 +120,7 @@ class Rule:
             EvaluationError: the expression for the key fails, or the copy is too large.
             UnfinishedError: the expression for the key needs more turns.
         """
-        key = record.key if self._new_key is None else evaluator.evaluate(self._new_key, subject)
+        key = self._key_of(subject, evaluator)
         if len(key) > self._max_key_bytes:
             raise EvaluationError(f"the key has {len(key)} bytes, and the limit is {self._max_key_bytes}")
         # With the headers of a redrive, the target's handlers would skip the copy.

@@ -47,7 +47,7 @@ class RouteTrail:
             return
         target, *dead = filter(None, (topics.find(reader, name) for name in route.outputs))
         self._rule, self._place, self._record = (
-            Rule(route.name, route.definition, target, limits),
+            Rule(route.name, route.definition, target, limits, [place.topic]),
             place,
             record,
         )

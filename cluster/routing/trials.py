@@ -52,7 +52,8 @@ class Explanation:
             return False
         route, topic, record = waiting[0]
         definition = route.definition
-        rule = Rule(route.name, definition, topics.find(reader, definition.target), self._limits)
+        source, target = topics.find(reader, topic), topics.find(reader, definition.target)
+        rule = Rule(route.name, definition, target, self._limits, filter(None, [source]))
         verdict = routes_pb2.RouteVerdict(route=route.name, topic=topic, where=definition.where)
         try:
             copy = rule.judge(topic, record, evaluator)

@@ -37,8 +37,7 @@ def erase(context: EntryContext, op: erasures_pb2.Erasure) -> log_pb2.OpResult:
     wanted = check_erasure(op, limits.max_erase_keys)
     if find_erasure(w, wanted) is not None:
         return log_pb2.OpResult()
-    covered = covered_topics(w, wanted)
-    _check_topics_exist(wanted, covered)
+    progress = first_progress(w, wanted, context.index)
     running = erasures.running(w)
     if len(running) >= limits.max_running_erasures:
         raise LimitExceededError(
@@ -46,19 +45,29 @@ def erase(context: EntryContext, op: erasures_pb2.Erasure) -> log_pb2.OpResult:
             "in one call",
             metadata={"limit": str(limits.max_running_erasures)},
         )
-    waiting = sum(delayed.totals(w, topic.id).records for topic in covered)
-    states = (state for topic in covered for _, _, state in partitions.scan_states(w, topic.id))
-    progress = log_pb2.ErasureProgress(
-        topic_ids=sorted(topic.id for topic in covered),
-        pass_number=DELAYED_PASS if waiting else MAIN_PASS,
-        until_index=context.index,
-        total=waiting + sum(state.next_offset - state.start_offset for state in states),
-    )
     number = erasures.add(w, wanted.erase_id, wanted.SerializeToString(deterministic=True))
     erasures.write_progress(w, number, progress.SerializeToString(deterministic=True))
     _forget_oldest(context, min(running, default=number))
     context.topics_changed = True  # This wakes the leader's jobs.
     return log_pb2.OpResult()
+
+
+def first_progress(r: Reader, wanted: erasures_pb2.Erasure, index: int) -> log_pb2.ErasureProgress:
+    """Return the progress of an erasure that begins at a log index.
+
+    Raises:
+        UnknownTopicError: a named topic does not exist, or nothing is covered.
+    """
+    covered = covered_topics(r, wanted)
+    _check_topics_exist(wanted, covered)
+    waiting = sum(delayed.totals(r, topic.id).records for topic in covered)
+    states = (state for topic in covered for _, _, state in partitions.scan_states(r, topic.id))
+    return log_pb2.ErasureProgress(
+        topic_ids=sorted(topic.id for topic in covered),
+        pass_number=DELAYED_PASS if waiting else MAIN_PASS,
+        until_index=index,
+        total=waiting + sum(state.next_offset - state.start_offset for state in states),
+    )
 
 
 def erase_step(

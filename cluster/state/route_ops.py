@@ -11,6 +11,7 @@ from holdfast.cluster.group_definition import check_sources
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.catalog import check_partition, partition_state
 from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.names import AUDIT_TOPIC, check_name
 from holdfast.cluster.state.route_circles import check_route_closes_no_circle
 from holdfast.cluster.state.route_view import (
@@ -125,6 +126,8 @@ def route_step(
     acks = log_pb2.OpResult().append.acks
     for append, allowed in zip(op.appends, checked, strict=True):
         store_append(context, append, allowed, acks)
+        is_dead = bool(op.counts.errors) and _is_dead_letter_topic(context, name, append.topic_id)
+        note_copies(context, moved, append.topic_id, dead_letters=is_dead)
     for topic_id, offsets in moved.items():
         routes.write_offsets(w, name, topic_id, offsets)
     if op.counts.ByteSize():
@@ -136,6 +139,11 @@ def route_step(
             progress.last_error_at_us = context.time_us
         routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
     return log_pb2.OpResult()
+
+
+def _is_dead_letter_topic(context: EntryContext, name: str, topic_id: int) -> bool:
+    route, topic = find_route(context.w, name), context.catalog.topic(context.w, topic_id)
+    return route is not None and route.definition.dead_letter_topic == topic.name
 
 
 def check_generation(op: log_pb2.RouteStepOp, generation: int) -> None:

@@ -17,6 +17,7 @@ from holdfast.cluster.state.flow_checks import check_within, too_large
 from holdfast.cluster.state.flow_rules import FlowEdit, check_room, open_flow, ranges_of
 from holdfast.cluster.state.group_view import definition_of, unknown_group
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.retry_rules import LET_GO, check_cause, next_row
 from holdfast.cluster.state.tallies import count_tallies, store_tallies
 from holdfast.errors import (
@@ -54,6 +55,9 @@ def settle(
     check_room(context, [edit for edit in edits if edit is not None])
     for append, checked in dead:
         store_append(context, append, checked, bus_pb2.PublishResponse().acks)
+    if dead:
+        origins = {flow.topic_id for flow in op.flows if any(item.dead for item in flow.retries)}
+        note_copies(context, origins, op.dead[0].topic_id, dead_letters=True)
     result = log_pb2.OpResult()
     result.settle.SetInParent()
     for wanted, edit in zip(op.flows, edits, strict=True):

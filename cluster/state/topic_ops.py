@@ -14,7 +14,7 @@ from holdfast.cluster.state.names import AUDIT_TOPIC, HIDDEN_PREFIX, check_name
 from holdfast.cluster.state.results import topic_message
 from holdfast.cluster.state.schedules import check_unscheduled
 from holdfast.errors import InvalidArgumentError, LimitExceededError, TopicExistsError, UnknownTopicError
-from holdfast.storage import delayed, groups, partitions, topics
+from holdfast.storage import delayed, groups, lineage, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, records_pb2, topics_pb2
@@ -123,6 +123,7 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
     check_unscheduled(context.w, row)
     route_ops.release_topic(context.w, row)
     topics.remove(context.w, row.id)
+    lineage.remove(context.w, row)
     if delayed.totals(context.w, row.id).records:
         context.touched.add(TIMERS_CHANGED)  # The leader's job drops them.
     context.catalog.forget(row.id)

@@ -18,6 +18,7 @@ from holdfast.cluster.state.delays import check_delays, store_delays
 from holdfast.cluster.state.events import GroupCreated
 from holdfast.cluster.state.flow_rules import FlowEdit, open_flow, ranges_of
 from holdfast.cluster.state.group_view import unknown_group
+from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.marks import RepeatedKeysError
 from holdfast.cluster.state.names import HIDDEN_PREFIX, check_group_name, replay_of
 from holdfast.cluster.state.settle import check_not_erased
@@ -69,6 +70,11 @@ def transact(
     if op.delays:
         check_delays(context, op.delays)
     mark_rules.check_room(context, marks.TRANSACTIONS, 1)
+    redriven = [
+        flow.topic_id for each in op.consume if each.group.startswith(HIDDEN_PREFIX) for flow in each.flows
+    ]
+    for append in op.appends if redriven else ():
+        note_copies(context, redriven, append.topic_id)
     return _store(context, op, appends, edits, blob_start + batches_length)
 
 

@@ -63,7 +63,7 @@ class _OfflineLog:
         """Run all erasures to their end, and return the number of records that were removed."""
         removed = 0
         while running := erasures.running(self._store.writer()):
-            search = Search(self._store.writer(), running[0])
+            search = Search.of_stored(self._store.writer(), running[0])
             while not search.advance(self._store.writer()):
                 pass
             self.apply(search.encode(self._time_us))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from functools import cached_property
 from typing import Generic, Protocol, TypeVar
 
 from holdfast.conditions import stepwise
@@ -112,6 +113,11 @@ class Condition(Expression[bool]):
         found = dict.fromkeys(mismatches(self._tree))
         return [f"in the condition {self.text!r}, {each}" for each in found]
 
+    @cached_property
+    def needing_headers(self) -> Expression[bool]:
+        """Return a variant for tombstones, in which a test for an absent header fails and is not false."""
+        return _NeedingHeaders(self.text)
+
     def matches(self, record: RecordLike) -> bool:
         """Tell whether the condition is true for a record. An error, such as a missing field, is no match."""
         try:
@@ -135,6 +141,13 @@ class Condition(Expression[bool]):
         return result
 
 
+class _NeedingHeaders(Condition):
+    def __init__(self, text: str) -> None:
+        super().__init__(text)
+        self._tree = _reading_headers(self._tree)
+        self._evaluate = compile_tree(self._tree)
+
+
 class KeyExpression(Expression[bytes]):
     """Computes a new key from a record. Arguments and errors are those of ``Condition``."""
 
@@ -156,6 +169,16 @@ class KeyExpression(Expression[bytes]):
             return str(result).encode()
         except UnicodeEncodeError:
             raise EvaluationError("the new key is not valid Unicode") from None
+
+
+def _reading_headers(node: Node) -> Node:
+    """Return a tree that reads each header for whose presence the given tree tests."""
+    match node:
+        case Call("has", [Variable("headers"), name]) | Call("in", [name, Variable("headers")]):
+            return Call("!=", (Path(Variable("headers"), ((name, "the header"),)), Constant(None)))
+        case Call(function, operands):
+            return Call(function, tuple(map(_reading_headers, operands)))
+    return node
 
 
 def _header_names(node: Node) -> frozenset[str] | None:

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1aholdfast/v1/erasures.proto\x12\x0bholdfast.v1\"a\n\x0c\x45raseRequest\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x10\n\x08patterns\x18\x02 \x03(\t\x12\x0c\n\x04keys\x18\x03 \x03(\x0c\x12\x10\n\x08\x65rase_id\x18\x04 \x01(\x0c\x12\x0f\n\x07wait_ms\x18\x05 \x01(\r\"\xb9\x01\n\rEraseResponse\x12\x10\n\x08\x65rase_id\x18\x01 \x01(\x0c\x12\x10\n\x08\x66inished\x18\x02 \x01(\x08\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\x0f\n\x07\x64\x65layed\x18\x04 \x01(\x04\x12\x10\n\x08searched\x18\x05 \x01(\x04\x12\r\n\x05total\x18\x06 \x01(\x04\x12\x0e\n\x06topics\x18\x07 \x03(\t\x12\x14\n\x0cother_topics\x18\x08 \x03(\t\x12\x1b\n\x13unconfirmed_brokers\x18\t \x03(\t\"Q\n\x07\x45rasure\x12\x10\n\x08\x65rase_id\x18\x01 \x01(\x0c\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x10\n\x08patterns\x18\x03 \x03(\t\x12\x12\n\nkey_hashes\x18\x04 \x03(\x0c\x32J\n\x08\x45rasures\x12>\n\x05\x45rase\x12\x19.holdfast.v1.EraseRequest\x1a\x1a.holdfast.v1.EraseResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1aholdfast/v1/erasures.proto\x12\x0bholdfast.v1\"q\n\x0c\x45raseRequest\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x10\n\x08patterns\x18\x02 \x03(\t\x12\x0c\n\x04keys\x18\x03 \x03(\x0c\x12\x10\n\x08\x65rase_id\x18\x04 \x01(\x0c\x12\x0f\n\x07wait_ms\x18\x05 \x01(\r\x12\x0e\n\x06resume\x18\x06 \x01(\x0c\"\xe0\x01\n\rEraseResponse\x12\x10\n\x08\x65rase_id\x18\x01 \x01(\x0c\x12\x10\n\x08\x66inished\x18\x02 \x01(\x08\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\x0f\n\x07\x64\x65layed\x18\x04 \x01(\x04\x12\x10\n\x08searched\x18\x05 \x01(\x04\x12\r\n\x05total\x18\x06 \x01(\x04\x12\x0e\n\x06topics\x18\x07 \x03(\t\x12\x14\n\x0cother_topics\x18\x08 \x03(\t\x12\x1b\n\x13unconfirmed_brokers\x18\t \x03(\t\x12\x15\n\rhidden_topics\x18\n \x01(\r\x12\x0e\n\x06resume\x18\x0b \x01(\x0c\"Q\n\x07\x45rasure\x12\x10\n\x08\x65rase_id\x18\x01 \x01(\x0c\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x10\n\x08patterns\x18\x03 \x03(\t\x12\x12\n\nkey_hashes\x18\x04 \x03(\x0c\x32\x91\x01\n\x08\x45rasures\x12>\n\x05\x45rase\x12\x19.holdfast.v1.EraseRequest\x1a\x1a.holdfast.v1.EraseResponse\x12\x45\n\x0cPreviewErase\x12\x19.holdfast.v1.EraseRequest\x1a\x1a.holdfast.v1.EraseResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,11 +33,11 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013holdfast.v1P\001Z\026holdfast/v1;holdfastv1'
   _globals['_ERASEREQUEST']._serialized_start=43
-  _globals['_ERASEREQUEST']._serialized_end=140
-  _globals['_ERASERESPONSE']._serialized_start=143
-  _globals['_ERASERESPONSE']._serialized_end=328
-  _globals['_ERASURE']._serialized_start=330
-  _globals['_ERASURE']._serialized_end=411
-  _globals['_ERASURES']._serialized_start=413
-  _globals['_ERASURES']._serialized_end=487
+  _globals['_ERASEREQUEST']._serialized_end=156
+  _globals['_ERASERESPONSE']._serialized_start=159
+  _globals['_ERASERESPONSE']._serialized_end=383
+  _globals['_ERASURE']._serialized_start=385
+  _globals['_ERASURE']._serialized_end=466
+  _globals['_ERASURES']._serialized_start=469
+  _globals['_ERASURES']._serialized_end=614
 # @@protoc_insertion_point(module_scope)

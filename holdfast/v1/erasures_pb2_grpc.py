@@ -39,6 +39,11 @@ class ErasuresStub(object):
                 request_serializer=holdfast_dot_v1_dot_erasures__pb2.EraseRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_erasures__pb2.EraseResponse.FromString,
                 _registered_method=True)
+        self.PreviewErase = channel.unary_unary(
+                '/holdfast.v1.Erasures/PreviewErase',
+                request_serializer=holdfast_dot_v1_dot_erasures__pb2.EraseRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_erasures__pb2.EraseResponse.FromString,
+                _registered_method=True)
 
 
 class ErasuresServicer(object):
@@ -53,11 +58,24 @@ class ErasuresServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PreviewErase(self, request, context):
+        """Counts what Erase would remove, and changes nothing. Requires the same grants. It is a call of its own,
+        because an older broker would ignore a flag, and erase.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ErasuresServicer_to_server(servicer, server):
     rpc_method_handlers = {
             'Erase': grpc.unary_unary_rpc_method_handler(
                     servicer.Erase,
+                    request_deserializer=holdfast_dot_v1_dot_erasures__pb2.EraseRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_erasures__pb2.EraseResponse.SerializeToString,
+            ),
+            'PreviewErase': grpc.unary_unary_rpc_method_handler(
+                    servicer.PreviewErase,
                     request_deserializer=holdfast_dot_v1_dot_erasures__pb2.EraseRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_erasures__pb2.EraseResponse.SerializeToString,
             ),
@@ -87,6 +105,33 @@ class Erasures(object):
             request,
             target,
             '/holdfast.v1.Erasures/Erase',
+            holdfast_dot_v1_dot_erasures__pb2.EraseRequest.SerializeToString,
+            holdfast_dot_v1_dot_erasures__pb2.EraseResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PreviewErase(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Erasures/PreviewErase',
             holdfast_dot_v1_dot_erasures__pb2.EraseRequest.SerializeToString,
             holdfast_dot_v1_dot_erasures__pb2.EraseResponse.FromString,
             options,

@@ -33,6 +33,7 @@ class RecordCaveat(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RECORD_CAVEAT_MOVED: _ClassVar[RecordCaveat]
     RECORD_CAVEAT_DISCARDED: _ClassVar[RecordCaveat]
     RECORD_CAVEAT_AT_MOST_ONCE: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_DELETION: _ClassVar[RecordCaveat]
 
 class RecordStage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -74,6 +75,7 @@ RECORD_CAVEAT_FILTER_CHANGED: RecordCaveat
 RECORD_CAVEAT_MOVED: RecordCaveat
 RECORD_CAVEAT_DISCARDED: RecordCaveat
 RECORD_CAVEAT_AT_MOST_ONCE: RecordCaveat
+RECORD_CAVEAT_DELETION: RecordCaveat
 RECORD_STAGE_UNSPECIFIED: RecordStage
 RECORD_STAGE_NOT_DELIVERED: RecordStage
 RECORD_STAGE_DELIVERED: RecordStage

@@ -83,12 +83,14 @@ class SetRouteRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[RouteDefinition, _Mapping]] = ..., start: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ...) -> None: ...
 
 class SetRouteResponse(_message.Message):
-    __slots__ = ("route", "existed")
+    __slots__ = ("route", "existed", "warnings")
     ROUTE_FIELD_NUMBER: _ClassVar[int]
     EXISTED_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     route: Route
     existed: bool
-    def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., existed: bool = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., existed: bool = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GetRouteRequest(_message.Message):
     __slots__ = ("name",)

@@ -51,7 +51,7 @@ class Erasing(Job):
         node, bridge = self.node, self.node.bridge
         term = bridge.progress.term
         with node.store.read() as reader:
-            search = Search(reader, number)
+            search = Search.of_stored(reader, number)
 
         def advance() -> bool:
             with node.store.read() as reader:

@@ -110,13 +110,15 @@ class Routing(Job):
     async def _propose(self, step: Step) -> float:
         """Store a step, and return the time until which its target asks the route to pause."""
         node = self.node
-        if not step.parts:
+        # Like those of groups, dead letters pass no guard: their topic's limits must not stop the route.
+        copies = [part for part in step.parts if part[0] != step.cursor.binding.dead]
+        if not copies:
             unwrap(await node.bridge.propose(step.framed, _TIMEOUT_S))
             return -math.inf
-        sizes = [(topic.name, size) for topic, size, _ in step.parts]
+        sizes = [(topic.name, size) for topic, size, _ in copies]
         ticket = await node.intake.admit(sizes, _TIMEOUT_S, by_job=True)
         try:
-            unwrap(await ticket.propose(step.framed, [count for _, _, count in step.parts], _TIMEOUT_S))
+            unwrap(await ticket.propose(step.framed, [count for _, _, count in copies], _TIMEOUT_S))
         finally:
             ticket.release()
         return node.clock.monotonic() + ticket.pause_ms / 1_000 if ticket.pause_ms else -math.inf

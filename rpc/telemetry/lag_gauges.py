@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, islice
 
+from holdfast.cluster.delivery.dead_letters.destinations import dead_letter_topics
 from holdfast.cluster.delivery.group.workload import Workload
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
 from holdfast.cluster.ports import Clock
@@ -168,7 +169,7 @@ class LagGauges:
             else:
                 self._dead_of.pop(name, None)
             self._definitions.after = name
-        wanted = sorted(set(self._dead_of.values()))
+        wanted = dead_letter_topics(reader, self._dead_of.values())
         found = []
         for name in wanted[:_MAX_DEAD]:
             there = topics.find(reader, name)

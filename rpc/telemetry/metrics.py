@@ -227,8 +227,8 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
     skipped = counter(
         "holdfast.group.skipped",
         "{record}",
-        "Records that a filter skipped, by group and reason (filtered, or filter_error if the condition"
-        " failed)",
+        "Records that a filter skipped, by group and reason (filtered, filter_error if the condition"
+        " failed, or failed_deletion if the handler failed on a tombstone)",
     )
     diverged = counter(
         "holdfast.group.disproved",

@@ -187,6 +187,10 @@ CALLS: dict[str, Call] = {
         erasures_pb2.EraseRequest(topics=["in"], patterns=["orders.*"], keys=[b"ada"]),
         ("manage topic:in", "manage topic:orders.*"),
     ),
+    "Erasures/PreviewErase": Call(
+        erasures_pb2.EraseRequest(topics=["in"], patterns=["orders.*"], keys=[b"ada"]),
+        ("manage topic:in", "manage topic:orders.*"),
+    ),
     "Health/Check": Call(health_pb2.HealthCheckRequest(), free="everybody"),
     "Health/List": Call(health_pb2.HealthListRequest(), free="everybody"),
     "Health/Watch": Call(health_pb2.HealthCheckRequest(), free="everybody"),

@@ -18,6 +18,7 @@ from holdfast.cluster.group_definition import Definition, Semantics
 from holdfast.cluster.state.group_view import definition_of, stored
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
+from holdfast.deletions import is_deletion, is_from_erase, judge_deletion
 from holdfast.headers import REDRIVE_PREVIOUS
 from holdfast.records import decode_batch
 from holdfast.redrives import addressee
@@ -116,8 +117,10 @@ def find(
     caveats = [*_caveats_before_filter(group, about, definition, flow_row, record)]
     if error:
         caveats.append(groups_pb2.RECORD_CAVEAT_FILTER_FAILED)
-    if not matches:
+    if matches is False:
         caveats.append(groups_pb2.RECORD_CAVEAT_FILTERED)
+    if matches is None or (dead is not None and is_from_erase(record.record.value, record.record.headers)):
+        caveats.append(groups_pb2.RECORD_CAVEAT_DELETION)
     if flow_row.discarded_first <= place.offset < flow_row.discarded_end:
         caveats.append(groups_pb2.RECORD_CAVEAT_DISCARDED)
     if _may_predate(about.dead_letter_changed_at, flow_row, record) or (
@@ -184,12 +187,14 @@ def copy_search(place: Place, dead: Found) -> Search:
     )
 
 
-def _judge(definition: Definition, stored: StoredRecord, evaluator: Evaluator) -> tuple[bool, str]:
-    """Return whether a record matches the present filter, and the error if the filter fails."""
+def _judge(definition: Definition, stored: StoredRecord, evaluator: Evaluator) -> tuple[bool | None, str]:
+    """Return whether a record matches the present filter (None if unknown), and the filter's error."""
     if not definition.where:
         return True, ""
     record = stored.record
     subject = Subject(stored.place.topic.name, record.key, record.value, record.headers, record.timestamp_us)
+    if is_deletion(record.key, record.value, compacted=bool(stored.place.topic.compact_after_ms)):
+        return judge_deletion([Condition(definition.where)], subject, evaluator), ""
     try:
         return evaluator.evaluate(Condition(definition.where), subject), ""
     except EvaluationError as error:

@@ -9,6 +9,8 @@ from typing import NamedTuple
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
+from holdfast.deletions import is_deletion, judge_deletion
+from holdfast.storage.topics import TopicRow
 
 
 class Verdict(IntEnum):
@@ -49,7 +51,7 @@ class RecordFilter:
         """Continue the evaluation of a costly record, and tell whether ``judge`` may be called now."""
         return self._evaluator.resume(budget)
 
-    def judge(self, topic: str, columns: Columns, first: int, end: int, budget: Budget) -> bytes:
+    def judge(self, topic: TopicRow, columns: Columns, first: int, end: int, budget: Budget) -> bytes:
         """Return one ``Verdict`` for each record of a batch from offset ``first`` up to ``end``.
 
         The verdicts end early when the budget is spent, or before a record that needs more turns.
@@ -62,6 +64,9 @@ class RecordFilter:
         times = batch.timestamps_us if "timestamp" in named else None
         # Many records share their headers, or their key: each different value is judged once.
         inputs: Sequence[Hashable] = (len(named) == 1 and (keys or headers)) or range(batch.count)
+        deletions = _deletions(columns, first, end) if topic.compact_after_ms else ()
+        if deletions:
+            inputs = range(batch.count)  # A deletion does not share the verdict of other records.
         known: dict[Hashable, Verdict | Failure] = {}
         self.failures = {}
         verdicts = bytearray()
@@ -72,14 +77,15 @@ class RecordFilter:
                     break
                 evaluator.offset = columns.base + at
                 subject = Subject(
-                    topic,
+                    topic.name,
                     keys[at] if keys else b"",
                     columns.values[at],
                     headers[at] if headers else (),
                     times[at] if times else 0,
                 )
+                test = self._test_deletion if at in deletions else self._test
                 try:
-                    verdict = known[inputs[at]] = self._test(subject)
+                    verdict = known[inputs[at]] = test(subject)
                 except UnfinishedError:
                     break
             if isinstance(verdict, Failure):
@@ -87,6 +93,10 @@ class RecordFilter:
                 verdict = Verdict.FILTER_ERROR
             verdicts.append(verdict)
         return bytes(verdicts)
+
+    def _test_deletion(self, subject: Subject) -> Verdict | Failure:
+        is_false = judge_deletion(self._conditions, subject, self._evaluator) is False
+        return Verdict.FILTERED if is_false else Verdict.DELIVER
 
     def _test(self, subject: Subject) -> Verdict | Failure:
         for condition in self._conditions:
@@ -96,3 +106,12 @@ class RecordFilter:
             except EvaluationError as error:
                 return Failure(condition.text, str(error))
         return Verdict.DELIVER
+
+
+def _deletions(columns: Columns, first: int, end: int) -> set[int]:
+    """Return the positions of the deletions between two offsets, in a batch of a compacted topic."""
+    values, low, high = columns.values, first - columns.base, end - columns.base
+    if all(values[low:high]):
+        return set()
+    keys = columns.batch.keys
+    return {at for at in range(low, high) if is_deletion(keys[at], values[at], compacted=True)}

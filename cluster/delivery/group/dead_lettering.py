@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from holdfast.cluster.delivery.group.failed_deletions import FailedDeletions
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.group.progress import Progress
@@ -37,6 +38,7 @@ class DeadLettering:
         skipping: Skipping,
     ) -> None:
         self._skipping = skipping
+        self._deletions = FailedDeletions(state)
         self._state = state
         self._settling = settling
         self._progress = progress
@@ -44,7 +46,7 @@ class DeadLettering:
         self._waiting: dict[GroupPartition, None] = {}  # partitions with ``no_room``
 
     def make(self, reader: Reader, charge: Charge, now: float) -> DeadLetter | None:
-        """Make the dead letter of a charged record; None: it is to be retried or parked, or is gone.
+        """Make the dead letter of a charged record; None: it is to be retried, parked or skipped, or is gone.
 
         The state machine refuses an operation that decides this otherwise than it does.
         """
@@ -54,7 +56,13 @@ class DeadLettering:
             return None
         row = partition.flow.retrying.get(charge.offset)
         attempts = (0 if row is None else row.attempts) + (charge.cause in _CHARGING)
-        if not is_last(charge.cause, attempts, definition):
+        dies = is_last(charge.cause, attempts, definition)
+        if self._deletions.is_skipped(reader, charge, dies=dies):
+            self._skipping.skip_failed(partition.flow, charge.offset, now)
+            self._deletions.report(partition.flow.topic, charge, now)
+            self._notifications.wake(partition)
+            return None
+        if not dies:
             return None
         stored = partitions.read_state(reader, *charge.key)
         if stored is not None and self._skipping.pass_removed(reader, partition.flow, stored, now):

@@ -88,7 +88,4 @@ class FilterFailures:
         what = "the filter" if state.replay is None else "a condition of the replay"
         text = f"{self._failures.in_words(what)}. Such records {fate}"
         logger.warning("group %r: %s", state.name, text, extra={"group": state.name, "topic": topic})
-        state.notice = bus_pb2.Notice(reason="FILTER_FAILS", text=text)
-        for session in state.members.sessions.values():
-            if session.welcomed:
-                session.tell(notice=state.notice)
+        state.warn_members(bus_pb2.Notice(reason="FILTER_FAILS", text=text))

@@ -165,8 +165,7 @@ class Skipping:
 
         So a record that is published after a change of the filter is never skipped by the filter before.
         """
-        where, replay = self._state.definition.where, self._state.replay
-        wheres = tuple(filter(None, (where, "" if replay is None else replay.filter.where)))
+        where, wheres = self._state.definition.where, self._state.wheres
         if self._filter is None or self._filter.wheres != wheres:
             self._filter, self._confirmed = RecordFilter(wheres) if wheres else None, b""
         if not where:
@@ -185,7 +184,7 @@ class Skipping:
         """Return verdicts as far as the budget goes. Settled, leased and failed records stay as they are."""
         left = bytearray(end - first)
         if self._filter is not None:
-            left[:] = self._filter.judge(flow.topic, columns, first, end, budget)
+            left[:] = self._filter.judge(self._state.topics[flow.key[0]], columns, first, end, budget)
             end = first + len(left)
         if self._state.replay is not None:
             self._state.replay.filter.judge(flow.topic, columns, first, left)
@@ -203,6 +202,11 @@ class Skipping:
             return
         flow.skip(ranges)
         self._store(flow, ranges, now)
+
+    def skip_failed(self, flow: Flow, offset: int, now: float) -> None:
+        """Settle a record that a member has failed. Its queued charge then has no effect."""
+        flow.settled_in_log([(offset, offset + 1)])
+        self._store(flow, [(offset, offset + 1)], now)
 
     def _store(self, flow: Flow, ranges: list[Range], now: float) -> None:
         """Queue for the log the ranges that were just settled in the flow."""

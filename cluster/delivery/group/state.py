@@ -78,6 +78,20 @@ class GroupState:
         """Tell whether each partition has one owner, which alone is sent its records."""
         return self.definition.ordering == Ordering.PARTITION
 
+    @property
+    def wheres(self) -> tuple[str, ...]:
+        """Return the conditions that a record must meet: the group's filter, and that of a named replay."""
+        return tuple(
+            filter(None, (self.definition.where, "" if self.replay is None else self.replay.filter.where))
+        )
+
+    def warn_members(self, notice: bus_pb2.Notice) -> None:
+        """Send a warning to all members, and keep it for the next call of ``Receive``."""
+        self.notice = notice
+        for session in self.members.sessions.values():
+            if session.welcomed:
+                session.tell(notice=notice)
+
     # -- who reads what -----------------------------------------------------
 
     def read_by(self, member: str) -> Collection[int] | None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from holdfast.cluster.delivery.dead_letters.destinations import dead_letter_topics
 from holdfast.cluster.delivery.events import RecordsLost
 from holdfast.cluster.delivery.log.group_rows import start_of
 from holdfast.cluster.delivery.log.keys import PartitionKey
@@ -72,14 +73,14 @@ def _floors(
     reader: Reader, rows: list[TopicRow], trimmed: Mapping[int, list[int]]
 ) -> Iterator[tuple[str, TopicRow, int, int]]:
     """Yield group, topic, partition and floor for every reader of the trimmed partitions."""
-    dead_letter_topics = set()
+    of_groups = set()
     for name in groups.list_groups(reader):
         row = None if is_hidden(name) else groups.read(reader, name)
         if row is None:
             continue
         definition, late = reading_rules(row.definition)
         if definition is not None:
-            dead_letter_topics.add(definition.dead_letter_topic)
+            of_groups.add(definition.dead_letter_topic)
         for topic in rows:
             if definition is not None and not definition.reads(topic.name):
                 continue
@@ -89,7 +90,8 @@ def _floors(
                     floor = start_of(reader, definition, topic, partition, late=late)
                 if floor is not None:
                     yield name, topic, partition, floor
+    destinations = set(dead_letter_topics(reader, of_groups))
     for topic in rows:
         name = HIDDEN_PREFIX + topic.name
-        for partition in trimmed[topic.id] if topic.name in dead_letter_topics else ():
+        for partition in trimmed[topic.id] if topic.name in destinations else ():
             yield name, topic, partition, groups.committed(reader, name, topic.id, partition) or 0

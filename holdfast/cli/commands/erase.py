@@ -32,6 +32,9 @@ def erase(
         ),
     ] = None,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show what would be erased, and change nothing.")
+    ] = False,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Annotated[
         float | None,
@@ -57,10 +60,11 @@ def erase(
         raise typer.BadParameter("name at least one --topic or --pattern.")
     shown = ", ".join(map(readable, raw[:_SHOWN])) + f" and {len(raw) - _SHOWN} more" * (len(raw) > _SHOWN)
     question = f"Erase all records of {shown} from {', '.join(names)}?"
-    confirm(yes, "an erase cannot be undone", question, "nothing was erased")
+    confirm(yes or dry_run, "an erase cannot be undone", question, "nothing was erased")
     with ProgressBar("erase") as bar:
         done = with_client(
-            endpoints, lambda bus: bus.erase(names, raw, on_progress=bar.update, timeout=timeout)
+            endpoints,
+            lambda bus: bus.erase(names, raw, dry_run=dry_run, on_progress=bar.update, timeout=timeout),
         )
     if as_json:
         print_json(asdict(done))
@@ -68,14 +72,20 @@ def erase(
     covered = ", ".join(done.topics)
     if done.records or done.delayed:
         counts = _records(done.records, "record"), _records(done.delayed, "delayed record")
-        say(f"erased {' and '.join(counts)} from {covered}")
+        say(f"{'would erase' if dry_run else 'erased'} {' and '.join(counts)} from {covered}")
     else:
         say(f"no record in {covered} has {'this key' if len(raw) == 1 else 'one of these keys'}")
     if done.other_topics:
         note(f"copies may be in {', '.join(done.other_topics)}; add them with --topic")
+    if done.hidden_topics:
+        hidden = _records(done.hidden_topics, "topic")
+        note(
+            f"copies may be in {hidden} for which you have no grant; ask an administrator to repeat the erase"
+        )
     for broker in done.unconfirmed_brokers:
         note(f"{broker} has not confirmed the erase; it applies the erase when it catches up")
-    note("the bytes stay in the brokers' files until `holdfast vacuum`, and in existing backups")
+    if not dry_run:
+        note("the bytes stay in the brokers' files until `holdfast vacuum`, and in existing backups")
 
 
 def _records(count: int, noun: str) -> str:

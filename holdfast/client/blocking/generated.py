@@ -498,6 +498,7 @@ class BlockingCalls:
         topics: str | Iterable[str],
         keys: Keys,
         *,
+        dry_run: bool = False,
         on_progress: Progress | None = None,
         timeout: float | timedelta | None = None,
     ) -> Erased:
@@ -508,6 +509,7 @@ class BlockingCalls:
         Args:
             topics: names, or patterns with ``*`` and ``?``.
             keys: 1 to 1,000 keys. A key without records is no error.
+            dry_run: only count the records and list the other topics; nothing is erased.
             on_progress: is called with the number of records that were searched, and an estimate of all.
             timeout: the seconds for the whole erase. With None, the call waits as long as the erase makes
                 progress.
@@ -517,7 +519,9 @@ class BlockingCalls:
             DeadlineExceededError: the erase has not finished in time. The brokers continue it.
             FailedPreconditionError: the cluster's feature level is below 4.
         """
-        return self._inner.run(self._client.erase(topics, keys, on_progress=on_progress, timeout=timeout))
+        return self._inner.run(
+            self._client.erase(topics, keys, dry_run=dry_run, on_progress=on_progress, timeout=timeout)
+        )
 
     def explain_routes(
         self,

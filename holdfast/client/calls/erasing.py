@@ -15,6 +15,7 @@ from holdfast.errors import DeadlineExceededError, InvalidArgumentError
 from holdfast.v1 import erasures_pb2 as pb
 
 _ERASE: Method[pb.EraseRequest, pb.EraseResponse] = Method("Erasures", "Erase", pb.EraseResponse)
+_PREVIEW: Method[pb.EraseRequest, pb.EraseResponse] = Method("Erasures", "PreviewErase", pb.EraseResponse)
 _LONGEST_WAIT_MS = 500
 #: The time that a poll gets although the deadline is nearer.
 _LAST_CALL_S = 1.0
@@ -31,6 +32,7 @@ class EraseCalls(Calls):
         topics: str | Iterable[str],
         keys: Keys,
         *,
+        dry_run: bool = False,
         on_progress: Progress | None = None,
         timeout: float | timedelta | None = None,
     ) -> Erased:
@@ -41,6 +43,7 @@ class EraseCalls(Calls):
         Args:
             topics: names, or patterns with ``*`` and ``?``.
             keys: 1 to 1,000 keys. A key without records is no error.
+            dry_run: only count the records and list the other topics; nothing is erased.
             on_progress: is called with the number of records that were searched, and an estimate of all.
             timeout: the seconds for the whole erase. With None, the call waits as long as the erase makes
                 progress.
@@ -53,7 +56,8 @@ class EraseCalls(Calls):
         request = erase_request(topics, keys, self._effects.transaction_id())
         now, patience = asyncio.get_running_loop().time, to_seconds(timeout, self.options.timeout)
         deadline, searched = now() + patience, 0
-        answer = await self._connected.call(_ERASE, request, patience)
+        method = _PREVIEW if dry_run else _ERASE
+        answer = await self._connected.call(method, request, patience)
         while True:
             if on_progress is not None:
                 on_progress(answer.searched, answer.total)
@@ -61,13 +65,19 @@ class EraseCalls(Calls):
                 return from_response(answer)
             if timeout is None and answer.searched > searched:
                 deadline, searched = now() + patience, answer.searched
+            if now() >= deadline and dry_run:
+                raise DeadlineExceededError(
+                    f"the dry run has searched {answer.searched:,} of {answer.total:,} records; "
+                    "repeat it with a longer timeout"
+                )
             if now() >= deadline:
                 raise DeadlineExceededError(
                     f"the erase has searched {answer.searched:,} of {answer.total:,} records, and the "
                     "brokers continue it; erase the same keys again to wait for the end"
                 )
+            request.resume = answer.resume
             request.wait_ms = min(request.wait_ms * 8, _LONGEST_WAIT_MS)
-            answer = await self._connected.call(_ERASE, request, max(deadline - now(), _LAST_CALL_S))
+            answer = await self._connected.call(method, request, max(deadline - now(), _LAST_CALL_S))
 
 
 def erase_request(topics: str | Iterable[str], keys: Keys, erase_id: bytes) -> pb.EraseRequest:
@@ -87,8 +97,14 @@ def erase_request(topics: str | Iterable[str], keys: Keys, erase_id: bytes) -> p
 
 def from_response(answer: pb.EraseResponse) -> Erased:
     """Convert the answer about a finished erase."""
-    names = (answer.other_topics, answer.topics, answer.unconfirmed_brokers)
-    return Erased(answer.records, answer.delayed, *map(tuple, names))
+    return Erased(
+        answer.records,
+        answer.delayed,
+        tuple(answer.other_topics),
+        tuple(answer.topics),
+        tuple(answer.unconfirmed_brokers),
+        answer.hidden_topics,
+    )
 
 
 def _each(given: object) -> Iterable[object]:

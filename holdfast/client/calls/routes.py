@@ -85,6 +85,8 @@ class RouteCalls(Calls):
             name, topics, to, where, new_key, start, dead_letter, self._effects.wall_us()
         )
         answer = await self._connected.call(_SET, request, timeout)
+        for warning in answer.warnings:
+            logger.warning("route %s: %s", name, warning)
         if answer.existed and start != "latest":
             logger.warning("route %s exists and keeps its position, so start=%r is ignored", name, start)
         return from_route(answer.route)

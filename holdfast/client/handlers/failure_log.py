@@ -60,6 +60,8 @@ class FailureLog:
         """
         verdict = _verdict(job, decisions)
         fate = self._fate(job.record, verdict)
+        if job.record.key and not job.record.value:
+            fate += ", unless the group skips it as a deletion"
         text = "%s does not parse, and %s: %s"
         self._say(logging.WARNING, call, [job.record], text, job.place, fate, error)
 

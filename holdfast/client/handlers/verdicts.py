@@ -99,10 +99,13 @@ class Verdicts:
             partition = (record.topic, record.partition)
             if partition not in self._said:
                 self._said.add(partition)
+                unless = (
+                    ", unless the group skips it as a deletion" if record.key and not record.value else ""
+                )
                 out.append(
                     Warn(
-                        f"{place} is parked: {verdict.error}; without dead_letter= rejected records wait "
-                        "until somebody restores them (said once for each partition)",
+                        f"{place} is parked{unless}: {verdict.error}; without dead_letter= rejected "
+                        "records wait until somebody restores them (said once for each partition)",
                         (record,),
                     )
                 )

@@ -227,6 +227,7 @@ Caveat: TypeAlias = Literal[
     "moved",
     "discarded",
     "at most once",
+    "deletion",
 ]
 _CERTAIN_OUTCOMES = {"filtered": "filtered", "for another group": "filtered", "filter failed": "failed"}
 _CAVEAT_WORDS = {
@@ -234,6 +235,7 @@ _CAVEAT_WORDS = {
     "filter failed": "it was not delivered, because the filter failed",
     "filter changed": "it was handled or skipped: the group's filter has changed since it was published",
     "moved": "it was handled or skipped: a seek has moved the group",
+    "deletion": "it was handled, or skipped because the handler failed on this tombstone",
     "discarded": "it may have been parked and then discarded",
     "at most once": "it may be lost: the group settles records before it delivers them",
     "before start": "it may have been skipped: it is older than the group's start",
@@ -473,6 +475,7 @@ _CAVEATS: dict[int, Caveat] = {
     groups_pb2.RECORD_CAVEAT_MOVED: "moved",
     groups_pb2.RECORD_CAVEAT_DISCARDED: "discarded",
     groups_pb2.RECORD_CAVEAT_AT_MOST_ONCE: "at most once",
+    groups_pb2.RECORD_CAVEAT_DELETION: "deletion",
 }
 
 

@@ -32,11 +32,13 @@ def decoder_for(kind: Any) -> Decoder:
         InvalidArgumentError: nothing can be decoded into it.
     """
     bare = _bare(kind)
-    if bare in (bytes, bytes | None):  # a value is always there
-        return _as_bytes
-    if bare in (str, str | None):
-        return _as_text
-    decode = _json_decoder(kind)
+    decode: Decoder
+    if bare in (bytes, bytes | None):
+        decode = _as_bytes
+    elif bare in (str, str | None):
+        decode = _as_text
+    else:
+        decode = _json_decoder(kind)
     if get_origin(bare) in (Union, UnionType) and NoneType in get_args(bare):
         return lambda value: decode(value) if value else None
     return decode

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import math
 import secrets
-from collections.abc import Callable
 
 from holdfast.cluster.erasure.copies import other_topics
+from holdfast.cluster.erasure.preview import Preview
 from holdfast.cluster.erasure.search import hash_key
 from holdfast.cluster.state.erase import check_erasure, find_erasure, progress_of_erasure
 from holdfast.errors import DeadlineExceededError, NoLeaderError
@@ -21,6 +21,8 @@ from holdfast.v1 import erasures_pb2 as pb
 from holdfast.v1 import log_pb2
 
 _POLL_S = 0.01
+#: A dry run leaves the event loop to other calls for this long after each slice.
+_SLICE_PAUSE_S = 0.002
 #: How long a finished erasure waits for the other brokers. One that hears no leader for this long has none.
 _CONFIRM_S = 2.0
 #: So many hashes fit into one audit record.
@@ -39,7 +41,7 @@ def _event(request: pb.EraseRequest) -> AuditEvent:
 
 
 class ErasureService(Service):
-    """Serves ``Erasures.Erase``."""
+    """Serves erases and their dry runs."""
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
@@ -55,16 +57,7 @@ class ErasureService(Service):
             FailedPreconditionError: the cluster's feature level is too low.
             DeadlineExceededError: the erasure has not finished in time; it goes on.
         """
-        if not all(request.keys):
-            raise invalid("keys", "a key is empty; records without a key cannot be erased")
-        left = self._node.countdown(timeout)
-        given = pb.Erasure(
-            erase_id=request.erase_id or secrets.token_bytes(16),
-            topics=request.topics,
-            patterns=request.patterns,
-            key_hashes=map(hash_key, request.keys),
-        )
-        wanted = check_erasure(given, self._node.state_limits.max_erase_keys)
+        wanted, left = self._check(request), self._node.countdown(timeout)
         if self._progress(wanted) is None:
             await self._begin(wanted, event, left())
         # The event loop's time also passes in a TestBus, whose node has a virtual clock.
@@ -77,7 +70,47 @@ class ErasureService(Service):
                 "the erase has not finished yet, and continues; repeat the call with its erase_id",
                 metadata={"erase_id": wanted.erase_id.hex()},
             )
-        return await self._describe(wanted, progress, left)
+        answer = self._describe(wanted, progress)
+        if progress.finished_at:
+            answer.unconfirmed_brokers.extend(await self._confirm(progress.finished_at, left() / 2))
+        return answer
+
+    @call("Erasures/PreviewErase", _needs, leader=True)
+    async def preview(self, request: pb.EraseRequest, timeout: float) -> pb.EraseResponse:
+        """Count what an erasure would remove, for at most ``wait_ms`` and half of the call's time.
+
+        Raises:
+            UnknownTopicError: a named topic does not exist, or nothing is covered.
+        """
+        wanted, now = self._check(request), asyncio.get_running_loop().time
+        until = now() + min(request.wait_ms / 1000 or math.inf, timeout / 2)
+        with self._store.read() as reader:
+            preview = Preview(reader, wanted, request.resume)
+
+        def advance() -> None:
+            with self._store.read() as reader:
+                preview.advance(reader)
+
+        while True:
+            await self._bridge.read_repaired(advance, timeout / 2)
+            if preview.progress.finished_at or now() >= until:
+                break
+            await asyncio.sleep(_SLICE_PAUSE_S)
+        answer = self._describe(wanted, preview.progress)
+        if not answer.finished:
+            answer.resume = preview.progress.SerializeToString()
+        return answer
+
+    def _check(self, request: pb.EraseRequest) -> pb.Erasure:
+        if not all(request.keys):
+            raise invalid("keys", "a key is empty; records without a key cannot be erased")
+        given = pb.Erasure(
+            erase_id=request.erase_id or secrets.token_bytes(16),
+            topics=request.topics,
+            patterns=request.patterns,
+            key_hashes=map(hash_key, request.keys),
+        )
+        return check_erasure(given, self._node.state_limits.max_erase_keys)
 
     def _progress(self, wanted: pb.Erasure) -> log_pb2.ErasureProgress | None:
         with self._store.read() as reader:
@@ -94,9 +127,7 @@ class ErasureService(Service):
         await self._auditor.submit(first, op, timeout)
         await asyncio.gather(*map(self._auditor.note, further))
 
-    async def _describe(
-        self, wanted: pb.Erasure, progress: log_pb2.ErasureProgress, left: Callable[[], float]
-    ) -> pb.EraseResponse:
+    def _describe(self, wanted: pb.Erasure, progress: log_pb2.ErasureProgress) -> pb.EraseResponse:
         answer = pb.EraseResponse(
             erase_id=wanted.erase_id,
             finished=bool(progress.finished_at),
@@ -106,11 +137,12 @@ class ErasureService(Service):
             total=progress.total,
         )
         if progress.finished_at:
-            answer.unconfirmed_brokers.extend(await self._confirm(progress.finished_at, left() / 2))
             with self._store.read() as reader:
                 covered = (topics.read(reader, topic_id) for topic_id in progress.topic_ids)
                 answer.topics.extend(sorted(topic.name for topic in covered if topic is not None))
-                answer.other_topics.extend(other_topics(reader, list(answer.topics)))
+                others = other_topics(reader, list(answer.topics))
+            answer.other_topics.extend(name for name in others if self._policy.may(Need(None, "topic", name)))
+            answer.hidden_topics = len(others) - len(answer.other_topics)
         return answer
 
     async def _confirm(self, index: int, timeout: float) -> list[str]:

@@ -64,7 +64,14 @@ class RouteService(Service):
         else:
             op.checked_target = await self._demand_target(old)
         await self._node.submit(log_pb2.Op(set_route=op), left(), event)
-        return pb.SetRouteResponse(route=self._describe_one(request.name), existed=old is not None)
+        with self._store.read() as reader:
+            sources = StoredRoute(request.name, log_pb2.RouteRow(definition=definition)).sources(
+                topics.scan(reader)
+            )
+            rule = Rule(request.name, definition, topics.find(reader, definition.target), sources=sources)
+        return pb.SetRouteResponse(
+            route=self._describe_one(request.name), existed=old is not None, warnings=rule.warnings
+        )
 
     @call(
         "Routes/DeleteRoute",
@@ -150,7 +157,7 @@ class RouteService(Service):
         await self._bridge.barrier(timeout)
         topic = await self._topics.find(request.topic, timeout)
         definition = pb.RouteDefinition(where=request.where, new_key=request.new_key)
-        rule = Rule("", definition, topic, self._node.copy_limits)
+        rule = Rule("", definition, topic, self._node.copy_limits, [topic])
         with self._store.read() as reader:
             trial = Trial(reader, topic, rule, request.last or _DEFAULT_TRIED)
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.group.partitions import GroupPartitions
+from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.conditions.pacer import Pacer
@@ -18,6 +18,7 @@ from holdfast.rpc.node.bridge import Repaired
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.services.common.group_host import GroupHost
 from holdfast.rpc.services.consume.receive_tokens import Token, decode
+from holdfast.storage import partitions
 from holdfast.storage.damage import DamagedRowError
 from holdfast.v1 import bus_pb2
 
@@ -76,22 +77,22 @@ class Receiver:
         """Tell whether the receiver holds records of the call with this id."""
         return bool(request_id) and self.request_id == request_id and self.session.holder.in_flight > 0
 
-    def answer_again(self, partitions: GroupPartitions) -> bus_pb2.ReceiveResponse:
+    def answer_again(self, state: GroupState) -> bus_pb2.ReceiveResponse:
         """Repeat the last response and renew its leases, because the caller never got it.
 
         Records that were settled meanwhile, by a token of an earlier lease, are left out and their leases
-        end.
+        end. So are records that were removed meanwhile, because an erased record must not be served.
         """
         again, settle = bus_pb2.ReceiveResponse(), bus_pb2.Settle()
         if self.answer is not None:
             again.ack_timeout_ms = self.answer.ack_timeout_ms
             for received in self.answer.records:
                 token = decode(received.token)
-                partition = partitions.get((token.topic_id, token.partition))
+                partition = state.partitions.get((token.topic_id, token.partition))
                 held = None if partition is None else partition.flow.leases.at(token.offset)
                 if partition is None or held is None or held.holder is not self.session.holder:
                     continue
-                if token.offset in partition.flow.window:
+                if token.offset in partition.flow.window or _is_removed(state, token):
                     settle.acks.append(Item(received.token, token).offsets)
                 else:
                     again.records.append(received)
@@ -187,6 +188,12 @@ class Receiver:
                     answer.set_exception(self.why_ended())
             self._settling.clear()
         self._changed()
+
+
+def _is_removed(state: GroupState, token: Token) -> bool:
+    with state.context.read() as reader:
+        row = partitions.index_at(reader, token.topic_id, token.partition, token.offset)
+    return row is None or row.is_removed(token.offset)
 
 
 def _refusal(token: Token, refusals: Iterable[bus_pb2.Refusal]) -> HoldfastError | None:

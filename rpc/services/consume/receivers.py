@@ -111,7 +111,7 @@ class Receivers:
     def _again(self, request_id: str) -> bus_pb2.ReceiveResponse | None:
         """Return the earlier response to a repeated call, or None if none of its records is still held."""
         known = next((each for each in self._receivers.values() if each.has(request_id)), None)
-        answer = None if known is None else known.answer_again(self._state.partitions)
+        answer = None if known is None else known.answer_again(self._state)
         return answer if answer is not None and answer.records else None
 
     async def _take(

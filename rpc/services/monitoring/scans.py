@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, NamedTuple, TypeVar
 
+from holdfast.cluster.delivery.dead_letters.destinations import dead_letter_topics
 from holdfast.cluster.delivery.log.lag import LagReader
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.names import is_hidden
@@ -172,7 +173,9 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
         yield
     # The order is worked out once here, and not for each page.
     scan.found = dict(sorted(scan.found.items(), key=lambda item: (not item[1].lag, item[1].oldest_us)))
-    for name in sorted(dead - {""}):
+    with store.read() as reader:
+        destinations = dead_letter_topics(reader, dead)
+    for name in destinations:
         with store.read() as reader:
             _count_dead_letters(scan, reader, name)
         yield

@@ -173,7 +173,7 @@ def test_a_dead_letter_that_is_on_its_way_to_the_log_does_not_escape_an_erase():
     erasure = erasures_pb2.Erasure(erase_id=b"id", topics=["t", "dead"], key_hashes=[hash_key(b"ada")])
     world.do(encode_op(log_pb2.Op(erase=erasure)))
     while world.read(erasures.running):
-        search = world.read(lambda reader: Search(reader, 1))
+        search = world.read(lambda reader: Search.of_stored(reader, 1))
         assert world.read(search.advance)
         world.do(search.encode(0))
     world.leader.touch([(world.topics["t"], 0)])

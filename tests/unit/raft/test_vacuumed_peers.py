@@ -41,7 +41,7 @@ def erased(**settings):
     erasure = erasures_pb2.Erasure(erase_id=b"id", topics=["t"], key_hashes=[hash_key(b"ada")])
     do(sim, encode_op(log_pb2.Op(erase=erasure)))
     with leader.store.read() as reader:
-        search = Search(reader, 1)
+        search = Search.of_stored(reader, 1)
         assert search.advance(reader)
     do(sim, search.encode(1))
     return sim, index

@@ -22,7 +22,7 @@ def erase(*names, key=b"ada", erase_id=b"id"):
 
 def plan(bus):
     """Plan a step as a new leader would: from nothing but the stored rows."""
-    planned = Search(bus.w, erasures.running(bus.w)[0])
+    planned = Search.of_stored(bus.w, erasures.running(bus.w)[0])
     while not planned.advance(bus.w):
         pass
     return planned.encode(bus.time_us)

@@ -115,6 +115,7 @@ async def routes(test, bus):
     assert [verdict.matches for verdict in await bus.explain_routes("t", b"x")] == [True]
     assert (await bus.test_route("t")).matches == 4
     await bus.delete_route("r")
+    assert (await bus.erase("copies", "nobody", dry_run=True)).records == 0
     assert (await bus.erase("copies", "nobody")).records == 0
 
 

@@ -470,7 +470,7 @@ async def test_a_redrive_does_not_bring_an_erased_record_back(node: Node, moment
         erasure = erasures_pb2.Erasure(erase_id=b"id", patterns=["*"], key_hashes=[hash_key(b"ada")])
         apply(encode_op(log_pb2.Op(erase=erasure)))
         while erasures.running(writer := engine.store.writer()):
-            search = Search(writer, 1)
+            search = Search.of_stored(writer, 1)
             assert search.advance(writer)
             apply(search.encode(0))
 

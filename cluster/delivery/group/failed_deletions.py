@@ -1,0 +1,85 @@
+"""Finds and reports the failed deletions that a group skips, instead of parking them or making dead letters.
+
+A handler behind a filter on JSON need not take ``None``, and rejects a deletion as a payload that it cannot
+decode. The broker decides what follows, so that clients of every release go on.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from functools import lru_cache
+
+from holdfast.cluster.delivery.dead_letters.record_format import column
+from holdfast.cluster.delivery.events import RecordsSkipped
+from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.settling.pending import Charge
+from holdfast.conditions import Condition, Subject
+from holdfast.deletions import UNDECODABLE, is_deletion, is_from_erase, judge_deletion
+from holdfast.places import format_place
+from holdfast.storage import partitions
+from holdfast.storage.port import Reader
+from holdfast.v1 import bus_pb2, log_pb2
+
+logger = logging.getLogger(__name__)
+
+#: The seconds between two warnings of a group.
+_WARN_EVERY = 600.0
+
+_compile = lru_cache(maxsize=64)(Condition)
+
+
+class FailedDeletions:
+    """Judges the failed deletions of one group."""
+
+    def __init__(self, state: GroupState) -> None:
+        self._state = state
+        self._warn_at = -math.inf
+
+    def is_skipped(self, reader: Reader, charge: Charge, *, dies: bool) -> bool:
+        """Tell whether a failed record is a deletion that the group skips.
+
+        Args:
+            dies: any other record would become a dead letter.
+
+        Raises:
+            DamagedRowError: the record cannot be read on this node now.
+        """
+        state, topic = self._state, self._state.topics.get(charge.key[0])
+        is_rejected = _is_rejection(charge)
+        if topic is None or not (dies or (is_rejected and topic.compact_after_ms)):
+            return False
+        row = partitions.index_at(reader, *charge.key, charge.offset)
+        if row is None or row.is_removed(charge.offset):
+            return False
+        columns = state.context.cache.at(reader, *charge.key, charge.offset)
+        record = column(columns.batch, charge.offset - columns.base)
+        if dies and is_from_erase(record.value, record.headers):
+            return True
+        if not (
+            is_rejected and is_deletion(record.key, record.value, compacted=bool(topic.compact_after_ms))
+        ):
+            return False
+        deletion = Subject(topic.name, record.key, b"", record.headers, record.timestamp_us)
+        return judge_deletion(map(_compile, state.wheres), deletion) is None
+
+    def report(self, topic: str, charge: Charge, now: float) -> None:
+        """Count a skipped deletion, and warn in the logs of the broker and of the members."""
+        state = self._state
+        state.context.tell(RecordsSkipped(state.name, "failed_deletion", 1))
+        if now < self._warn_at:
+            return
+        self._warn_at = now + _WARN_EVERY
+        text = (
+            f"the tombstone at {format_place(topic, charge.key[1], charge.offset)} failed and is skipped. "
+            "To handle deletions, give the handler a payload type like `dict | None`"
+        )
+        logger.warning("group %r: %s", state.name, text, extra={"group": state.name, "topic": topic})
+        state.warn_members(bus_pb2.Notice(reason="DELETION_SKIPPED", text=text))
+
+
+def _is_rejection(charge: Charge) -> bool:
+    if charge.cause == log_pb2.RETRY_CAUSE_PARK:
+        # In a group without a dead-letter topic, a Python client parks what it cannot decode.
+        return charge.error.startswith(UNDECODABLE)
+    return charge.cause == log_pb2.RETRY_CAUSE_REJECT

@@ -1,0 +1,51 @@
+"""Decides what a deletion is, and which readers get it.
+
+A deletion is a tombstone of a compacted topic. It lacks the value and the headers by which a condition chose
+the earlier records of its key. So a condition on it is true, false or unknown, and never fails. Groups and
+compacted targets may hold the key, and take the deletion unless the condition is false.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from holdfast.conditions import Condition, EvaluationError, Subject
+from holdfast.conditions.budget import Evaluator
+from holdfast.headers import ERASED
+
+#: The headers of the tombstone that an erase appends.
+ERASE_HEADERS = ((ERASED, b""),)
+
+#: Clients of all releases begin an error with this text if the handler's payload type does not fit the value.
+UNDECODABLE = "payload: "
+
+KEY_ADVICE = "the target keeps the deleted key; compute new_key from the key alone"
+
+
+def is_deletion(key: bytes | None, value: bytes, *, compacted: bool) -> bool:
+    """Tell whether a record deletes its key. In a topic that is not compacted, no record does."""
+    return compacted and not value and bool(key)
+
+
+def is_from_erase(value: bytes, headers: Sequence[tuple[str, bytes]]) -> bool:
+    """Tell whether an erase appended a record. Its key must not be copied to any other topic."""
+    return not value and ERASE_HEADERS[0] in headers
+
+
+def judge_deletion(
+    conditions: Iterable[Condition], deletion: Subject, evaluator: Evaluator | None = None
+) -> bool | None:
+    """Tell whether all conditions are true for a deletion, or return None if that is unknown.
+
+    Raises:
+        UnfinishedError: the evaluator needs more turns. Without an evaluator, the result comes at once.
+    """
+    result: bool | None = True
+    for condition in conditions:
+        strict = condition.needing_headers
+        try:
+            if not (strict.evaluate(deletion) if evaluator is None else evaluator.evaluate(strict, deletion)):
+                return False
+        except EvaluationError:
+            result = None
+    return result
