@@ -84,8 +84,10 @@ class ReplayedGroup:
 
     async def plan(self, bus: Client, name: str, rate: float, skips_key: str) -> ReplayRun:
         """Note a replay that is about to be started, with what the group has committed so far."""
-        committed = {each.partition: each.floor for each in (await bus.group(GROUP)).partitions}
+        partitions = (await bus.group(GROUP)).partitions
+        committed = {each.partition: each.floor for each in partitions}
         run = ReplayRun(name, self.semantics, rate, skips_key, committed, self.now())
+        run.settled = sum(each.floor + each.settled_above for each in partitions)
         self.history.add(run)
         return run
 

@@ -29,6 +29,7 @@ _KEY = struct.Struct(">IIQ")  # topic, partition, base offset
 _STATE = struct.Struct(">QQQ16sqq")
 _STATE_TRIMMED = struct.Struct(">QQQ16sqqQ")  # with trimmed_at; the fourth feature level
 _STATE_REWRITTEN = struct.Struct(">QQQ16sqqQQQQ16s")  # with trimmed_at and rewrites; likewise
+_TRIMMED_TIMES = struct.Struct(">qq")  # From feature level 5 on, this may follow _STATE_REWRITTEN.
 # Forms of an index row, told apart by their length: each adds to the one before.
 _ROW_1 = struct.Struct(">IQIIqqqq")  # of format 1
 _ROW = struct.Struct(">IQIIqqqqQ")  # the batch's hash; the first feature level
@@ -62,6 +63,13 @@ class Rewrites(msgspec.Struct, frozen=True, gc=False):
     digest: _Bytes = b""  # 16 bytes, chained over every rewritten row
 
 
+class TrimmedTimes(msgspec.Struct, frozen=True, gc=False):
+    """Holds the latest event time and append time of all records that retention has removed."""
+
+    event_us: int
+    append_us: int
+
+
 class PartitionState(msgspec.Struct, frozen=True, gc=False):
     """What is known about a partition without looking at its batches."""
 
@@ -73,6 +81,7 @@ class PartitionState(msgspec.Struct, frozen=True, gc=False):
     max_timestamp_us: int  # over every batch ever appended; NO_TIME before the first
     trimmed_at: int = 0  # appended_at of the last batch that retention removed; 0: none since level 4
     rewrites: Rewrites = Rewrites()
+    trimmed_times: TrimmedTimes | None = None  # None: retention has removed nothing since level 5
 
 
 class IndexRow(msgspec.Struct, frozen=True, gc=False):
@@ -193,6 +202,7 @@ def append_batch(
         running,
         state.trimmed_at,
         state.rewrites,
+        state.trimmed_times,
     )
     write_state(w, topic_id, partition, after)
     return after
@@ -265,7 +275,12 @@ def rewind(w: Writer, key: bytes, now_us: int) -> bool:
     state = read_state(w, topic_id, partition)
     if state is None or state.last_append_us <= now_us:
         return False
-    write_state(w, topic_id, partition, msgspec.structs.replace(state, last_append_us=now_us))
+    times = state.trimmed_times
+    if times is not None:
+        times = TrimmedTimes(times.event_us, min(times.append_us, now_us))
+    write_state(
+        w, topic_id, partition, msgspec.structs.replace(state, last_append_us=now_us, trimmed_times=times)
+    )
     return True
 
 
@@ -379,12 +394,20 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
 
 
 def trim(
-    w: Writer, topic_id: int, partition: int, before_offset: int, limit: int, *, for_cuts: bool = False
+    w: Writer,
+    topic_id: int,
+    partition: int,
+    before_offset: int,
+    limit: int,
+    *,
+    for_cuts: bool = False,
+    with_times: bool = False,
 ) -> PartitionState:
     """Drop whole batches that end at or before ``before_offset``, ``limit`` at most.
 
     Journal rows go with their last batch, unless the log still needs them.
-    Call again while the start offset moves. With ``for_cuts`` the state gets its ``trimmed_at``.
+    Call again while the start offset moves. With ``for_cuts`` the state gets its ``trimmed_at``, and
+    ``with_times`` its ``trimmed_times``.
 
     Raises:
         StorageError: there is no such partition.
@@ -402,6 +425,11 @@ def trim(
                 break
     if not dropped:
         return state
+    times = (
+        TrimmedTimes(dropped[-1].running_max_timestamp_us, appended_by(w, state, dropped[-1]))
+        if with_times
+        else None
+    )
     for row in dropped:
         w.delete(Table.INDEX, row_key(row))
     release(w, dropped)
@@ -415,6 +443,7 @@ def trim(
         state.max_timestamp_us,
         dropped[-1].appended_at if for_cuts else state.trimmed_at,
         msgspec.structs.replace(state.rewrites, removed=removed),
+        times,
     )
     write_state(w, topic_id, partition, after)
     return after
@@ -443,18 +472,24 @@ def scan_states(r: Reader, topic_id: int | None = None) -> Iterator[tuple[int, i
 def write_state(w: Writer, topic_id: int, partition: int, s: PartitionState) -> None:
     """Store a partition's row."""
     fields = (s.start_offset, s.next_offset, s.bytes, s.digest, s.last_append_us, s.max_timestamp_us)
-    if s.rewrites.changed_at:
+    if s.rewrites.changed_at or s.trimmed_times is not None:
         value = _STATE_REWRITTEN.pack(*fields, s.trimmed_at, *msgspec.structs.astuple(s.rewrites))
+        if s.trimmed_times is not None:
+            value += _TRIMMED_TIMES.pack(s.trimmed_times.event_us, s.trimmed_times.append_us)
     else:
         value = _STATE_TRIMMED.pack(*fields, s.trimmed_at) if s.trimmed_at else _STATE.pack(*fields)
     w.put(_PARTITIONS, _PARTITION.pack(topic_id, partition), value)
 
 
 def _decode_state(value: bytes) -> PartitionState:
-    if len(value) == _STATE_REWRITTEN.size:
-        *fields, changed_at, removed, removed_below, digest = _STATE_REWRITTEN.unpack(value)
-        rewrites = Rewrites(changed_at, removed, removed_below, digest)
-        return msgspec.structs.replace(PartitionState(*fields), rewrites=rewrites)
+    if len(value) >= _STATE_REWRITTEN.size:
+        *fields, changed_at, removed, removed_below, digest = _STATE_REWRITTEN.unpack_from(value)
+        rest = value[_STATE_REWRITTEN.size :]
+        return msgspec.structs.replace(
+            PartitionState(*fields),
+            rewrites=Rewrites(changed_at, removed, removed_below, digest if changed_at else b""),
+            trimmed_times=TrimmedTimes(*_TRIMMED_TIMES.unpack(rest)) if rest else None,
+        )
     form = _STATE if len(value) == _STATE.size else _STATE_TRIMMED
     return PartitionState(*form.unpack(value))
 

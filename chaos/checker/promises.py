@@ -94,6 +94,7 @@ PROMISES: dict[str, str] = {
     "replay-twice": "An exactly-once group commits each record of a replay once.",
     "replay-mark": "Replayed records carry the replay's name and go to on_replay; live records do neither.",
     "replay-slots": "Live and replayed records together stay within a handler's concurrency.",
+    "replay-count": "A named replay reports how many records its handlers have handled.",
     "replay-rate": "A replay delivers no more records than its rate allows.",
     "replay-stuck": "A replay with a willing worker ends once the faults are over.",
     # Erasures.

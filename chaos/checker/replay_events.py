@@ -37,6 +37,8 @@ class ReplayRun(msgspec.Struct, tag=True, gc=False):
         asked, started: when the first call to start it began, and when one had succeeded.
         outcome: "done" or "cancelled"; empty: it did not end.
         outputs: of an exactly-once group, the place of the original of each record that the replay committed.
+        settled: how many records the group had settled before, including those above its committed offsets.
+        total, counted: the finished replay's ``total`` and ``handled``. None: it did not count.
     """
 
     name: str
@@ -48,3 +50,6 @@ class ReplayRun(msgspec.Struct, tag=True, gc=False):
     started: float | None = None
     outcome: str = ""
     outputs: list[Place] = []
+    settled: int = 0
+    total: int | None = None
+    counted: int | None = None

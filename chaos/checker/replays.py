@@ -26,6 +26,7 @@ def check(view: View, findings: Findings) -> None:
         live, replayed = first_calls[""], first_calls.get(run.name, {})
         _check_window(run, live, replayed, findings)
         _check_rate(run, replayed, findings)
+        _check_counts(run, replayed, findings)
         for place, count in Counter(run.outputs).items():
             if count > 1:
                 findings.add("replay-twice", f"replay {run.name} has committed {place} {count} times")
@@ -50,6 +51,18 @@ def _check_window(
             wanted = offset < run.committed.get(partition, 0) and call.key != run.skips_key
             if wanted and call.place not in done:
                 findings.add("replay-lost", f"replay {run.name} is done without {call.place}")
+
+
+def _check_counts(run: ReplayRun, replayed: dict[Place, HandlerCalled], findings: Findings) -> None:
+    if run.total is None or run.counted is None:
+        return
+    if run.total < run.settled:
+        findings.add("replay-lost", f"replay {run.name} covers {run.total} of {run.settled} settled records")
+    # At most once, a record counts as handled when it is sent, and may never reach its handler.
+    if run.counted < len(replayed) or (run.counted > len(replayed) and run.semantics != "at_most_once"):
+        findings.add(
+            "replay-count", f"replay {run.name} reports {run.counted} of {len(replayed)} handled records"
+        )
 
 
 def _check_rate(run: ReplayRun, replayed: dict[Place, HandlerCalled], findings: Findings) -> None:

@@ -15,14 +15,18 @@ from holdfast.cluster.delivery.log.group_rows import GroupRows
 from holdfast.cluster.state import replay_ops
 from holdfast.cluster.state.flow_rules import FlowEdit
 from holdfast.cluster.state.names import replay_of
+from holdfast.cluster.state.replay_coverage import Coverage, settled_part
 from holdfast.rpc.services.groups import replays
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 
 
 def _drops_the_last() -> AbstractContextManager[None]:
-    stock = replay_ops.handled_below
-    return replaced(replay_ops, "handled_below", lambda *args: max(stock(*args) - 1, 0))
+    def shortened(*args: Any) -> Coverage:
+        part = settled_part(*args)
+        return part._replace(end=max(part.end - 1, part.start))
+
+    return replaced(replay_ops, "settled_part", shortened)
 
 
 def _passes_the_group() -> AbstractContextManager[None]:
@@ -32,7 +36,8 @@ def _passes_the_group() -> AbstractContextManager[None]:
         return window
 
     return together(
-        replaced(replays, "window_of", window_of), replaced(replay_ops, "handled_below", lambda *_: 1 << 62)
+        replaced(replays, "window_of", window_of),
+        replaced(replay_ops, "settled_part", lambda *args: Coverage(args[-2], args[-1], {})),
     )
 
 
@@ -64,7 +69,12 @@ def _own_slots() -> AbstractContextManager[None]:
 
 PLANTED = (
     Planted("replay_drops_the_last", "a replay ends one record too early", _drops_the_last),
-    Planted("replay_passes_the_group", "a replay goes beyond the committed offsets", _passes_the_group),
+    Planted("replay_passes_the_group", "a replay delivers unsettled records", _passes_the_group),
+    Planted(
+        "replay_counts_nothing",
+        "a replay reports handled records as filtered",
+        lambda: replaced(FlowEdit, "note_outcome", lambda *_, **__: None),
+    ),
     Planted("replay_in_memory", "the progress of a replay is not in the log", _progress_in_memory),
     Planted(
         "replay_unmarked",

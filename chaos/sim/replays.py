@@ -87,6 +87,7 @@ class ReplayOperator(Actor):
                     continue
                 replay = await bus.replay_info(run.name)
                 if replay.state == "done":
+                    run.total, run.counted = replay.total, replay.handled
                     return "done"
                 if replay.state == "paused":
                     await bus.resume_replay(run.name)

@@ -7,7 +7,7 @@ from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.dead_letters.search import Hit, Search
 from holdfast.cluster.delivery.dead_letters.whereabouts import Place, StoredRecord
 from holdfast.cluster.routing.rule import Rule
-from holdfast.cluster.state.route_view import StoredRoute, offsets_of
+from holdfast.cluster.state.route_view import StoredRoute, offsets_of, progress_of
 from holdfast.conditions import EvaluationError
 from holdfast.conditions.budget import Evaluator
 from holdfast.records import BatchLimits
@@ -67,6 +67,10 @@ class RouteTrail:
                 self._search(topic, None)
         else:
             self._predict(record, target, dead, evaluator)
+        if self.answer.stage == groups_pb2.ROUTE_STAGE_NOT_FOUND and progress_of(reader, route.name).HasField(
+            "seek_id"
+        ):
+            self.answer.detail += "; a seek may have moved the route past the record"
 
     def found(self, topic: TopicRow, hit: Hit) -> None:
         """Put the copy or the dead letter that a search has found into the answer."""

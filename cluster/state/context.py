@@ -13,6 +13,8 @@ from holdfast.storage.port import Writer
 
 #: The references to a log entry say how much of it is unused.
 MEASURING = Feature(5, "measuring log entries needs")
+#: Trims, deletions of topics and named replays store what a reader lacks because of them.
+WINDOWS = Feature(5, "complete windows need")
 
 
 @dataclass(slots=True)

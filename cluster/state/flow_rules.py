@@ -17,10 +17,11 @@ from itertools import islice
 from msgspec.structs import replace
 
 from holdfast.cluster.state.catalog import partition_state
-from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.context import WINDOWS, EntryContext
 from holdfast.cluster.state.flow_checks import check_within, too_large
-from holdfast.cluster.state.names import replay_of
-from holdfast.cluster.state.replay_ops import note_missed
+from holdfast.cluster.state.names import ReplayId, replay_of
+from holdfast.cluster.state.replay_ops import add_counts
+from holdfast.cluster.state.replay_view import count_missed
 from holdfast.errors import (
     FencedError,
     InvalidArgumentError,
@@ -58,6 +59,7 @@ class FlowEdit:
         "_dirty",
         "_found",
         "_new",
+        "_outcomes",
         "_planned",
         "_ranges",
         "floor",
@@ -87,6 +89,7 @@ class FlowEdit:
         self._found: dict[int, RetryRow | None] = {}
         self._planned: dict[int, RetryRow] = {}
         self._new = 0  # rows of records that had none
+        self._outcomes: list[tuple[bool, int, int]] = []  # The entries are (handled, chunk, bits).
 
     # -- what is wanted -----------------------------------------------------
 
@@ -127,6 +130,12 @@ class FlowEdit:
         self._asked = True
         self.floor = max(self.floor, offset)
 
+    def note_outcome(self, ranges: Iterable[Range], *, handled: bool) -> None:
+        """Have a named replay count records as handled or else as dead. Call this before settling them."""
+        if self._context.level >= WINDOWS.level and replay_of(self.group):
+            for chunk, value in bits.chunks_of(ranges).items():
+                self._outcomes.append((handled, chunk, self._unsettled(chunk, value)))
+
     def put_retry(self, offset: int, row: RetryRow) -> None:
         """A record that is not settled waits, or waits otherwise."""
         self.retry(offset)
@@ -142,10 +151,14 @@ class FlowEdit:
 
     def count_unsettled(self, chunk: int, value: int) -> int:
         """Count the records that are not settled, of those that the bits of a chunk name."""
+        return self._unsettled(chunk, value).bit_count()
+
+    def _unsettled(self, chunk: int, value: int) -> int:
         base = chunk * bits.CHUNK_BITS
         if base >= self.state.next_offset:
             return 0
-        return ((value & ~self._chunk(chunk)) >> max(self.floor - base, 0)).bit_count()
+        below = min(max(self.floor - base, 0), bits.CHUNK_BITS)
+        return (value & ~self._chunk(chunk)) >> below << below
 
     def first_settled(self, ranges: Iterable[Range]) -> int | None:
         """The first of these records that is settled; None: none is."""
@@ -198,8 +211,8 @@ class FlowEdit:
         """Make it so, after ``close``. At most a step of what lies below the floor is deleted."""
         w, group, topic_id, partition = self._context.w, self.group, self.topic.id, self.partition
         before = self._committed or 0
-        if before < self.state.start_offset and (replay := replay_of(group)):
-            note_missed(w, replay, (topic_id, partition), before, min(self.floor, self.state.start_offset))
+        if (self._outcomes or before < self.state.start_offset) and (replay := replay_of(group)):
+            self._count_for(replay, before)
         self._write_chunks(before)
         waiting = self.row.retrying + self._write_retries()
         settled = self.floor > before or self._added > 0
@@ -209,6 +222,19 @@ class FlowEdit:
             flows.write(w, group, topic_id, partition, row)
         if self.new_offsets or self.floor > before:
             groups.commit_offset(w, group, topic_id, partition, self.floor)
+
+    def _count_for(self, replay: ReplayId, before: int) -> None:
+        """Store the outcomes. Records without one that the floor passes after retention are missed."""
+        w, removed_below = self._context.w, min(self.floor, self.state.start_offset)
+        missed, counts = 0, {True: 0, False: 0}
+        if before < removed_below:
+            missed = count_missed(w, replay, (self.topic.id, self.partition), before, removed_below)
+        for handled, chunk, value in self._outcomes:
+            counts[handled] += value.bit_count()
+            missed -= bits.count_between(chunk, value, before, removed_below)
+        add_counts(
+            w, self.group, self.topic.id, missed=max(missed, 0), handled=counts[True], dead=counts[False]
+        )
 
     # -- bits ---------------------------------------------------------------
 

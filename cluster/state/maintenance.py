@@ -11,7 +11,7 @@ from itertools import islice
 
 from holdfast.cluster.cuts import CUTS
 from holdfast.cluster.state.catalog import check_partition, partition_state
-from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.context import WINDOWS, EntryContext
 from holdfast.cluster.state.events import PartitionTrimmed, ProducersExpired
 from holdfast.errors import UnknownTopicError
 from holdfast.storage import cursors, groups, partitions, producers
@@ -40,7 +40,15 @@ def trim(context: EntryContext, op: log_pb2.TrimOp) -> log_pb2.OpResult:
     state = partition_state(w, topic, op.partition)
     before = min(op.before_offset, state.next_offset)
     if before > state.start_offset:
-        after = partitions.trim(w, topic.id, op.partition, before, step, for_cuts=context.level >= CUTS.level)
+        after = partitions.trim(
+            w,
+            topic.id,
+            op.partition,
+            before,
+            step,
+            for_cuts=context.level >= CUTS.level,
+            with_times=context.level >= WINDOWS.level,
+        )
         if after.start_offset != state.start_offset:
             context.emit(PartitionTrimmed(topic.id, op.partition, after.start_offset))
     return log_pb2.OpResult()

@@ -24,7 +24,7 @@ from holdfast.cluster.state.reshape import reshape
 from holdfast.cluster.state.restore import restore
 from holdfast.cluster.state.rewind import rewind_clock
 from holdfast.cluster.state.rewrite import compacted, rewrite
-from holdfast.cluster.state.route_ops import delete_route, route_step, set_route
+from holdfast.cluster.state.route_ops import delete_route, route_step, seek_route, set_route
 from holdfast.cluster.state.schedules import delete_schedule, set_schedule
 from holdfast.cluster.state.seek import seek_group
 from holdfast.cluster.state.settle import settle
@@ -127,6 +127,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "delete_schedule": Operation(delete_schedule, SCHEDULES),
     "set_route": Operation(set_route, ROUTES),
     "delete_route": Operation(delete_route, ROUTES),
+    "seek_route": Operation(seek_route, Feature(5, "moving a route needs")),
     "route_step": Operation(route_step, ROUTES, has_blob=True),
     "rewrite": Operation(rewrite, Feature(4, "removing records needs"), has_blob=True),
     "compacted": Operation(compacted, COMPACTION),

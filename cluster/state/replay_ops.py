@@ -8,16 +8,18 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.context import WINDOWS, EntryContext
 from holdfast.cluster.state.flow_checks import too_many
 from holdfast.cluster.state.group_view import stored, unknown_group
-from holdfast.cluster.state.names import ReplayId, check_name, check_replay_name
+from holdfast.cluster.state.names import check_name, check_replay_name
+from holdfast.cluster.state.replay_coverage import Coverage, open_position, settled_part
 from holdfast.cluster.state.replay_view import (
     StoredReplay,
-    count_missed,
     find_replay,
     latest_replay,
+    open_records,
     progress_of,
+    scan_replays,
     unknown_replay,
 )
 from holdfast.errors import (
@@ -28,7 +30,7 @@ from holdfast.errors import (
 )
 from holdfast.storage import definitions, groups, members
 from holdfast.storage.definitions import Kind
-from holdfast.storage.groups import CommittedOffset, GroupRow
+from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader, Table, Writer
 from holdfast.v1 import log_pb2, replays_pb2
 
@@ -44,26 +46,24 @@ def start_replay(context: EntryContext, op: log_pb2.StartReplayOp) -> log_pb2.Op
         return log_pb2.OpResult()
     group = op.definition.group
     live = check_can_replay(w, group)
+    covered: dict[tuple[int, int], Coverage] = {}
     row = log_pb2.ReplayRow(
         definition=op.definition,
         id=context.index,
         rate=op.definition.rate,
-        windows=[_handled_part(context, group, window) for window in op.windows],
+        windows=[_narrowed(context, group, window, covered) for window in op.windows],
         started_by=op.started_by,
         started_at_us=context.time_us,
+        counted=context.level >= WINDOWS.level,
     )
-    starts = [
-        CommittedOffset(window.topic_id, number, start)
-        for window in row.windows
-        for number, start in enumerate(window.starts)
-    ]
-    _check_capacity(context, len(starts))
+    _check_capacity(context, len(covered))
     replay = StoredReplay(name, row)
     about = log_pb2.GroupRow(definition=stored(live).definition, created_at_us=context.time_us)
     groups.write(
         w, replay.hidden_group, GroupRow(0, context.index, about.SerializeToString(deterministic=True))
     )
-    groups.commit_offsets(w, replay.hidden_group, starts)
+    for key, part in covered.items():
+        open_position(w, replay.hidden_group, key, part)
     _set_latest(w, group, name)
     return _store(context, replay)
 
@@ -171,15 +171,28 @@ def follow_definition(context: EntryContext, live: log_pb2.GroupRow) -> None:
     context.groups_changed.add(replay.hidden_group)
 
 
-def note_missed(w: Writer, replay: ReplayId, key: tuple[int, int], floor: int, new_floor: int) -> None:
-    """Add the unsettled records between two floors, which retention has removed, to a replay's count."""
-    missed, row = count_missed(w, replay, key, floor, new_floor), groups.read(w, replay.hidden_group)
-    if missed and row is not None:
-        about = stored(row)
-        about.missed[key[0]] += missed
-        groups.write(
-            w, replay.hidden_group, replace(row, definition=about.SerializeToString(deterministic=True))
-        )
+def add_counts(
+    w: Writer, hidden_group: str, topic_id: int, *, missed: int, handled: int = 0, dead: int = 0
+) -> None:
+    """Add records of one topic to the counts of a replay."""
+    row = groups.read(w, hidden_group) if missed or handled or dead else None
+    if row is None:
+        return
+    about = stored(row)
+    about.handled += handled
+    about.dead += dead
+    if missed:
+        about.missed[topic_id] += missed
+    groups.write(w, hidden_group, replace(row, definition=about.SerializeToString(deterministic=True)))
+
+
+def release_topic(w: Writer, topic_id: int) -> None:
+    """Count as missed what replays have not settled of a topic that is about to be deleted."""
+    for replay in list(scan_replays(w)):
+        for window in replay.row.windows:
+            if replay.row.counted and window.topic_id == topic_id:
+                left = open_records(w, replay.hidden_group, window)
+                add_counts(w, replay.hidden_group, topic_id, missed=left.waiting + left.removed)
 
 
 def _unfinished(r: Reader, group: str) -> str:
@@ -187,23 +200,25 @@ def _unfinished(r: Reader, group: str) -> str:
     return replay.name if replay is not None and progress_of(r, replay).remaining else ""
 
 
-def _handled_part(context: EntryContext, group: str, window: log_pb2.ReplayWindow) -> log_pb2.ReplayWindow:
-    """End a window at the group's committed offsets, so that no record comes first replayed and then live."""
+def _narrowed(
+    context: EntryContext, group: str, window: log_pb2.ReplayWindow, covered: dict[tuple[int, int], Coverage]
+) -> log_pb2.ReplayWindow:
+    """Return the part of a window that the group has settled, and add its partitions to ``covered``."""
     topic = context.catalog.topic(context.w, window.topic_id)
     if not len(window.starts) == len(window.ends) == topic.partitions or min(window.starts) < 0:
         raise InvalidArgumentError(
             "a window needs a start and an end for each partition", metadata={"field": "windows"}
         )
-    ends = [
-        max(start, min(end, handled_below(context.w, group, topic.id, number)))
-        for number, (start, end) in enumerate(zip(window.starts, window.ends, strict=True))
-    ]
-    return log_pb2.ReplayWindow(topic_id=topic.id, starts=window.starts, ends=ends)
-
-
-def handled_below(r: Reader, group: str, topic_id: int, partition: int) -> int:
-    """Return the offset below which a group has settled every record of a partition."""
-    return groups.committed(r, group, topic_id, partition) or 0
+    narrowed = log_pb2.ReplayWindow(topic_id=topic.id)
+    for number, (start, end) in enumerate(zip(window.starts, window.ends, strict=True)):
+        part = covered[topic.id, number] = settled_part(context, group, (topic.id, number), start, end)
+        narrowed.starts.append(part.start)
+        narrowed.ends.append(part.end)
+        if part.gap_records:
+            narrowed.gaps[number] = part.gap_records
+        if context.level >= WINDOWS.level:
+            narrowed.unsettled += max(end - start, 0) - (part.end - part.start - part.gap_records)
+    return narrowed
 
 
 def _check_capacity(context: EntryContext, positions: int) -> None:

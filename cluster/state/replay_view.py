@@ -32,10 +32,11 @@ class StoredReplay(NamedTuple):
 
 
 class ReplayProgress(NamedTuple):
-    """Counts the records of a replay's windows, without the topics in ``left_out``.
+    """Counts the records of a replay's windows.
 
     Attributes:
-        left_out: how many topics were deleted, or are no longer read by the group.
+        left_out: how many topics were deleted, or are no longer read by the group. What the replay had not
+            settled of them is ``missed``. A replay from below feature level 5 does not count them at all.
     """
 
     total: int
@@ -48,6 +49,14 @@ class ReplayProgress(NamedTuple):
     def remaining(self) -> int:
         """Return the number of records that are still to be settled."""
         return self.total - self.done - self.missed
+
+
+class OpenRecords(NamedTuple):
+    """Counts the unsettled records of a window. ``retrying`` is a part of ``waiting``."""
+
+    waiting: int
+    removed: int
+    retrying: int
 
 
 def find_replay(r: Reader, name: str) -> StoredReplay | None:
@@ -77,22 +86,35 @@ def progress_of(r: Reader, replay: StoredReplay) -> ReplayProgress:
     total = remaining = missed = retrying = left_out = 0
     for window in replay.row.windows:
         topic = topics.read(r, window.topic_id)
-        if topic is None or definition is None or not definition.reads(topic.name):
-            left_out += 1
+        is_read = topic is not None and definition is not None and definition.reads(topic.name)
+        left_out += not is_read
+        if not is_read and not replay.row.counted:
             continue
-        missed += lost_before.get(topic.id, 0)
-        for number, (start, end) in enumerate(zip(window.starts, window.ends, strict=True)):
-            total += end - start
-            floor = groups.committed(r, group, topic.id, number) or 0
-            state = partitions.read_state(r, topic.id, number)
-            if floor >= end or state is None:
-                continue
-            flow = flows.read(r, group, topic.id, number)
-            removed = _unsettled(r, group, (topic.id, number), floor, min(state.start_offset, end))
-            missed += removed
-            remaining += max(end - floor - flow.settled_above - removed, 0)
-            retrying += flow.retrying
+        left = OpenRecords(0, 0, 0) if topic is None else open_records(r, group, window)
+        total += sum(window.ends) - sum(window.starts) - sum(window.gaps.values())
+        missed += lost_before.get(window.topic_id, 0) + left.removed
+        if is_read:
+            remaining += left.waiting
+            retrying += left.retrying
+        else:
+            missed += left.waiting
     return ReplayProgress(total, total - remaining - missed, missed, retrying, left_out)
+
+
+def open_records(r: Reader, hidden_group: str, window: log_pb2.ReplayWindow) -> OpenRecords:
+    """Count the records of a window that a replay has not settled."""
+    waiting = removed = retrying = 0
+    for number, end in enumerate(window.ends):
+        key = window.topic_id, number
+        floor, state = groups.committed(r, hidden_group, *key) or 0, partitions.read_state(r, *key)
+        if floor >= end or state is None:
+            continue
+        flow = flows.read(r, hidden_group, *key)
+        gone = _unsettled(r, hidden_group, key, floor, min(state.start_offset, end))
+        removed += gone
+        waiting += max(end - floor - flow.settled_above - gone, 0)
+        retrying += flow.retrying
+    return OpenRecords(waiting, removed, retrying)
 
 
 def count_missed(r: Reader, replay: ReplayId, key: tuple[int, int], floor: int, removed_below: int) -> int:

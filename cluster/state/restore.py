@@ -91,7 +91,9 @@ class _Search:
 
 def _take(context: EntryContext, edit: FlowEdit, offsets: list[int], *, settled: bool) -> None:
     if settled:
-        edit.settle([(offset, offset + 1) for offset in offsets])
+        ranges = [(offset, offset + 1) for offset in offsets]
+        edit.note_outcome(ranges, handled=False)
+        edit.settle(ranges)
     else:
         for offset in offsets:
             row = edit.retry(offset)

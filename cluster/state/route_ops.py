@@ -1,4 +1,4 @@
-"""Applies SetRouteOp, DeleteRouteOp and RouteStepOp.
+"""Applies SetRouteOp, SeekRouteOp, DeleteRouteOp and RouteStepOp.
 
 A step appends copies and moves the route behind their originals. It names the position that it began at, and
 is refused if the route is elsewhere. So each record is copied once, whichever leader proposes a step and
@@ -10,7 +10,7 @@ from __future__ import annotations
 from holdfast.cluster.group_definition import check_sources
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.catalog import check_partition, partition_state
-from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.context import WINDOWS, EntryContext
 from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.names import AUDIT_TOPIC, check_name
 from holdfast.cluster.state.route_circles import check_route_closes_no_circle
@@ -33,7 +33,7 @@ from holdfast.errors import (
 )
 from holdfast.storage import definitions, routes, topics
 from holdfast.storage.definitions import Kind
-from holdfast.storage.port import Reader, Writer
+from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, routes_pb2
 
@@ -75,6 +75,33 @@ def set_route(context: EntryContext, op: log_pb2.SetRouteOp) -> log_pb2.OpResult
     routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
     definitions.write(w, Kind.ROUTE, name, row.SerializeToString(deterministic=True))
     context.topics_changed = True  # The leader's router loads the routes again when topics change.
+    return log_pb2.OpResult()
+
+
+def seek_route(context: EntryContext, op: log_pb2.SeekRouteOp) -> log_pb2.OpResult:
+    """Move a route. A repeat changes nothing, because it would copy the same records once more.
+
+    Raises:
+        HoldfastError: refused, nothing was written.
+    """
+    w, name = context.w, check_name(op.name, what="route", field="name")
+    route, progress = find_route(w, name), progress_of(w, name)
+    if route is None:
+        raise unknown_route(name)
+    if op.request_id and op.request_id == progress.seek_id:
+        return log_pb2.OpResult()
+    if op.generation != progress.generation:
+        raise UnavailableError(f"another call has just changed route {name!r}; retry this call")
+    chosen = {(each.topic_id, each.partition): each.offset for each in op.starts}
+    for topic in route.sources(topics.scan(w)):
+        before = offsets_of(w, name, topic)
+        wanted = {(topic.id, n): chosen.get((topic.id, n), offset) for n, offset in enumerate(before)}
+        after = _first_offsets(w, topic, wanted, earliest=False)
+        progress.counts.missed += sum(max(new - old, 0) for old, new in zip(before, after, strict=True))
+        routes.write_offsets(w, name, topic.id, after)
+    progress.generation, progress.seek_id = context.index, op.request_id
+    routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
+    context.topics_changed = True
     return log_pb2.OpResult()
 
 
@@ -166,12 +193,13 @@ def check_position(move: log_pb2.RouteMove, offset: int) -> None:
         raise StaleGroupError(f"a step begins at offset {move.from_offset}, and its route is at {offset}")
 
 
-def release_topic(w: Writer, topic: TopicRow) -> None:
-    """Delete the routes' positions in a topic that is about to be deleted.
+def release_topic(context: EntryContext, topic: TopicRow) -> None:
+    """Delete the routes' positions in a topic that is about to be deleted, and count what they miss.
 
     Raises:
         FailedPreconditionError: a route appends to the topic; nothing was written.
     """
+    w = context.w
     found = list(scan_routes(w))
     for route in found:
         if topic.name in route.outputs:
@@ -181,6 +209,11 @@ def release_topic(w: Writer, topic: TopicRow) -> None:
                 metadata={"topic": topic.name, "route": route.name},
             )
     for route in found:
+        if context.level >= WINDOWS.level and route.reads(topic.name):
+            ends = _first_offsets(w, topic, {}, earliest=False)
+            progress = progress_of(w, route.name)
+            progress.counts.missed += sum(ends) - sum(offsets_of(w, route.name, topic))
+            routes.write_progress(w, route.name, progress.SerializeToString(deterministic=True))
         routes.delete_offsets(w, route.name, topic.id)
 
 

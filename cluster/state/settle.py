@@ -188,6 +188,7 @@ def charge_record(
     if item.dead:
         if not last:
             raise _stale(f"offset {offset} has attempts left")
+        edit.note_outcome([(offset, offset + 1)], handled=False)
         edit.settle([(offset, offset + 1)])
         return 0
     if before is None and (item.cause == LET_GO or room <= 0):

@@ -14,7 +14,7 @@ from holdfast.cluster.levels import Feature
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_rules import FlowEdit
 from holdfast.cluster.state.group_view import stored
-from holdfast.storage import groups
+from holdfast.storage import bits, groups
 from holdfast.v1 import log_pb2
 
 TALLIES = Feature(5, "stored counts of settled records need")
@@ -23,7 +23,11 @@ TALLIES = Feature(5, "stored counts of settled records need")
 def count_tallies(edit: FlowEdit, wanted: log_pb2.FlowSettle, counts: Counter[int]) -> None:
     """Add a flow's records to the counts of their tallies. Call this before the edit settles anything."""
     for each in wanted.tallies:
-        counts[each.tally] += edit.count_unsettled(each.chunk, int.from_bytes(each.bits, "little"))
+        value = bits.unpack(each.bits)
+        if each.tally == log_pb2.TALLY_HANDLED:
+            edit.note_outcome(bits.ranges_of(each.chunk, value), handled=True)
+        else:
+            counts[each.tally] += edit.count_unsettled(each.chunk, value)
 
 
 def store_tallies(context: EntryContext, op: log_pb2.SettleOp, counts: Counter[int]) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from google.protobuf.field_mask_pb2 import FieldMask
 
-from holdfast.cluster.state import backlog_limits, route_ops
+from holdfast.cluster.state import backlog_limits, replay_ops, route_ops
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.delays import TIMERS_CHANGED
 from holdfast.cluster.state.events import TopicCreated, TopicDeleted, TopicUpdated
@@ -121,7 +121,8 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
     """
     row = _find(context.w, op.name)
     check_unscheduled(context.w, row)
-    route_ops.release_topic(context.w, row)
+    route_ops.release_topic(context, row)
+    replay_ops.release_topic(context.w, row.id)
     topics.remove(context.w, row.id)
     lineage.remove(context.w, row)
     if delayed.totals(context.w, row.id).records:

@@ -190,6 +190,7 @@ def _check_flow(context: EntryContext, group: str, flow: log_pb2.FlowSettle) -> 
                 "offset": str(settled),
             },
         )
+    edit.note_outcome(ranges, handled=True)
     if edit.state.start_offset > edit.floor:
         # What retention has taken is settled by that: it must not hold the floor.
         edit.raise_floor(edit.state.start_offset)

@@ -49,11 +49,28 @@ def print_replays(replays: list[ReplayInfo], as_json: bool) -> None:
         print_json({"replays": list(map(_as_dict, replays))})
     elif replays:
         print_table(
-            ["REPLAY", "GROUP", "STATE", "WORKERS", "DONE", "TOTAL", "MISSED", "EXPECTED END", "STARTED BY"],
+            [
+                "REPLAY",
+                "GROUP",
+                "STATE",
+                "WORKERS",
+                "DONE",
+                "TOTAL",
+                "MISSED",
+                "HANDLED",
+                "FILTERED",
+                "DEAD",
+                "EXPECTED END",
+                "STARTED BY",
+            ],
             [
                 [
                     *(each.name, each.group, each.state),
                     *(f"{number:,}" for number in (each.members, each.done, each.total, each.missed)),
+                    *(
+                        "-" if each.handled is None else f"{number:,}"
+                        for number in (each.handled, each.filtered, each.dead)
+                    ),
                     *(_time(each.expected_end) or "-", each.started_by or "-"),
                 ]
                 for each in replays
@@ -96,9 +113,7 @@ async def follow_replay(bus: Client, replay: ReplayInfo, timeout: float) -> Repl
 
 
 def _progress(replay: ReplayInfo) -> str:
-    text = f"{replay.done:,} of {replay.total:,} records"
-    if replay.missed:
-        text += f", {replay.missed:,} missed because retention removed them"
+    text = replay.in_words()
     return text if replay.expected_end is None else f"{text}, expected end {_time(replay.expected_end)}"
 
 

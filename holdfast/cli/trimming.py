@@ -40,7 +40,10 @@ async def _appended_before(
     """Count the records of a partition that were appended before a time."""
     if part.start_offset == part.end_offset:
         return 0
-    batches = bus.replay_batches(topic, start=time, partitions=[part.partition], time_basis="append")
+    # Records that are gone already do not matter to a trim.
+    batches = bus.replay_batches(
+        topic, start=time, partitions=[part.partition], time_basis="append", on_missed=lambda _: None
+    )
     async with aclosing(batches):
         async for batch in batches:
             return next(iter(batch.records())).offset - part.start_offset

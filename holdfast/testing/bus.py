@@ -72,6 +72,8 @@ logger = logging.getLogger(__name__)
 
 #: Turns of the event loop after which nobody who was woken is still on the way.
 _TURNS = 5
+#: Turns within which a table gets a heartbeat and checks its topic.
+_HEARTBEAT_TURNS = 20
 #: Turns without real time between them; then the loop rests, for threads and I/O.
 _BUSY_TURNS = 100
 _REST = 0.0005
@@ -482,6 +484,12 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
             HoldfastError: the errors of ``settle``.
         """
         await self._until(to_wait(seconds, "seconds"))
+        if (bridge := self._node.engine.bridge).watched():
+            # Tables wait for their heartbeats in real time, so they would report the jump as silence.
+            bridge.wake_watches()
+            for _ in range(_HEARTBEAT_TURNS):
+                await asyncio.sleep(0)
+            await self._quiet()
 
     async def _until(self, seconds: float) -> None:
         if not self._open:

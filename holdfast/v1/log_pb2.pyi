@@ -21,6 +21,7 @@ class Tally(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     TALLY_UNSPECIFIED: _ClassVar[Tally]
     TALLY_FILTER_ERROR: _ClassVar[Tally]
+    TALLY_HANDLED: _ClassVar[Tally]
 
 class RetryCause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -53,6 +54,7 @@ class AddressKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ADDRESS_KIND_PEER: _ClassVar[AddressKind]
 TALLY_UNSPECIFIED: Tally
 TALLY_FILTER_ERROR: Tally
+TALLY_HANDLED: Tally
 RETRY_CAUSE_UNSPECIFIED: RetryCause
 RETRY_CAUSE_NACK: RetryCause
 RETRY_CAUSE_EXPIRED: RetryCause
@@ -73,7 +75,7 @@ ADDRESS_KIND_CLIENT: AddressKind
 ADDRESS_KIND_PEER: AddressKind
 
 class Op(_message.Message):
-    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "principal")
+    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "principal")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     UPDATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -108,6 +110,7 @@ class Op(_message.Message):
     ERASE_FIELD_NUMBER: _ClassVar[int]
     ERASE_STEP_FIELD_NUMBER: _ClassVar[int]
     MEASURE_FIELD_NUMBER: _ClassVar[int]
+    SEEK_ROUTE_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     append: AppendOp
     create_topic: CreateTopicOp
@@ -143,8 +146,9 @@ class Op(_message.Message):
     erase: _erasures_pb2.Erasure
     erase_step: EraseStepOp
     measure: MeasureOp
+    seek_route: SeekRouteOp
     principal: str
-    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class AppendOp(_message.Message):
     __slots__ = ("topic_id", "producer_id", "producer_epoch", "batches")
@@ -341,7 +345,7 @@ class OpResult(_message.Message):
     def __init__(self, error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., append: _Optional[_Union[_bus_pb2.PublishResponse, _Mapping]] = ..., topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_groups_pb2.Group, _Mapping]] = ..., settle: _Optional[_Union[SettleResult, _Mapping]] = ..., transact: _Optional[_Union[TransactResult, _Mapping]] = ..., marked: _Optional[_Iterable[_Union[MarkedRecord, _Mapping]]] = ..., more: bool = ..., next_rewind: _Optional[_Union[RewindClockOp, _Mapping]] = ...) -> None: ...
 
 class GroupRow(_message.Message):
-    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at")
+    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead")
     class MissedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -358,6 +362,8 @@ class GroupRow(_message.Message):
     FILTER_ERRORS_FIELD_NUMBER: _ClassVar[int]
     FILTER_CHANGED_AT_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_CHANGED_AT_FIELD_NUMBER: _ClassVar[int]
+    HANDLED_FIELD_NUMBER: _ClassVar[int]
+    DEAD_FIELD_NUMBER: _ClassVar[int]
     definition: _bus_pb2.GroupDefinition
     implicit: bool
     created_at_us: int
@@ -367,7 +373,9 @@ class GroupRow(_message.Message):
     filter_errors: _groups_pb2.FilterErrors
     filter_changed_at: int
     dead_letter_changed_at: int
-    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ...) -> None: ...
+    handled: int
+    dead: int
+    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ...) -> None: ...
 
 class PutGroupOp(_message.Message):
     __slots__ = ("group", "definition", "create_only", "implicit")
@@ -679,6 +687,18 @@ class DeleteRouteOp(_message.Message):
     checked_target: str
     def __init__(self, name: _Optional[str] = ..., checked_target: _Optional[str] = ...) -> None: ...
 
+class SeekRouteOp(_message.Message):
+    __slots__ = ("name", "starts", "generation", "request_id")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    STARTS_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    starts: _containers.RepeatedCompositeFieldContainer[FlowStart]
+    generation: int
+    request_id: int
+    def __init__(self, name: _Optional[str] = ..., starts: _Optional[_Iterable[_Union[FlowStart, _Mapping]]] = ..., generation: _Optional[int] = ..., request_id: _Optional[int] = ...) -> None: ...
+
 class RouteStepOp(_message.Message):
     __slots__ = ("name", "generation", "moves", "appends", "counts")
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -718,14 +738,16 @@ class RouteRow(_message.Message):
     def __init__(self, definition: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., version: _Optional[int] = ..., defined_by: _Optional[str] = ..., defined_at_us: _Optional[int] = ...) -> None: ...
 
 class RouteProgress(_message.Message):
-    __slots__ = ("generation", "counts", "last_error_at_us")
+    __slots__ = ("generation", "counts", "last_error_at_us", "seek_id")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     LAST_ERROR_AT_US_FIELD_NUMBER: _ClassVar[int]
+    SEEK_ID_FIELD_NUMBER: _ClassVar[int]
     generation: int
     counts: _routes_pb2.RouteCounts
     last_error_at_us: int
-    def __init__(self, generation: _Optional[int] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ..., last_error_at_us: _Optional[int] = ...) -> None: ...
+    seek_id: int
+    def __init__(self, generation: _Optional[int] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ..., last_error_at_us: _Optional[int] = ..., seek_id: _Optional[int] = ...) -> None: ...
 
 class StartReplayOp(_message.Message):
     __slots__ = ("name", "definition", "windows", "started_by")
@@ -740,14 +762,25 @@ class StartReplayOp(_message.Message):
     def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_replays_pb2.ReplayDefinition, _Mapping]] = ..., windows: _Optional[_Iterable[_Union[ReplayWindow, _Mapping]]] = ..., started_by: _Optional[str] = ...) -> None: ...
 
 class ReplayWindow(_message.Message):
-    __slots__ = ("topic_id", "starts", "ends")
+    __slots__ = ("topic_id", "starts", "ends", "gaps", "unsettled")
+    class GapsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     STARTS_FIELD_NUMBER: _ClassVar[int]
     ENDS_FIELD_NUMBER: _ClassVar[int]
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    UNSETTLED_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     starts: _containers.RepeatedScalarFieldContainer[int]
     ends: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic_id: _Optional[int] = ..., starts: _Optional[_Iterable[int]] = ..., ends: _Optional[_Iterable[int]] = ...) -> None: ...
+    gaps: _containers.ScalarMap[int, int]
+    unsettled: int
+    def __init__(self, topic_id: _Optional[int] = ..., starts: _Optional[_Iterable[int]] = ..., ends: _Optional[_Iterable[int]] = ..., gaps: _Optional[_Mapping[int, int]] = ..., unsettled: _Optional[int] = ...) -> None: ...
 
 class ChangeReplayOp(_message.Message):
     __slots__ = ("name", "checked_group", "paused", "rate")
@@ -770,7 +803,7 @@ class CancelReplayOp(_message.Message):
     def __init__(self, name: _Optional[str] = ..., checked_group: _Optional[str] = ...) -> None: ...
 
 class ReplayRow(_message.Message):
-    __slots__ = ("definition", "id", "windows", "paused", "rate", "started_by", "started_at_us")
+    __slots__ = ("definition", "id", "windows", "paused", "rate", "started_by", "started_at_us", "counted")
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     WINDOWS_FIELD_NUMBER: _ClassVar[int]
@@ -778,6 +811,7 @@ class ReplayRow(_message.Message):
     RATE_FIELD_NUMBER: _ClassVar[int]
     STARTED_BY_FIELD_NUMBER: _ClassVar[int]
     STARTED_AT_US_FIELD_NUMBER: _ClassVar[int]
+    COUNTED_FIELD_NUMBER: _ClassVar[int]
     definition: _replays_pb2.ReplayDefinition
     id: int
     windows: _containers.RepeatedCompositeFieldContainer[ReplayWindow]
@@ -785,7 +819,8 @@ class ReplayRow(_message.Message):
     rate: float
     started_by: str
     started_at_us: int
-    def __init__(self, definition: _Optional[_Union[_replays_pb2.ReplayDefinition, _Mapping]] = ..., id: _Optional[int] = ..., windows: _Optional[_Iterable[_Union[ReplayWindow, _Mapping]]] = ..., paused: bool = ..., rate: _Optional[float] = ..., started_by: _Optional[str] = ..., started_at_us: _Optional[int] = ...) -> None: ...
+    counted: bool
+    def __init__(self, definition: _Optional[_Union[_replays_pb2.ReplayDefinition, _Mapping]] = ..., id: _Optional[int] = ..., windows: _Optional[_Iterable[_Union[ReplayWindow, _Mapping]]] = ..., paused: bool = ..., rate: _Optional[float] = ..., started_by: _Optional[str] = ..., started_at_us: _Optional[int] = ..., counted: bool = ...) -> None: ...
 
 class EraseStepOp(_message.Message):
     __slots__ = ("number", "revision", "next", "searched", "records", "topic_id", "delayed", "tombstones", "rewrite")

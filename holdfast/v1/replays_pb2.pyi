@@ -38,7 +38,7 @@ class ReplayDefinition(_message.Message):
     def __init__(self, group: _Optional[str] = ..., start: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., end: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., topics: _Optional[_Iterable[str]] = ..., where: _Optional[str] = ..., rate: _Optional[float] = ..., time_basis: _Optional[_Union[_bus_pb2.TimeBasis, str]] = ...) -> None: ...
 
 class NamedReplay(_message.Message):
-    __slots__ = ("name", "definition", "state", "reason", "members", "total", "done", "missed", "retrying", "expected_end_us", "started_by", "started_at_us")
+    __slots__ = ("name", "definition", "state", "reason", "members", "total", "done", "missed", "retrying", "expected_end_us", "started_by", "started_at_us", "outcomes")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
@@ -51,6 +51,7 @@ class NamedReplay(_message.Message):
     EXPECTED_END_US_FIELD_NUMBER: _ClassVar[int]
     STARTED_BY_FIELD_NUMBER: _ClassVar[int]
     STARTED_AT_US_FIELD_NUMBER: _ClassVar[int]
+    OUTCOMES_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: ReplayDefinition
     state: ReplayState
@@ -63,7 +64,20 @@ class NamedReplay(_message.Message):
     expected_end_us: int
     started_by: str
     started_at_us: int
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[ReplayDefinition, _Mapping]] = ..., state: _Optional[_Union[ReplayState, str]] = ..., reason: _Optional[str] = ..., members: _Optional[int] = ..., total: _Optional[int] = ..., done: _Optional[int] = ..., missed: _Optional[int] = ..., retrying: _Optional[int] = ..., expected_end_us: _Optional[int] = ..., started_by: _Optional[str] = ..., started_at_us: _Optional[int] = ...) -> None: ...
+    outcomes: ReplayOutcomes
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[ReplayDefinition, _Mapping]] = ..., state: _Optional[_Union[ReplayState, str]] = ..., reason: _Optional[str] = ..., members: _Optional[int] = ..., total: _Optional[int] = ..., done: _Optional[int] = ..., missed: _Optional[int] = ..., retrying: _Optional[int] = ..., expected_end_us: _Optional[int] = ..., started_by: _Optional[str] = ..., started_at_us: _Optional[int] = ..., outcomes: _Optional[_Union[ReplayOutcomes, _Mapping]] = ...) -> None: ...
+
+class ReplayOutcomes(_message.Message):
+    __slots__ = ("handled", "filtered", "dead", "unsettled")
+    HANDLED_FIELD_NUMBER: _ClassVar[int]
+    FILTERED_FIELD_NUMBER: _ClassVar[int]
+    DEAD_FIELD_NUMBER: _ClassVar[int]
+    UNSETTLED_FIELD_NUMBER: _ClassVar[int]
+    handled: int
+    filtered: int
+    dead: int
+    unsettled: int
+    def __init__(self, handled: _Optional[int] = ..., filtered: _Optional[int] = ..., dead: _Optional[int] = ..., unsettled: _Optional[int] = ...) -> None: ...
 
 class StartReplayRequest(_message.Message):
     __slots__ = ("name", "definition")

@@ -83,14 +83,34 @@ class SetRouteRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[RouteDefinition, _Mapping]] = ..., start: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ...) -> None: ...
 
 class SetRouteResponse(_message.Message):
-    __slots__ = ("route", "existed", "warnings")
+    __slots__ = ("route", "existed", "warnings", "missed")
     ROUTE_FIELD_NUMBER: _ClassVar[int]
     EXISTED_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    MISSED_FIELD_NUMBER: _ClassVar[int]
     route: Route
     existed: bool
     warnings: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., existed: bool = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+    missed: int
+    def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., existed: bool = ..., warnings: _Optional[_Iterable[str]] = ..., missed: _Optional[int] = ...) -> None: ...
+
+class SeekRouteRequest(_message.Message):
+    __slots__ = ("name", "to", "request_id")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    TO_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    to: _bus_pb2.Position
+    request_id: int
+    def __init__(self, name: _Optional[str] = ..., to: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., request_id: _Optional[int] = ...) -> None: ...
+
+class SeekRouteResponse(_message.Message):
+    __slots__ = ("route", "missed")
+    ROUTE_FIELD_NUMBER: _ClassVar[int]
+    MISSED_FIELD_NUMBER: _ClassVar[int]
+    route: Route
+    missed: int
+    def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., missed: _Optional[int] = ...) -> None: ...
 
 class GetRouteRequest(_message.Message):
     __slots__ = ("name",)

@@ -41,6 +41,11 @@ class RoutesStub(object):
                 request_serializer=holdfast_dot_v1_dot_routes__pb2.SetRouteRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_routes__pb2.SetRouteResponse.FromString,
                 _registered_method=True)
+        self.SeekRoute = channel.unary_unary(
+                '/holdfast.v1.Routes/SeekRoute',
+                request_serializer=holdfast_dot_v1_dot_routes__pb2.SeekRouteRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_routes__pb2.SeekRouteResponse.FromString,
+                _registered_method=True)
         self.GetRoute = channel.unary_unary(
                 '/holdfast.v1.Routes/GetRoute',
                 request_serializer=holdfast_dot_v1_dot_routes__pb2.GetRouteRequest.SerializeToString,
@@ -76,6 +81,14 @@ class RoutesServicer(object):
     def SetRoute(self, request, context):
         """Creates a route, or changes it and keeps its position. Requires `consume` on the sources, and `manage` on
         the target, on the dead-letter topic, and on the target that the route had before.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SeekRoute(self, request, context):
+        """Moves a route, which then judges and copies all records from there on, also those that it has copied
+        before. Requires feature level 5, and the grants of SetRoute.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -122,6 +135,11 @@ def add_RoutesServicer_to_server(servicer, server):
                     servicer.SetRoute,
                     request_deserializer=holdfast_dot_v1_dot_routes__pb2.SetRouteRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_routes__pb2.SetRouteResponse.SerializeToString,
+            ),
+            'SeekRoute': grpc.unary_unary_rpc_method_handler(
+                    servicer.SeekRoute,
+                    request_deserializer=holdfast_dot_v1_dot_routes__pb2.SeekRouteRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_routes__pb2.SeekRouteResponse.SerializeToString,
             ),
             'GetRoute': grpc.unary_unary_rpc_method_handler(
                     servicer.GetRoute,
@@ -178,6 +196,33 @@ class Routes(object):
             '/holdfast.v1.Routes/SetRoute',
             holdfast_dot_v1_dot_routes__pb2.SetRouteRequest.SerializeToString,
             holdfast_dot_v1_dot_routes__pb2.SetRouteResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SeekRoute(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Routes/SeekRoute',
+            holdfast_dot_v1_dot_routes__pb2.SeekRouteRequest.SerializeToString,
+            holdfast_dot_v1_dot_routes__pb2.SeekRouteResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -308,6 +308,10 @@ class EngineBridge:
         """Wake-ups when the given partitions change (appended to, trimmed or dropped)."""
         return self._watches.open(keys)
 
+    def wake_watches(self) -> None:
+        """Make every watch look again, as if its timeout had passed."""
+        self._watches.wake()
+
     def listen(self, callback: Callable[[Progress], None]) -> Callable[[], None]:
         """Call back on the loop when term, role, leader, topics, grants or tokens have changed.
 

@@ -57,6 +57,11 @@ class Watches:
                 for watch in self._of_key.get(key, ()):
                     watch._notify(key)
 
+    def wake(self) -> None:
+        """Make every waiter look again."""
+        for watch in self._open:
+            watch.wake()
+
     def close(self, error: HoldfastError) -> None:
         """Fail whoever waits, and whoever will."""
         self._closed = error

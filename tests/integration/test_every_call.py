@@ -173,6 +173,10 @@ CALLS: dict[str, Call] = {
     "Routes/ListRoutes": Call(routes_pb2.ListRoutesRequest(), free="known"),
     "Routes/ExplainRoutes": Call(routes_pb2.ExplainRoutesRequest(topic="in"), ("consume topic:in",)),
     "Routes/TestRoute": Call(routes_pb2.TestRouteRequest(topic="in"), ("consume topic:in",)),
+    "Routes/SeekRoute": Call(
+        routes_pb2.SeekRouteRequest(name="r", to={"latest": True}),
+        ("consume topic:in", "consume topic:orders.*", "manage topic:routed", "manage topic:failed"),
+    ),
     "Routes/DeleteRoute": Call(routes_pb2.DeleteRouteRequest(name="r"), ("manage topic:routed",)),
     "Replays/StartReplay": Call(
         replays_pb2.StartReplayRequest(name="fix", definition={"group": "g", "start": {"earliest": True}}),

@@ -148,6 +148,7 @@ def test_commands_and_the_sync_client(holdfast, endpoint):
         assert "it is empty" in holdfast(*again, "", status=2).stderr
         assert "column 5" in holdfast(*again, "key = 'a'", status=1).stderr
         assert '"matches":true' in holdfast("route", "explain", "rc", "-5", "--json").stdout
+        assert "moved rc" in holdfast("route", "seek", "rc", "--to", "earliest", "--yes").stdout
 
 
 @pytest.mark.slow

@@ -116,6 +116,9 @@ class Admission:
                 self.take_back(earlier, now)
         session.welcomed = session.assignment_due = True
         session.tell(welcome=messages.welcome(session, state.definition, kept))
+        # A group finds its start before it welcomes its first member.
+        if state.notice is not None and state.notice.reason == "START_REMOVED":
+            session.tell(notice=state.notice)
 
     def _end_gathering(self, now: float) -> None:
         """Start delivery once no member is missing that may hold records from an earlier leader."""

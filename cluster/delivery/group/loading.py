@@ -145,6 +145,7 @@ class Loading:
             state.replay = Replaying(replay, now)
             state.offer = bus_pb2.ReplayOffer(name=replay.name, id=replay.row.id)
         state.replay.follow(replay.row)
+        self._settling.counts_handled = replay.row.counted
         self._notifications.wake()
         if isinstance(topics, HoldfastError):
             return topics

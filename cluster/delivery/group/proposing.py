@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.group.admission import Admission
 from holdfast.cluster.delivery.group.backoff import Backoff
@@ -12,7 +14,13 @@ from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.replaying import NO_OFFER
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
-from holdfast.cluster.delivery.log.group_rows import missing_topics, no_topic, read_topics, start_of
+from holdfast.cluster.delivery.log.group_rows import (
+    missed_at_start,
+    missing_topics,
+    no_topic,
+    read_topics,
+    start_of,
+)
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.unstored_rows import UnstoredRows
 from holdfast.cluster.delivery.settling.pending import Charge
@@ -28,7 +36,10 @@ from holdfast.errors import (
 )
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
-from holdfast.v1 import log_pb2
+from holdfast.time_window import missed_in_words
+from holdfast.v1 import bus_pb2, log_pb2
+
+logger = logging.getLogger(__name__)
 
 
 class Proposing:
@@ -188,15 +199,19 @@ class Proposing:
         opens: list[log_pb2.FlowStart] = []
         if new:
             with state.context.read() as reader:
-                opens = [self._start(reader, key) for key in new]
+                starts = [self._start(reader, key) for key in new]
+            opens = [start for start, _ in starts]
+            if missed := sum(count for _, count in starts):
+                logger.warning("group %r: %s", state.name, missed_in_words(missed))
+                state.warn_members(bus_pb2.Notice(reason="START_REMOVED", text=missed_in_words(missed)))
         met = [topic for topic in state.topics if topic not in state.topics_seen]
         it = state.rebalance.collect(now, state.generation, known, self._settling.concerns, opens, met)
         if it is not None:
             stored = it.framed if state.unstored is None else state.unstored.opening(it.op)
             self._propose(Kind.RESHAPE, stored)
 
-    def _start(self, reader: Reader, key: PartitionKey) -> log_pb2.FlowStart:
-        """Choose the start offset for a partition in which the group has no position."""
+    def _start(self, reader: Reader, key: PartitionKey) -> tuple[log_pb2.FlowStart, int]:
+        """Choose the start in a partition where the group has no position, and count what it has missed."""
         state = self._state
         topic = state.topics[key[0]]
         definition, late = state.definition, bool(state.topics_seen)
@@ -207,7 +222,8 @@ class Proposing:
                 definition, late = starting_at(definition, session.hello.start), False
                 break
         offset = start_of(reader, definition, topic, key[1], late=late)
-        return log_pb2.FlowStart(topic_id=key[0], partition=key[1], offset=offset)
+        missed = 0 if late else missed_at_start(reader, definition, topic, key[1], state.context.stamp_us())
+        return log_pb2.FlowStart(topic_id=key[0], partition=key[1], offset=offset), missed
 
     # -- records ------------------------------------------------------------
 

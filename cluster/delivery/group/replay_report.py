@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from holdfast.cluster.delivery.group.live_groups import LiveGroups
 from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.replay_view import ReplayProgress, StoredReplay, progress_of
-from holdfast.storage import members
+from holdfast.storage import groups, members
 from holdfast.storage.port import Reader
 from holdfast.v1 import replays_pb2 as pb
 
@@ -36,7 +37,12 @@ def describe_replay(
         found.state = pb.REPLAY_STATE_PAUSED if row.paused else pb.REPLAY_STATE_RUNNING
         found.members = len(members.ids(reader, replay.hidden_group))
         found.retrying = progress.retrying
-    reasons = _reasons(reader, replay, found, progress)
+    counts = stored(groups.read(reader, replay.hidden_group) or groups.GroupRow())
+    if row.counted:
+        found.outcomes.handled, found.outcomes.dead = counts.handled, counts.dead
+        found.outcomes.filtered = max(progress.done - counts.handled - counts.dead, 0)
+        found.outcomes.unsettled = sum(window.unsettled for window in row.windows)
+    reasons = _reasons(reader, replay, found, progress) + _shortfalls(found, counts.filter_errors.count)
     group = None if live is None else live.groups.get(replay.hidden_group)
     if live is not None and group is not None and found.state == pb.REPLAY_STATE_RUNNING and found.members:
         if unread := _unread_topics(group.state):
@@ -86,3 +92,22 @@ def _reasons(
     if not progress.total and not progress.left_out:
         reasons.append(f"the window holds no record that group {replay.group} had handled")
     return reasons
+
+
+def _shortfalls(found: pb.NamedReplay, filter_errors: int) -> list[str]:
+    """Say which records of the window were not handled, so that a failed repair does not read as success."""
+    outcomes, reasons = found.outcomes, []
+    if not found.HasField("outcomes"):
+        reasons.append(
+            "the replay was started below feature level 5, so it ends at the group's first unsettled record "
+            "of each partition, and does not count what became of its records"
+        )
+    elif found.state == pb.REPLAY_STATE_DONE and found.total and not outcomes.handled:
+        reasons.append("no record was handled")
+    counted = {
+        "records that became dead letters or were discarded": outcomes.dead,
+        "records on which a condition failed (the workers' logs say why)": filter_errors,
+        "records that were missed because of retention, or because their topic is left out": found.missed,
+        "unsettled records that are left to the live group": outcomes.unsettled,
+    }
+    return reasons + [f"{what}: {count:,}" for what, count in counted.items() if count]

@@ -40,12 +40,14 @@ class Replaying:
 
     Attributes:
         ends: for each topic id, the offset at which the window of each partition ends.
+        with_gaps: the partitions whose windows leave out records that the live group had not settled.
         wake_at: when the rate allows more records; None: no member waits for that.
     """
 
     def __init__(self, replay: StoredReplay, now: float) -> None:
         self.filter = ReplayFilter(replay.row.definition)
         self.ends = {window.topic_id: list(window.ends) for window in replay.row.windows}
+        self.with_gaps = {(window.topic_id, n) for window in replay.row.windows for n in window.gaps}
         self.wake_at: float | None = None
         self._paused, self._rate = replay.row.paused, replay.row.rate
         self._tokens, self._filled_at = 1.0, now

@@ -245,6 +245,7 @@ class Sending:
         for flow, (first, end) in fetched.spent:
             floor = flow.window.floor
             self._settling.settle(flow.key, [(first, end)] if end > floor else [], now, receipt)
+            self._settling.handled(flow.key, [(first, end)], now)
             if floor > flow.durable:
                 self._settling.floor(flow.key, floor, now)
 

@@ -190,6 +190,7 @@ class SettleHandler(NamedTuple):
             floor = flow.window.floor
             above = [(first, end) for first, end in outcome.settled if end > floor]
             self.settling.settle(flow.key, above, self.now, receipt, may_wait=may_wait)
+            self.settling.handled(flow.key, outcome.settled, self.now)
             if floor > flow.durable:
                 self.settling.floor(flow.key, floor, self.now)
             partition.settled_by(self.session, max(end for _, end in outcome.settled))

@@ -85,6 +85,7 @@ class Skipping:
             columns = cache.at(reader, *flow.key, first)
             reading = columns.size // _BYTES_PER_COST
         end = min(columns.end, first + flow.room, first + STEP, flow.stop)
+        flow.notice_gaps(end)
         verdicts = self._judge(flow, columns, first, end, budget)
         budget.spend(_BATCH_COST + reading + len(verdicts))
         if not verdicts:

@@ -128,6 +128,7 @@ class GroupState:
         self.context.readers.setdefault(key, {})[self.name] = None
         if self.replay is not None:
             partition.flow.stop = self.replay.ends[key[0]][key[1]]
+            partition.flow.has_gaps = key in self.replay.with_gaps
         return partition
 
     def remove(self, key: PartitionKey) -> None:

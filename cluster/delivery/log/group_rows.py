@@ -9,8 +9,8 @@ import msgspec
 from holdfast.cluster import group_definition
 from holdfast.cluster.cuts import check_cut
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.positions import first_record_at, resolve
 from holdfast.cluster.delivery.log.reading import PartitionRef
+from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.group_definition import Definition, to_message
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.errors import LimitExceededError, UnknownTopicError
@@ -155,9 +155,19 @@ def start_of(reader: Reader, definition: Definition, topic: TopicRow, partition:
     if definition.start_us is None:
         return state.next_offset
     ref = PartitionRef(topic.name, topic.id, partition)
-    position = bus_pb2.Position(time_us=definition.start_us)
-    offset = resolve(reader, ref, state, position, "record")
-    return first_record_at(reader, ref, offset, definition.start_us)
+    return Window(bus_pb2.Position(time_us=definition.start_us)).position(reader, ref, state)
+
+
+def missed_at_start(
+    reader: Reader, definition: Definition, topic: TopicRow, partition: int, now_us: int
+) -> int:
+    """Return at most how many records retention has removed from a group's start time on."""
+    state = None if definition.start_us is None else partitions.read_state(reader, topic.id, partition)
+    if state is None:
+        return 0
+    window = Window(bus_pb2.Position(time_us=definition.start_us), now_us=now_us)
+    window.first(reader, PartitionRef(topic.name, topic.id, partition), state)
+    return window.missed
 
 
 def check_start_cut(reader: Reader, group: str, wanted: Definition) -> None:
@@ -181,4 +191,4 @@ def check_start_cut(reader: Reader, group: str, wanted: Definition) -> None:
     for topic in topics.scan(reader):
         for _, number, state in partitions.scan_states(reader, topic.id) if wanted.reads(topic.name) else ():
             if groups.committed(reader, group, topic.id, number) is None:
-                resolve(reader, PartitionRef(topic.name, topic.id, number), state, start, "record")
+                Window(start).first(reader, PartitionRef(topic.name, topic.id, number), state)

@@ -11,19 +11,20 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.log.positions import out_of_range
 from holdfast.cluster.delivery.log.reading import (
     PartitionRef,
     Slice,
-    TimeWindow,
+    may_lie_in,
     read_step,
     size_when_read,
     topic_deleted,
 )
+from holdfast.cluster.delivery.log.windows import out_of_range
 from holdfast.errors import HoldfastError
 from holdfast.storage import partitions, topics
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
+from holdfast.time_window import TimeWindow
 
 _UNLIMITED = 1 << 62
 #: Opening a partition counts as so many index rows, which keeps a step over many partitions short.
@@ -89,7 +90,7 @@ class MergedLog:
         # The index rows decide how far each span gets. Then each span is read in one go.
         while heads and max_rows > 0:
             _, row, span = heads[0]
-            if window is None or window.overlaps(row):
+            if window is None or may_lie_in(window, row):
                 max_bytes -= size_when_read(reader, row)
                 if max_bytes < 0 and stops:
                     break

@@ -8,7 +8,6 @@ records are left out: each run of the remaining ones comes as a batch of its own
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal
 
 import msgspec
 
@@ -17,8 +16,7 @@ from holdfast.records import BatchCutter, decode_batch, uncompressed_size
 from holdfast.storage import partitions, rewrites
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
-
-TimeBasis = Literal["record", "append"]
+from holdfast.time_window import TimeWindow
 
 #: The bytes that a run counts beside its batch: its place in a message, with a topic's name.
 _RUN_OVERHEAD = 300
@@ -33,28 +31,11 @@ class PartitionRef:
     partition: int
 
 
-@dataclass(frozen=True, slots=True)
-class TimeWindow:
-    """Selects ``from_us <= time < to_us``, in microseconds since the Unix epoch; None is an open end."""
-
-    basis: TimeBasis
-    from_us: int | None
-    to_us: int | None
-
-    def overlaps(self, row: partitions.IndexRow) -> bool:
-        """Tell whether a record of the batch can lie in the window."""
-        if self.basis == "append":
-            low = high = row.append_time_us
-        else:
-            low, high = row.min_timestamp_us, row.max_timestamp_us
-        return (self.to_us is None or low < self.to_us) and (self.from_us is None or high >= self.from_us)
-
-    def is_past(self, row: partitions.IndexRow) -> bool:
-        """Tell whether this batch and all later ones lie after the window.
-
-        Only append time rises with the offset; a late event may come at any time.
-        """
-        return self.basis == "append" and self.to_us is not None and row.append_time_us >= self.to_us
+def may_lie_in(window: TimeWindow, row: partitions.IndexRow) -> bool:
+    """Tell whether a record of a batch can lie in a window."""
+    if window.basis == "append":
+        return window.contains(row.append_time_us)
+    return window.overlaps(row.min_timestamp_us, row.max_timestamp_us)
 
 
 class Slice(msgspec.Struct, frozen=True, gc=False):
@@ -132,8 +113,9 @@ def read_step(
         if row.base_offset >= limit or step.rows >= max_rows:
             return step
         step.rows += 1
-        if window is not None and not window.overlaps(row):
-            if window.is_past(row):
+        if window is not None and not may_lie_in(window, row):
+            # Only append time rises with the offset; a late event may come at any time.
+            if window.basis == "append" and row.append_time_us >= window.to_us:
                 step.finished = True
                 return step
             step.next_offset = min(row.next_offset, limit)

@@ -57,6 +57,9 @@ class FlowRows(ABC):
         self.cursor = 0
         #: Nothing at all is known of offsets from here on; never below the cursor.
         self.seen = 0
+        #: A named replay has settled records far ahead. ``seen`` passes them only in ``notice_gaps``, because
+        #: records below ``seen`` take more work and are exempt from ``max_retrying``.
+        self.has_gaps = False
         #: In a group that skips records, the cursor may go up to here before more records are judged.
         self.judged = 0
         #: The log index of the last rewrite against which the records below ``seen`` were checked.
@@ -93,7 +96,7 @@ class FlowRows(ABC):
         self.retrying.load((offset, row) for offset, row in rows if offset not in self.window)
         self._dying = [offset for offset in self.retrying if self.retrying.exhausted(offset)]
         self.cursor = self.window.floor
-        self.seen = max(self.window.top, self.retrying.top)
+        self.seen = max(self._settled_top, self.retrying.top)
         self.at_end = False
         self.rewritten_at = 0
 
@@ -115,7 +118,7 @@ class FlowRows(ABC):
         self.rewritten_at = 0
         self.window.merge(floor, chunks)
         self.raise_floor(self.window.floor)
-        self.seen = max(self.seen, self.window.top)
+        self.seen = max(self.seen, self._settled_top)
         for offset in list(self.retrying):
             if offset in self.window:
                 self._forget_row(offset)
@@ -225,6 +228,15 @@ class FlowRows(ABC):
         self.cursor = max(self.cursor, end)
         self.seen = max(self.seen, end)
         self._advance()
+
+    def notice_gaps(self, end: int) -> None:
+        """Make the cursor look out for settled records up to an offset, if there are any."""
+        if self.has_gaps and (gap := self.window.next_settled(self.seen)) is not None and gap < end:
+            self.seen = end
+
+    @property
+    def _settled_top(self) -> int:
+        return self.window.floor if self.has_gaps else self.window.top
 
     def has_begun(self, offset: int) -> bool:
         """Tell whether a record is settled, leased or failed."""

@@ -90,6 +90,8 @@ class Settling:
         self.in_flight: Settlement | None = None
         #: Describes the latest record on which the filter failed; None: no failures are to be counted.
         self.filter_failure: log_pb2.FilterFailure | None = None
+        #: The group is a named replay that counts its outcomes.
+        self.counts_handled = False
         self._group = group
         self._limits = limits
         self._delay = delay
@@ -135,6 +137,11 @@ class Settling:
     ) -> None:
         """Have ranges of offsets counted by the operation that settles them; queue them in the same turn."""
         self._portion(key, now).tally(tally, ranges)
+
+    def handled(self, key: PartitionKey, ranges: Iterable[tuple[int, int]], now: float) -> None:
+        """Note that a member has handled records which were just queued to be settled."""
+        if self.counts_handled:
+            self.tally(key, log_pb2.TALLY_HANDLED, ranges, now)
 
     def follow(self, key: PartitionKey, receipt: Receipt) -> None:
         """Keep a receipt open until all offsets queued so far for a partition are durable."""

@@ -103,7 +103,7 @@ def set_route(
             timeout=timeout,
         )
         if existed:
-            note(f"--start was ignored, because route {name} exists and keeps its position; delete it first")
+            note(f"--start was ignored, because route {name} exists; `holdfast route seek` moves it")
         return route
 
     route = with_client(endpoints, work)
@@ -158,6 +158,37 @@ def list_routes(
         )
     else:
         note("no routes; set one: holdfast route set ROUTE --topic TOPIC --to TOPIC --where EXPR")
+
+
+@app.command("seek")
+def seek(
+    name: Name,
+    to: Annotated[
+        str,
+        typer.Option(
+            "--to", metavar="POSITION", help="The new position: earliest, latest, a cut, a time or an offset."
+        ),
+    ],
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = _TIMEOUT,
+    as_json: Json = False,
+) -> None:
+    """Move a route, for example back after you have corrected its condition.
+
+    The route copies all matches from there on, including those that it has copied before.
+    """
+    from holdfast.cli.reading import to_place
+    from holdfast.cli.session import with_client
+
+    place = to_place(parse_position(to, "--to"))
+    effect = f"route {name} will copy all matches from {to} on, including those that it has copied before"
+    confirm(yes, effect, f"The {effect}. Move it?", "nothing was moved")
+    route = with_client(endpoints, lambda bus: bus.seek_route(name, place, timeout=timeout))
+    if as_json:
+        print_json(_as_dict(route))
+    else:
+        say(f"moved {name}; it has {route.lag:,} records to read")
 
 
 @app.command("delete")

@@ -821,6 +821,7 @@ class BlockingCalls:
         on_caught_up: Callable[[], None] | None = None,
         on_progress: Callable[[int, int], object] | None = None,
         resume: Mapping[int, int] | None = None,
+        on_missed: Callable[[int], object] | None = None,
     ) -> Iterator[Batch]:
         """Like ``replay``, batch by batch and column by column: several times faster.
 
@@ -829,6 +830,9 @@ class BlockingCalls:
 
         ``resume`` continues an earlier replay of one topic, at the next offset of each partition that it
         names. Repeat ``start`` and ``end``, so that a time window selects the same records.
+
+        ``on_missed`` is called instead of the warning if retention has removed records from a start time on.
+        It gets an upper bound of their number, and may raise an exception to end the replay.
 
         Raises:
             HoldfastError: the errors of ``replay``.
@@ -848,6 +852,7 @@ class BlockingCalls:
                 on_caught_up=on_caught_up,
                 on_progress=on_progress,
                 resume=resume,
+                on_missed=on_missed,
             )
         )
 
@@ -1003,6 +1008,22 @@ class BlockingCalls:
         return self._inner.run(
             self._client.seek_group(name, topic, to, partitions=partitions, timeout=timeout)
         )
+
+    def seek_route(self, name: str, to: Place, *, timeout: float | timedelta | None = None) -> RouteInfo:
+        """Move a route, for example back to the records that a wrong condition has passed over.
+
+        The route judges all records from there on, so it copies earlier matches a second time. Records that
+        a move forward jumps over count as ``missed``.
+
+        Args:
+            to: as ``start`` of ``set_route``. With offsets by partition, only those partitions move.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+            OffsetOutOfRangeError: the offset does not exist, or retention has removed records after the cut.
+            FailedPreconditionError: the cluster's feature level is below 5.
+        """
+        return self._inner.run(self._client.seek_route(name, to, timeout=timeout))
 
     def set_quota(
         self,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Collection, Iterable
 from datetime import timedelta
 
@@ -27,7 +28,10 @@ from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import GET_GROUP, PUT_GROUP, Method
 from holdfast.client.transport.feature_level import check_filter_level
 from holdfast.errors import InvalidArgumentError, UnknownGroupError
+from holdfast.time_window import missed_in_words
 from holdfast.v1 import groups_pb2
+
+logger = logging.getLogger(__name__)
 
 _LIST_GROUPS: Method[groups_pb2.ListGroupsRequest, groups_pb2.ListGroupsResponse] = Method(
     "Groups", "ListGroups", groups_pb2.ListGroupsResponse
@@ -149,7 +153,10 @@ class GroupCalls(Calls):
             partitions=to_partitions(partitions),
             to=to_position(to, "to", self._effects.wall_us()),
         )
-        return from_group(await self._connected.call(_SEEK_GROUP, request, timeout))
+        group = await self._connected.call(_SEEK_GROUP, request, timeout)
+        if group.missed:
+            logger.warning("group %s: %s", name, missed_in_words(group.missed))
+        return from_group(group)
 
     async def delete_group(self, name: str, *, timeout: float | timedelta | None = None) -> None:
         """Delete a group with its definition and positions; records stay in their topics.

@@ -81,7 +81,7 @@ class ReadingCalls(Calls):
             payload: a type as handlers take it; ``record.payload`` then decodes the value.
             start: the first position: "earliest", "latest", a cut, a datetime with a time zone, a time ago
                 ("-15m" or a timedelta), an offset, or offsets by partition. Partitions without an offset
-                start at the earliest.
+                start at the earliest. If retention has removed records from a time on, a warning is logged.
             end: the exclusive end, in the same forms. The default is the end of the log at the time of the
                 call, or no end with ``follow``.
             where: a condition such as ``key == 'ada'``; only matching records are returned. The client
@@ -140,6 +140,7 @@ class ReadingCalls(Calls):
         on_caught_up: Callable[[], None] | None = None,
         on_progress: Callable[[int, int], object] | None = None,
         resume: Mapping[int, int] | None = None,
+        on_missed: Callable[[int], object] | None = None,
     ) -> AsyncGenerator[Batch, None]:
         """Like ``replay``, batch by batch and column by column: several times faster.
 
@@ -148,6 +149,9 @@ class ReadingCalls(Calls):
 
         ``resume`` continues an earlier replay of one topic, at the next offset of each partition that it
         names. Repeat ``start`` and ``end``, so that a time window selects the same records.
+
+        ``on_missed`` is called instead of the warning if retention has removed records from a start time on.
+        It gets an upper bound of their number, and may raise an exception to end the replay.
 
         Raises:
             HoldfastError: the errors of ``replay``.
@@ -184,7 +188,7 @@ class ReadingCalls(Calls):
                 timeout=timeout,
             )
         try:
-            async with aclosing(reading.batches()) as items:
+            async with aclosing(reading.batches(on_missed)) as items:
                 async for item in items:
                     if not isinstance(item, Batch):
                         if on_progress is not None:

@@ -25,11 +25,13 @@ from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
 from holdfast.conditions import Condition, KeyExpression
 from holdfast.errors import DeadlineExceededError, UnknownRouteError
+from holdfast.time_window import missed_in_words
 from holdfast.v1 import routes_pb2 as pb
 
 logger = logging.getLogger(__name__)
 
 _SET: Method[pb.SetRouteRequest, pb.SetRouteResponse] = Method("Routes", "SetRoute", pb.SetRouteResponse)
+_SEEK: Method[pb.SeekRouteRequest, pb.SeekRouteResponse] = Method("Routes", "SeekRoute", pb.SeekRouteResponse)
 _GET: Method[pb.GetRouteRequest, pb.GetRouteResponse] = Method("Routes", "GetRoute", pb.GetRouteResponse)
 _LIST: Method[pb.ListRoutesRequest, pb.ListRoutesResponse] = Method(
     "Routes", "ListRoutes", pb.ListRoutesResponse
@@ -88,8 +90,36 @@ class RouteCalls(Calls):
         for warning in answer.warnings:
             logger.warning("route %s: %s", name, warning)
         if answer.existed and start != "latest":
-            logger.warning("route %s exists and keeps its position, so start=%r is ignored", name, start)
-        return from_route(answer.route)
+            logger.warning(
+                "route %s exists and keeps its position, so start=%r is ignored; seek_route moves it",
+                name,
+                start,
+            )
+        return _positioned(answer)
+
+    async def seek_route(
+        self, name: str, to: Place, *, timeout: float | timedelta | None = None
+    ) -> RouteInfo:
+        """Move a route, for example back to the records that a wrong condition has passed over.
+
+        The route judges all records from there on, so it copies earlier matches a second time. Records that
+        a move forward jumps over count as ``missed``.
+
+        Args:
+            to: as ``start`` of ``set_route``. With offsets by partition, only those partitions move.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+            OffsetOutOfRangeError: the offset does not exist, or retention has removed records after the cut.
+            FailedPreconditionError: the cluster's feature level is below 5.
+        """
+        request = pb.SeekRouteRequest(
+            name=to_text(name, "name"),
+            to=to_position(to, "to", self._effects.wall_us()),
+            request_id=self._effects.producer_id(),
+        )
+        answer = await self._connected.call(_SEEK, request, timeout)
+        return _positioned(answer)
 
     async def route(self, name: str, *, timeout: float | timedelta | None = None) -> RouteInfo:
         """Return a route's definition, state, lag and counts.
@@ -230,6 +260,12 @@ def set_route_request(
     return pb.SetRouteRequest(
         name=to_text(name, "name"), definition=definition, start=to_position(start, "start", now_us)
     )
+
+
+def _positioned(answer: pb.SetRouteResponse | pb.SeekRouteResponse) -> RouteInfo:
+    if answer.missed:
+        logger.warning("route %s: %s", answer.route.name, missed_in_words(answer.missed))
+    return from_route(answer.route)
 
 
 def _key_expression(new_key: str | None) -> str:

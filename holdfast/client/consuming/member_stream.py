@@ -301,7 +301,11 @@ class MemberStream(GroupStream):
             paused = response.paused
             reason = _REASONS.get(paused.reason, "")
             self._tell(Paused(paused.topic, paused.partition, paused.paused, reason, paused.offset))
-        elif kind == "notice" and response.notice.reason in ("FILTER_FAILS", "DELETION_SKIPPED"):
+        elif kind == "notice" and response.notice.reason in (
+            "FILTER_FAILS",
+            "DELETION_SKIPPED",
+            "START_REMOVED",
+        ):
             logger.warning("group %s: %s", self._hello.group, response.notice.text)
         elif kind == "replay":
             self._tell(ReplayOffered(response.replay.name, response.replay.id, response.replay.rate))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
@@ -23,6 +23,7 @@ from holdfast.errors import (
     UnavailableError,
 )
 from holdfast.records import decode_batch
+from holdfast.time_window import event_window, missed_in_words
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
@@ -32,7 +33,6 @@ _SILENCE_SECONDS = 5.0
 #: A replay that follows checks for a new history after this long without a message. Its broker may be left
 #: over from the old history, and would stay silent for ever.
 _IDLE_SECONDS = 10.0
-_MIN, _MAX = -(1 << 63), 1 << 63
 
 _Request = TypeVar("_Request", bus_pb2.ReplayRequest, bus_pb2.ReplayMergedRequest)
 
@@ -75,18 +75,19 @@ class ResumingReplay(ABC, Generic[_Request]):
         #: The replay belongs to the history of this moment, because its bounds may be offsets.
         self._history_changes = connection.history.changes
         #: Exact bounds of event time; brokers promise whole batches only.
-        self._window = None
-        start, end = request.start, request.end
-        has_low, has_high = start.HasField("time_us"), end.HasField("time_us")
-        if request.time_basis == bus_pb2.TIME_BASIS_RECORD and (has_low or has_high):
-            self._window = (start.time_us if has_low else _MIN, end.time_us if has_high else _MAX)
+        self._window = event_window(request)
 
     def retry_for_ever(self, subject: str) -> None:
         """Log a warning about this subject from now on when the timeout is over, and keep retrying."""
         self._subject = subject
 
-    async def batches(self) -> AsyncGenerator[Batch | CaughtUp | Heard, None]:
+    async def batches(
+        self, on_missed: Callable[[int], object] | None = None
+    ) -> AsyncGenerator[Batch | CaughtUp | Heard, None]:
         """Yield the batches, ``Heard`` for each message, and once ``CaughtUp``.
+
+        Args:
+            on_missed: replaces the warning that retention has removed records from the start time on.
 
         Raises:
             HistoryChangedError: the cluster was restored, and the replay had begun or names offsets.
@@ -119,6 +120,8 @@ class ResumingReplay(ABC, Generic[_Request]):
                             await connection.verify(endpoint)
                         self._begin(response, endpoint.address)
                         self._begun = True
+                        if response.rest.missed:
+                            (on_missed or self._warn_of_missed)(response.rest.missed)
                     if not answered:
                         connection.near.note_reading(endpoint)
                     answered = True
@@ -178,6 +181,9 @@ class ResumingReplay(ABC, Generic[_Request]):
     def _resumed(self) -> _Request:
         """Return the request that goes on where the replay has come to."""
 
+    def _warn_of_missed(self, missed: int) -> None:
+        logger.warning("the replay of %s is incomplete: %s", self._name, missed_in_words(missed))
+
     def _lags(self, error: HoldfastError) -> bool:
         """Tell whether a replica merely lacks records that another replica has served."""
         return False
@@ -193,9 +199,7 @@ class ResumingReplay(ABC, Generic[_Request]):
             )
         pick: range | list[int] = range(first - base, last - base + 1)
         if self._window is not None:
-            low, high = self._window
-            times = columns.timestamps_us
-            chosen = [index for index in pick if low <= times[index] < high]
+            chosen = self._window.select(columns.timestamps_us, pick)
             if not chosen:
                 return None
             if len(chosen) != len(pick):

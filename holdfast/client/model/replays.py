@@ -26,11 +26,17 @@ class ReplayInfo:
         rate: the maximum number of records per second. None means no limit.
         reason: why the replay waits, or what it has left out; empty: there is nothing to say.
         members: handlers that take its records now.
-        total: records of the window, matching or not.
-        done: records of the window that were handled, skipped or moved to the dead-letter topic.
-        missed: records of the window that retention removed before they were done.
+        total: records of the window that the group had settled, matching or not.
+        done: the sum of ``handled``, ``filtered`` and ``dead``.
+        missed: records that retention removed before they were done, or whose topic was deleted or taken
+            from the group.
         retrying: records that wait for a retry or are parked.
         expected_end: by the speed of the last half minute. With None, not known.
+        handled: records that a handler has acknowledged. None means that the replay was started below
+            feature level 5, and the following counts are then 0.
+        filtered: records that the brokers skipped, for example because of a condition or compaction.
+        dead: records that became dead letters, or were parked and then discarded.
+        unsettled: records that the group had not settled when the replay started. They are not replayed.
     """
 
     name: str
@@ -48,6 +54,17 @@ class ReplayInfo:
     expected_end: datetime | None
     started_by: str
     started_at: datetime
+    handled: int | None = None
+    filtered: int = 0
+    dead: int = 0
+    unsettled: int = 0
+
+    def in_words(self) -> str:
+        """Say what has become of the replay's records."""
+        if self.handled is None:
+            return f"{self.done:,} of {self.total:,} records settled, {self.missed:,} missed"
+        others = f"{self.filtered:,} filtered, {self.dead:,} dead, {self.missed:,} missed"
+        return f"{self.handled:,} of {self.total:,} records handled, {others}"
 
 
 def from_replay(message: replays_pb2.NamedReplay) -> ReplayInfo:
@@ -69,4 +86,8 @@ def from_replay(message: replays_pb2.NamedReplay) -> ReplayInfo:
         expected_end=moment(message.expected_end_us) if message.expected_end_us else None,
         started_by=message.started_by,
         started_at=moment(message.started_at_us),
+        handled=message.outcomes.handled if message.HasField("outcomes") else None,
+        filtered=message.outcomes.filtered,
+        dead=message.outcomes.dead,
+        unsettled=message.outcomes.unsettled,
     )

@@ -7,7 +7,7 @@ import re
 import zlib
 from collections.abc import Collection
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import KW_ONLY, dataclass, replace
 from datetime import UTC, datetime, timedelta
 
 from holdfast import Client, TopicInfo
@@ -34,6 +34,7 @@ class Cursor:
         since: the time at which the replay started, if any. Records behind the offsets may be older.
         end_stamp: identifies the parameter `end` that ``end`` belongs to.
         end: what a moving end such as `latest` meant at the first request, or ``FINISHED``.
+        missed: retention had removed up to this many records from ``since`` on. The text leaves it out.
     """
 
     offsets: dict[int, int]
@@ -41,6 +42,8 @@ class Cursor:
     since: str = ""
     end_stamp: str = ""
     end: str = ""
+    _: KW_ONLY
+    missed: int = 0
 
     def __str__(self) -> str:
         end = f"~{self.end_stamp}~{self.end}" if self.end else ""
@@ -111,6 +114,7 @@ async def find_start(bus: Client, topic: str, start: str, partitions: Collection
     if unknown := {*partitions, *(place if isinstance(place, dict) else ())} - known.keys():
         raise UnknownPartitionError(f"topic {topic!r} has no partition {min(unknown)}")
     chosen = [known[number] for number in sorted(set(partitions) or known)]
+    missed = 0
     if isinstance(place, dict):
         offsets = {each.partition: place.get(each.partition, each.start_offset) for each in chosen}
     elif isinstance(place, int):
@@ -120,20 +124,28 @@ async def find_start(bus: Client, topic: str, start: str, partitions: Collection
     else:
         offsets = {each.partition: each.end_offset for each in chosen}
         if place != "latest":
-            await _search(bus, topic, place, offsets)
+            missed = await _search(bus, topic, place, offsets)
     if earlier is not None:
         return replace(earlier, offsets=offsets, stamp=stamp)
-    return Cursor(offsets, stamp, _format_time(place, "start") if isinstance(place, datetime) else "")
+    return Cursor(
+        offsets, stamp, _format_time(place, "start") if isinstance(place, datetime) else "", missed=missed
+    )
 
 
-async def _search(bus: Client, topic: str, place: str | datetime, offsets: dict[int, int]) -> None:
-    """Set the offset of each partition to that of its first record at or after a place, if it has one."""
+async def _search(bus: Client, topic: str, place: str | datetime, offsets: dict[int, int]) -> int:
+    """Set the offset of each partition to that of its first record at or after a place, if it has one.
+
+    Returns:
+        At most how many records retention has removed from that place on.
+    """
+    missed: list[int] = []
     remaining = list(offsets)
 
     async def work() -> None:
         while remaining:
             partition = remaining.pop()
-            async with aclosing(bus.replay_batches(topic, start=place, partitions=[partition])) as batches:
+            batches = bus.replay_batches(topic, start=place, partitions=[partition], on_missed=missed.append)
+            async with aclosing(batches):
                 if (first := await anext(batches, None)) is not None:
                     offsets[partition] = first.first_offset
 
@@ -142,6 +154,7 @@ async def _search(bus: Client, topic: str, place: str | datetime, offsets: dict[
         await asyncio.gather(*workers)
     finally:
         remaining.clear()
+    return sum(missed)
 
 
 def _stamp_of(topic: TopicInfo, history: str) -> str:

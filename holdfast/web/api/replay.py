@@ -65,6 +65,7 @@ class Page(Struct, Generic[_R]):
 
     `more` is false at the end of the topic.
     The condition failed on `skipped` records, last with `last_error`.
+    On a first page, retention has removed up to `missed` records from the start time on.
     """
 
     records: list[_R]
@@ -72,6 +73,7 @@ class Page(Struct, Generic[_R]):
     more: bool
     skipped: int
     last_error: str = ""
+    missed: int = 0
 
 
 class _AnsweredError(Exception):
@@ -215,10 +217,13 @@ async def _read_page(reader: _Reader, limit: int) -> dict[str, Any]:
     if not more:
         # A caller that goes on after the last page asks for what is new.
         reader.cursor.end = ""
-    return {"records": records, "next": str(reader.cursor), "more": more, **reader.take_failures()}
+    missed = {"missed": reader.cursor.missed} if reader.cursor.missed else {}
+    return {"records": records, "next": str(reader.cursor), "more": more, **reader.take_failures(), **missed}
 
 
 async def _follow(reader: _Reader) -> AsyncGenerator[bytes]:
+    if reader.cursor.missed:
+        yield event(msgspec.json.encode({"missed": reader.cursor.missed}).decode(), name="missed")
     # An id without data is no event, but a caller that reconnects continues from it.
     yield f"id: {reader.cursor}\n\n".encode()
     async with reader.batches(follow=True, timeout=_FOLLOW_TIMEOUT) as batches:

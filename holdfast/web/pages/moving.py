@@ -11,6 +11,7 @@ from fastapi import APIRouter, Request, Response
 
 from holdfast import Client, Cut, PartitionLag, Record
 from holdfast.errors import InvalidArgumentError
+from holdfast.time_window import missed_in_words
 from holdfast.web.pages.actions import finish
 from holdfast.web.pages.forms import Fields, Form, Position, invalid
 from holdfast.web.pages.rendering import attempt, page
@@ -50,6 +51,7 @@ class Preview:
     to: Position
     moves: list[Move]
     samples: list[Record]
+    warning: str
 
 
 @router.get("")
@@ -85,11 +87,15 @@ async def _preview(bus: Client, lags: list[PartitionLag], form: Fields) -> Previ
         raise invalid("partition", "the group reads no such partition")
     topics = {name: await bus.topic(name) for name in dict.fromkeys(lag.topic for lag in chosen)}
     turn = asyncio.Semaphore(_AT_ONCE)
+    missed: list[int] = []
 
     async def first_record(lag: PartitionLag, start: Position) -> Record | None:
-        records = bus.replay(lag.topic, start=start, partitions=[lag.partition])
-        async with turn, aclosing(records):
-            return await anext(records, None)
+        batches = bus.replay_batches(
+            lag.topic, start=start, partitions=[lag.partition], on_missed=missed.append
+        )
+        async with turn, aclosing(batches):
+            batch = await anext(batches, None)
+        return None if batch is None else next(iter(batch))
 
     async def resolve(lag: PartitionLag) -> Move:
         first = topics[lag.topic].partition_info[lag.partition].start_offset
@@ -106,4 +112,5 @@ async def _preview(bus: Client, lags: list[PartitionLag], form: Fields) -> Previ
     back = [each for each in moves if each.to < each.lag.floor][:_MAX_SAMPLES]
     # A visitor may manage a group without the right to read its records.
     samples = await asyncio.gather(*(attempt(first_record(each.lag, each.to)) for each in back))
-    return Preview(to, moves, [each for each in samples if isinstance(each, Record)])
+    warning = missed_in_words(sum(missed)) if missed else ""
+    return Preview(to, moves, [each for each in samples if isinstance(each, Record)], warning)

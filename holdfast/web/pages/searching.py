@@ -19,6 +19,7 @@ from holdfast.conditions.failures import Failures
 from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError
 from holdfast.sizes import counted
+from holdfast.time_window import missed_in_words
 from holdfast.web.offsets import format_offsets, parse_offsets
 from holdfast.web.pages.actions import command
 from holdfast.web.pages.forms import Fields, Position, invalid
@@ -129,10 +130,13 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
     since = query.start if isinstance(query.start, datetime) else None
     total = sum(ends.values()) - sum(firsts.values())
     scanned = found = 0
+    missed: list[int] = []
     began = told = time.monotonic()
 
     def status(prefix: str, name: str = "progress", *, complete: bool = False) -> bytes:
         text = f"{prefix} {found:,} of {counted(scanned, 'record')} matched.{query.problems()}"
+        if missed:
+            text += f" {missed_in_words(sum(missed)).capitalize()}."
         share = 1.0 if complete else 1 - (sum(ends.values()) - sum(at.values())) / max(total, 1)
         return progress(text, share, name=name, cursor="" if complete else format_offsets(at))
 
@@ -143,6 +147,7 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
         resume=dict(at) if query.resume else None,
         end=query.end if isinstance(query.end, datetime | Cut) else ends,
         partitions=list(at),
+        on_missed=missed.append,
     )
     async with aclosing(batches):
         async for batch in batches:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from itertools import islice
 
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
-from holdfast.cluster.delivery.log.positions import first_record_at, resolve
 from holdfast.cluster.delivery.log.reading import PartitionRef
+from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.routing.trials import Explanation, Trial
 from holdfast.cluster.state.names import check_name
@@ -16,6 +17,7 @@ from holdfast.cluster.state.route_view import (
     StoredRoute,
     describe_routes,
     find_route,
+    progress_of,
     scan_routes,
     unknown_route,
 )
@@ -58,9 +60,16 @@ class RouteService(Service):
         Rule(request.name, definition)  # Compiling the expressions refuses a mistake with its column.
         old = await self._find(request.name, timeout)
         op = log_pb2.SetRouteOp(name=request.name, definition=definition, defined_by=CALLER.get().identity)
+        missed = 0
         if old is None:
             route = StoredRoute(request.name, log_pb2.RouteRow(definition=definition))
-            await self._bridge.read_repaired(lambda: self._resolve_start(op, route, request.start), left())
+            kind = request.start.WhichOneof("position")
+            op.earliest = kind not in (None, "latest")
+            if kind not in (None, "latest", "earliest"):
+                starts, missed = await self._bridge.read_repaired(
+                    lambda: self._resolve(route, request.start, "start"), left()
+                )
+                op.starts.extend(starts)
         else:
             op.checked_target = await self._demand_target(old)
         await self._node.submit(log_pb2.Op(set_route=op), left(), event)
@@ -70,8 +79,45 @@ class RouteService(Service):
             )
             rule = Rule(request.name, definition, topics.find(reader, definition.target), sources=sources)
         return pb.SetRouteResponse(
-            route=self._describe_one(request.name), existed=old is not None, warnings=rule.warnings
+            route=self._describe_one(request.name),
+            existed=old is not None,
+            warnings=rule.warnings,
+            missed=missed,
         )
+
+    @call(
+        "Routes/SeekRoute",
+        Free.SERVICE,
+        audit=lambda request: AuditEvent("seek route", f"route:{request.name}", request),
+        leader=True,
+    )
+    async def seek(
+        self, request: pb.SeekRouteRequest, timeout: float, event: AuditEvent
+    ) -> pb.SeekRouteResponse:
+        """Move a route to another position in its sources.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+            OffsetOutOfRangeError: an offset does not exist, or retention has removed records behind a cut.
+            FailedPreconditionError: the cluster's feature level is too low.
+        """
+        left, to = self._node.countdown(timeout), request.to
+        await self._catch_up(request.name, timeout)
+        with self._store.read() as reader:
+            route, generation = find_route(reader, request.name), progress_of(reader, request.name).generation
+        if route is None:
+            raise unknown_route(request.name)
+        await self._policy.demand(to_define(route.definition))
+        if to.WhichOneof("position") is None:
+            raise invalid("to", "to is missing: earliest, latest, a time, a cut or offsets")
+        starts, missed = await self._bridge.read_repaired(lambda: self._resolve(route, to, "to"), left())
+        if to.HasField("offsets"):
+            starts = [each for each in starts if each.partition in to.offsets.offsets]
+        op = log_pb2.SeekRouteOp(
+            name=route.name, starts=starts, generation=generation, request_id=request.request_id
+        )
+        await self._node.submit(log_pb2.Op(seek_route=op), left(), event)
+        return pb.SeekRouteResponse(route=self._describe_one(request.name), missed=missed)
 
     @call(
         "Routes/DeleteRoute",
@@ -169,10 +215,13 @@ class RouteService(Service):
             await self._node.pacer.wait()
         return trial.result
 
-    async def _find(self, name: str, timeout: float) -> StoredRoute | None:
+    async def _catch_up(self, name: str, timeout: float) -> None:
         check_name(name, what="route", field="name")
         await self._bridge.barrier(timeout)
         await self._policy.catch_up()
+
+    async def _find(self, name: str, timeout: float) -> StoredRoute | None:
+        await self._catch_up(name, timeout)
         with self._store.read() as reader:
             return find_route(reader, name)
 
@@ -180,27 +229,25 @@ class RouteService(Service):
         await self._policy.demand([Need("manage", "topic", route.definition.target)])
         return route.definition.target
 
-    def _resolve_start(self, op: log_pb2.SetRouteOp, route: StoredRoute, start: bus_pb2.Position) -> None:
-        """Turn a time, a cut or an offset into the first offset of each partition."""
+    def _resolve(
+        self, route: StoredRoute, start: bus_pb2.Position, field: str
+    ) -> tuple[Sequence[log_pb2.FlowStart], int]:
+        """Return the offset of a position in each partition of the sources, and ``Window.missed``."""
         kind = start.WhichOneof("position")
-        op.earliest = kind not in (None, "latest")
-        if kind in (None, "latest", "earliest"):
-            return
         if kind in ("offset", "offsets") and (route.definition.patterns or len(route.definition.topics) > 1):
             raise invalid(
-                "start", "offsets need a single source; start several at earliest, latest, a time or a cut"
+                field, "offsets need a single source; start several at earliest, latest, a time or a cut"
             )
-        del op.starts[:]
+        window, starts = Window(start, now_us=self._clock.wall_us()), []
         with self._store.read() as reader:
             for topic in route.sources(topics.scan(reader)):
                 if kind == "offsets" and any(number >= topic.partitions for number in start.offsets.offsets):
-                    raise invalid("start", f"topic {topic.name!r} has partitions 0 to {topic.partitions - 1}")
+                    raise invalid(field, f"topic {topic.name!r} has partitions 0 to {topic.partitions - 1}")
                 for _, number, state in partitions.scan_states(reader, topic.id):
                     ref = PartitionRef(topic.name, topic.id, number)
-                    offset = resolve(reader, ref, state, start, "record")
-                    if kind == "time_us":
-                        offset = first_record_at(reader, ref, offset, start.time_us)
-                    op.starts.add(topic_id=topic.id, partition=number, offset=offset)
+                    offset = window.position(reader, ref, state)
+                    starts.append(log_pb2.FlowStart(topic_id=topic.id, partition=number, offset=offset))
+        return starts, window.missed
 
     def _describe_one(self, name: str) -> pb.Route:
         with self._store.read() as reader:

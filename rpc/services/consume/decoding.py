@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.log.reading import Slice, TimeWindow
+from holdfast.cluster.delivery.log.reading import Slice
 from holdfast.records import DecodedBatch, decode_batch
 from holdfast.storage.partitions import IndexRow
+from holdfast.time_window import TimeWindow
 from holdfast.v1 import records_pb2
 
 #: What a record takes on the wire besides key, value, topic and headers, about.
@@ -93,6 +94,4 @@ def add_records(
 def _record_filter(window: TimeWindow | None) -> Callable[[int], bool] | None:
     if window is None or window.basis == "append":
         return None  # by append time a batch is in or out as a whole
-    low = window.from_us
-    high = window.to_us
-    return lambda time_us: (low is None or time_us >= low) and (high is None or time_us < high)
+    return window.contains

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from holdfast.cluster.cuts import check_cut
 from holdfast.cluster.delivery.log.merging import MergedLog, Span
-from holdfast.cluster.delivery.log.positions import resolve
 from holdfast.cluster.delivery.log.reading import PartitionRef, Slice, topic_deleted
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.group_definition import fits_pattern
@@ -37,14 +36,19 @@ class MergedReading:
     """
 
     def __init__(
-        self, request: bus_pb2.ReplayMergedRequest, settings: DeliverySettings, *, confirmed: bool
+        self,
+        request: bus_pb2.ReplayMergedRequest,
+        settings: DeliverySettings,
+        now_us: int,
+        *,
+        confirmed: bool,
     ) -> None:
         self._request = request
         self._settings = settings
         self._confirmed = confirmed
         self._names, self._patterns = _sources(request)
-        self._basis, self._window, self.max_bytes, self._decoder = check_options(request, settings)
-        self._log = MergedLog(self._window)
+        self._window, self.max_bytes, self._decoder = check_options(request, settings, now_us)
+        self._log = MergedLog(self._window.times)
         self._spans: dict[tuple[int, int], Span] = {}
         self._end_index = 0
         #: The rest of a step whose decoded records did not fit into one message.
@@ -105,7 +109,9 @@ class MergedReading:
     def first_message(self) -> bytes:
         """Return the response that names the span of every partition."""
         return self._message(
-            [], bus_pb2.ReplayResponse(), {span: span.offset for span in self._spans.values()}
+            [],
+            bus_pb2.ReplayResponse(missed=self._window.missed),
+            {span: span.offset for span in self._spans.values()},
         )
 
     def next_message(self, reader: Reader, max_bytes: int) -> bytes:
@@ -151,7 +157,7 @@ class MergedReading:
             row = item.row
             batch = decoder.decode(item)
             added = add_records(
-                response.records.add, self.names[row.topic_id], item, batch, self._window, max_bytes
+                response.records.add, self.names[row.topic_id], item, batch, self._window.times, max_bytes
             )
             if added.next_offset <= item.last:
                 self._unsent.appendleft(replace(item, first=added.next_offset))
@@ -192,16 +198,11 @@ class MergedReading:
         state = partitions.read_state(reader, ref.topic_id, ref.partition)
         if state is None:
             raise topic_deleted(ref)
-        start, end = self._request.start, self._request.end
         # The log goes on while partitions are added, and all of them must end at the same entry.
         stop = partitions.offset_after(reader, ref.topic_id, ref.partition, state, self._end_index)
-        # By record time there is no end offset, because a late event may lie anywhere.
-        if end.WhichOneof("position") and (self._basis == "append" or not end.HasField("time_us")):
-            stop = min(stop, resolve(reader, ref, state, end, self._basis, as_end=True))
-        first = state.start_offset
-        if start.WhichOneof("position"):
-            first = resolve(reader, ref, state, start, self._basis)
-        return Span(ref, min(first, stop), stop)
+        if (end := self._window.stop(reader, ref, state)) is not None:
+            stop = min(stop, end)
+        return Span(ref, min(self._window.first(reader, ref, state), stop), stop)
 
     def _resumed_span(self, reader: Reader, ref: PartitionRef, at: bus_pb2.PartitionProgress) -> Span:
         # The caller's grants were checked for the request's names and patterns only.

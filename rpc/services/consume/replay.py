@@ -11,12 +11,12 @@ from functools import partial
 from typing import TypeVar
 
 from holdfast.cluster.delivery.events import BatchDamaged, RecordsDelivered
-from holdfast.cluster.delivery.log.positions import out_of_range, resolve
 from holdfast.cluster.delivery.log.reading import (
     PartitionRef,
     read_step,
     topic_deleted,
 )
+from holdfast.cluster.delivery.log.windows import Window, out_of_range
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.errors import (
     DeadlineExceededError,
@@ -117,7 +117,7 @@ class ReplayService(Service):
             timeout = self._timeout(context)
             confirmed = await self._catch_up(timeout, needed=request.linearizable)
             topic = await self._topics.find(request.topic, timeout)
-            reading = _Reading(request, topic, self._settings, confirmed=confirmed)
+            reading = _Reading(request, topic, self._settings, self._clock.wall_us(), confirmed=confirmed)
             with self._bridge.watch(reading.keys if request.follow else ()) as watch:
                 # After the watch began, so that nothing falls between the two.
                 try:
@@ -170,7 +170,7 @@ class ReplayService(Service):
         """
         with self._admitted():
             confirmed = await self._catch_up(self._timeout(context), needed=request.linearizable)
-            reading = MergedReading(request, self._settings, confirmed=confirmed)
+            reading = MergedReading(request, self._settings, self._clock.wall_us(), confirmed=confirmed)
             with _cut_may_lie_ahead(confirmed=confirmed):
                 refs = await self._read(reading.choose)
             for at in range(0, len(refs), _PARTITIONS_PER_TURN):
@@ -271,6 +271,7 @@ class _Reading:
         request: bus_pb2.ReplayRequest,
         topic: TopicRow,
         settings: DeliverySettings,
+        now_us: int,
         *,
         confirmed: bool,
     ) -> None:
@@ -280,7 +281,11 @@ class _Reading:
         self._settings = settings
         self._confirmed = confirmed
         self._follow = request.follow
-        self._basis, self._window, self._max_bytes, self._decoder = check_options(request, settings)
+        self._window, self._max_bytes, self._decoder = check_options(request, settings, now_us)
+        for field, position in (("start", request.start), ("end", request.end)):
+            if request.HasField(field) and position.WhichOneof("position") is None:
+                raise invalid(field, f"{field}: the position is empty")
+        self._resumed = Window(bus_pb2.Position(offsets=request.resume))
         self._refs = [PartitionRef(topic.name, topic.id, number) for number in _partitions(request, topic)]
         self._cursors: list[_Cursor] = []
         self._by_key: dict[tuple[int, int], _Cursor] = {}
@@ -355,6 +360,8 @@ class _Reading:
         caught_up = not self._caught_up and self._is_caught_up()
         if not moved and not caught_up:
             return None
+        if not self._announced:
+            response.missed = self._window.missed
         self._announced = True
         self._caught_up = self._caught_up or caught_up
         response.caught_up = self._caught_up
@@ -383,7 +390,7 @@ class _Reading:
             max_bytes=room,
             max_records=1 << 62,
             max_rows=rows,
-            window=self._window,
+            window=self._window.times,
             with_blanks=self._request.skips_blanks,
         )
         if step is None:
@@ -403,7 +410,7 @@ class _Reading:
             cursor.offset = step.next_offset
             for item in step.slices:
                 batch = self._decoder.decode(item)
-                added = add_records(add, cursor.ref.topic, item, batch, self._window, room - used)
+                added = add_records(add, cursor.ref.topic, item, batch, self._window.times, room - used)
                 used += added.bytes
                 self.records_read += added.records
                 if used >= room:
@@ -422,48 +429,21 @@ class _Reading:
 
     def _cursor(self, reader: Reader, ref: PartitionRef, state: partitions.PartitionState) -> _Cursor:
         request = self._request
-        start = state.start_offset
         resumed = ref.partition in request.resume.offsets
-        if resumed:
-            start = self._resolve(reader, ref, state, bus_pb2.Position(offsets=request.resume), "resume")
-        elif request.HasField("start"):
-            start = self._resolve(reader, ref, state, request.start, "start")
-        stop: int | None = None if self._follow else state.next_offset
-        if request.HasField("end"):
-            kind = request.end.WhichOneof("position")
-            if kind == "offsets" and ref.partition not in request.end.offsets.offsets:
-                pass  # partitions not named have no end of their own
-            elif kind != "time_us":
-                stop = self._resolve(reader, ref, state, request.end, "end")
-                by_offset = request.start.WhichOneof("position") in ("offset", "offsets")
-                if by_offset and kind != "cut" and not resumed and stop < start:
-                    raise invalid("end", f"partition {ref.partition}: the end {stop} lies before {start}")
-            elif self._basis == "append" and not self._follow:
-                stop = self._resolve(reader, ref, state, request.end, "end")
-            # By record time there is no end offset: a late event may come at
-            # any place. By append time and following, it is not there yet.
+        start = (self._resumed if resumed else self._window).first(reader, ref, state)
+        stop = self._window.stop(reader, ref, state, follow=self._follow)
+        if stop is None:
+            stop = None if self._follow else state.next_offset
+        elif stop > state.next_offset and not self._follow:
+            raise out_of_range(ref, stop, state.start_offset, state.next_offset)
+        elif stop < start and not resumed:
+            by_offset = request.start.WhichOneof("position") in ("offset", "offsets")
+            if by_offset and request.end.WhichOneof("position") not in ("cut", "time_us"):
+                raise invalid("end", f"partition {ref.partition}: the end {stop} lies before {start}")
         cursor = _Cursor(ref, start, stop, state.next_offset, state.next_offset)
         cursor.done = self._finished(cursor)
         cursor.pending = not cursor.done and start < state.next_offset
         return cursor
-
-    def _resolve(
-        self,
-        reader: Reader,
-        ref: PartitionRef,
-        state: partitions.PartitionState,
-        position: bus_pb2.Position,
-        field: str,
-    ) -> int:
-        try:
-            is_end = field == "end"
-            return resolve(
-                reader, ref, state, position, self._basis, as_end=is_end, beyond_end=is_end and self._follow
-            )
-        except InvalidArgumentError as error:
-            if error.metadata.get("field") == "position":
-                raise invalid(field, f"{field}: {error}") from None
-            raise
 
 
 def _partitions(request: bus_pb2.ReplayRequest, topic: TopicRow) -> list[int]:

@@ -8,6 +8,7 @@ from itertools import islice
 
 from holdfast.cluster.delivery.group.replay_report import describe_replay
 from holdfast.cluster.delivery.log.replay_windows import choose_topics, window_of
+from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.group_definition import Definition, check_sources
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.names import check_name, check_replay_name
@@ -22,7 +23,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
-from holdfast.v1 import bus_pb2, log_pb2
+from holdfast.v1 import log_pb2
 from holdfast.v1 import replays_pb2 as pb
 
 _PAGE = 50
@@ -187,14 +188,9 @@ def _existing(reader: Reader, name: str) -> StoredReplay:
 def _checked(given: pb.ReplayDefinition) -> pb.ReplayDefinition:
     """Return a definition as it is stored: with sorted topics, and without unknown fields."""
     check_name(given.group, what="group", field="group")
-    start, end = given.start, given.end
-    if start.WhichOneof("position") is None:
+    if given.start.WhichOneof("position") is None:
         raise invalid("start", "start is missing: earliest, a time, a cut or offsets")
-    reversed_times = start.HasField("time_us") and end.HasField("time_us") and end.time_us < start.time_us
-    if reversed_times or (end.HasField("cut") and end.cut.index < start.cut.index):
-        raise invalid("end", "the end lies before the start")
-    if given.time_basis not in (bus_pb2.TIME_BASIS_RECORD, bus_pb2.TIME_BASIS_APPEND):
-        raise invalid("time_basis", f"time_basis is {given.time_basis}, which this broker does not know")
+    Window.of(given)  # This refuses an end before the start.
     if given.where:
         Condition(given.where)  # Compiling the condition refuses a mistake with its column.
     patterns = {name for name in given.topics if "*" in name or "?" in name}

@@ -13,8 +13,8 @@ from functools import partial
 
 from holdfast.cluster import group_definition
 from holdfast.cluster.delivery.log.group_rows import check_start_cut
-from holdfast.cluster.delivery.log.positions import first_record_at, resolve
 from holdfast.cluster.delivery.log.reading import PartitionRef
+from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.state.group_ops import check_dead_letter_topic
 from holdfast.cluster.state.group_view import definition_of, group_message, unknown_group
 from holdfast.cluster.state.names import HIDDEN_PREFIX, MAX_NAME, check_name, is_hidden
@@ -29,7 +29,7 @@ from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage import groups, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
-from holdfast.v1 import bus_pb2, groups_pb2, log_pb2
+from holdfast.v1 import groups_pb2, log_pb2
 
 #: Groups, or records, in one answer.
 MAX_PAGE = 1_000
@@ -180,8 +180,9 @@ class GroupsService(Service):
             sought = self._topics_read(request)
         # All offsets are found before the first is set, so a refusal changes nothing.
         pending: dict[tuple[str, int], log_pb2.FlowStart] = {}
+        window = Window(request.to, now_us=self._clock.wall_us())
         for topic in sought:
-            find = partial(self._positions, request.name, topic, _partitions(request, topic), request.to)
+            find = partial(self._positions, request.name, topic, _partitions(request, topic), window)
             for number, offset in (await self._bridge.read_repaired(find, left())).items():
                 flow = log_pb2.FlowStart(topic_id=topic.id, partition=number, offset=offset)
                 pending[topic.name, number] = flow
@@ -193,7 +194,9 @@ class GroupsService(Service):
             for done in result.group.partitions:
                 pending.pop((done.topic, done.partition), None)
         with self._store.read() as reader:
-            return group_message(reader, request.name)
+            group = group_message(reader, request.name)
+        group.missed = window.missed
+        return group
 
     def _topics_read(self, request: groups_pb2.SeekGroupRequest) -> list[TopicRow]:
         """Return the topics that a group reads, or in which it has a position."""
@@ -217,7 +220,7 @@ class GroupsService(Service):
         return found
 
     def _positions(
-        self, group: str, topic: TopicRow, numbers: Iterable[int], to: bus_pb2.Position
+        self, group: str, topic: TopicRow, numbers: Iterable[int], window: Window
     ) -> dict[int, int]:
         """The offset that is meant in each partition, now."""
         found: dict[int, int] = {}
@@ -229,10 +232,7 @@ class GroupsService(Service):
                 if state is None:
                     raise unknown_topic(topic.name)
                 ref = PartitionRef(topic.name, topic.id, partition)
-                offset = resolve(reader, ref, state, to, "record")
-                if to.WhichOneof("position") == "time_us":
-                    offset = first_record_at(reader, ref, offset, to.time_us)
-                found[partition] = offset
+                found[partition] = window.position(reader, ref, state)
         return found
 
 

@@ -144,6 +144,8 @@ HISTORIES: dict[str, tuple[str, list[Event]]] = {
         [HandlerCalled("w", False, "fix", (0, 0), "", 0)],
     ),
     "a call too many": ("replay-slots", [HandlerCalled("w", False, "", (0, 0), "", 0, running=2)]),
+    "a replay ends at a parked record": ("replay-lost", replayed(0, 1, settled=9, total=2, counted=2)),
+    "a replay miscounts": ("replay-count", replayed(0, 1, total=2, counted=1)),
     "a replay in one burst": ("replay-rate", replayed(*range(20), handled=20, at=3.0)),
     "a replay without an end": ("replay-stuck", replayed(0, outcome="")),
     "a match without a copy": ("route-lost", routed(0)),

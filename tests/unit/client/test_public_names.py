@@ -170,6 +170,7 @@ def test_what_a_client_can_do() -> None:
         "erase",
         "routes",
         "delete_route",
+        "seek_route",
         "wait_for_route",
         "explain_routes",
         "test_route",

@@ -89,6 +89,7 @@ WANTED: dict[str, set[str]] = {
         "replay_unmarked",
         "replay_own_slots",
         "replay_ignores_rate",
+        "replay_counts_nothing",
         "replay_begins_again",
     },
     "erase": {

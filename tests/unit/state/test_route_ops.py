@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.routing.router import Router
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.cluster.state.route_view import progress_of
+from holdfast.storage import topics
 from holdfast.storage.port import Table
+from holdfast.v1 import log_pb2
 
 from .group_kit import definition, put
 from .replica_kit import delete
@@ -146,3 +150,37 @@ def test_routes_and_their_sources_are_bounded():
 
 def test_level_3_knows_no_routes():
     assert Routed("a", "b", level=3).refused(set_route("r", "a", to="b"))[0] == "INVALID_ARGUMENT"
+
+
+@pytest.mark.parametrize(("level", "missed"), [(4, 0), (5, 2)])
+def test_a_route_misses_what_it_had_not_passed_of_a_deleted_source(level, missed):
+    bus = Routed("a", "b", "out", level=level)
+    bus.do(set_route("r", "a", to="out"))
+    bus.publish("a", record(b"1"))
+    bus.drain()
+    for topic in ("a", "b"):
+        bus.publish(topic, record(b"2"), record(b"3"), partition=1)
+        bus.do(delete(topic))
+    assert bus.route("r").counts.missed == missed
+
+
+def test_a_seek_happens_once_voids_planned_steps_and_counts_what_it_jumps_over():
+    def seek(offset, request_id):
+        op = log_pb2.SeekRouteOp(
+            name="r", generation=progress_of(bus.w, "r").generation, request_id=request_id
+        )
+        op.starts.add(topic_id=topics.find(bus.w, "a").id, offset=offset)
+        return encode_op(log_pb2.Op(seek_route=op))
+
+    bus = Routed("a", "out")
+    bus.do(set_route("r", "a", to="out"))
+    bus.publish("a", record(b"0"), record(b"1"), record(b"2"))
+    planned, outdated = bus.plan(), seek(0, 9)
+    bus.do(seek(2, 1))
+    bus.commit(planned)
+    bus.drain()
+    for _ in range(2):
+        bus.do(seek(1, 2))
+        bus.drain()
+    assert (bus.values("out"), bus.route("r").counts.missed) == ([b"2", b"1", b"2"], 2)
+    assert bus.refused(outdated)[0] == "UNAVAILABLE"

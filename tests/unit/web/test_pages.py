@@ -341,7 +341,7 @@ async def test_a_replay_is_started_followed_paused_and_cancelled(shop):
     await handle(shop, [lambda record: record.ack()] * 3)
     assert (await shop.http.post("/groups/billing/replay", data={"name": "fix"})).status_code == 400
     await shop.http.post("/groups/billing/replay", data={"name": "fix", "from": "earliest", "rate": "5"})
-    assert "0 of 3 records done" in words(await get(shop, "/groups/billing"))
+    assert "0 of 3 records handled, 0 filtered, 0 dead, 0 missed" in words(await get(shop, "/groups/billing"))
     await shop.http.post("/replays/fix/pause")
     assert (await shop.bus.replay_info("fix")).state == "paused"
     await shop.http.post("/replays/fix/resume")
@@ -402,3 +402,17 @@ async def test_failing_conditions_show_until_they_are_corrected():
             assert "failed on 1 record, last on orders[0]@0" in page
         await define("double(json.amount) > 1")
         assert "The cluster is healthy" in await get(world, "/")
+
+
+async def test_a_start_time_that_retention_removed_shows_in_the_api_and_before_a_move(shop):
+    await shop.bus.change_topic("orders", retention_ms=60_000)
+    await shop.bus.publish("orders", "gone")
+    await shop.test.advance(200)
+    await shop.bus.publish("orders", "kept")
+    start = "2020-01-01T00:00:00Z"
+    page = json.loads(await get(shop, "/v1/topics/orders/records", start=start))
+    assert (len(page["records"]), page["missed"]) == (1, 1)
+    assert "missed" not in await get(shop, "/v1/topics/orders/records", start=page["next"])
+    events = await get(shop, "/v1/topics/orders/records", start=start, end="latest", follow=True)
+    assert "event: missed" in events
+    assert "Retention has already removed 1 record" in await get(shop, "/groups/billing/move", to=start)

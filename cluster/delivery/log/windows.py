@@ -1,0 +1,216 @@
+"""Decides what is in a window: its offsets in each partition, its test on time, and what is missing.
+
+A record is in a window if its offset lies between ``first`` and ``stop``, and its time passes ``times``.
+Groups and routes have no window. They take a ``position`` from here, and read everything behind it.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from holdfast.cluster.cuts import check_cut
+from holdfast.cluster.delivery.log.reading import PartitionRef
+from holdfast.errors import HoldfastError, InvalidArgumentError, OffsetOutOfRangeError
+from holdfast.records import decode_batch
+from holdfast.storage import partitions, topics
+from holdfast.storage.partitions import PartitionState
+from holdfast.storage.port import Reader
+from holdfast.time_window import Bounded, TimeBasis, TimeWindow, time_window
+from holdfast.v1 import bus_pb2
+
+
+class Window:
+    """Resolves the start and the end of one request, partition by partition.
+
+    Args:
+        start: without a kind, the earliest record.
+        now_us: the present time, if the caller reads ``missed``.
+
+    Attributes:
+        times: the test on time. None means that offsets alone decide.
+    """
+
+    def __init__(
+        self,
+        start: bus_pb2.Position,
+        end: bus_pb2.Position | None = None,
+        times: TimeWindow | None = None,
+        *,
+        now_us: int = 0,
+    ) -> None:
+        self.times = times
+        self._start, self._end = start, bus_pb2.Position() if end is None else end
+        self._basis: TimeBasis = "record" if times is None else times.basis
+        self._now_us = now_us
+        self._missed: dict[PartitionRef, int] = {}
+
+    @classmethod
+    def of(cls, asked: Bounded, now_us: int = 0) -> Window:
+        """Return the window of a replay.
+
+        Raises:
+            InvalidArgumentError: the time basis is unknown, or the end lies before the start.
+        """
+        start, end, times = asked.start, asked.end, time_window(asked)
+        if asked.time_basis not in (bus_pb2.TIME_BASIS_RECORD, bus_pb2.TIME_BASIS_APPEND):
+            raise invalid("time_basis", f"unknown time basis {asked.time_basis}")
+        if end.HasField("cut") and end.cut.index < start.cut.index:
+            raise invalid("end", "the cut of the end lies before the cut of the start")
+        if times is not None and times.from_us > times.to_us:
+            seconds = (times.from_us - times.to_us) / 1e6
+            raise invalid("end", f"the end lies before the start, by {seconds:,.10g} s")
+        return cls(start, end, times, now_us=now_us)
+
+    @property
+    def missed(self) -> int:
+        """Return at most how many records retention has removed from a start time on.
+
+        This covers the partitions that were resolved so far. Every caller must report a number above 0.
+        """
+        return sum(self._missed.values())
+
+    def first(self, reader: Reader, ref: PartitionRef, state: PartitionState) -> int:
+        """Return the offset at which to begin reading. For a time, this is the start of a batch.
+
+        Raises:
+            OffsetOutOfRangeError: an offset does not exist, or retention has removed records behind a cut.
+            InvalidArgumentError: a cut belongs to another history.
+        """
+        start = self._start
+        offset = self._offset(reader, ref, state, start)
+        if start.HasField("cut") and state.trimmed_at > start.cut.index:
+            raise _cut_removed(ref, state)
+        if offset > state.next_offset:
+            raise out_of_range(ref, offset, state.start_offset, state.next_offset)
+        if start.HasField("time_us") and state.start_offset and self._starts_in_removed(reader, ref, state):
+            self._missed[ref] = state.start_offset
+        return offset
+
+    def position(self, reader: Reader, ref: PartitionRef, state: PartitionState) -> int:
+        """Return the offset of the window's first record. Unlike ``first``, this may decode a batch."""
+        offset = self.first(reader, ref, state)
+        if self._start.HasField("time_us") and self._basis == "record":
+            return _first_record_at(reader, ref, offset, self._start.time_us)
+        return offset
+
+    def stop(
+        self, reader: Reader, ref: PartitionRef, state: PartitionState, *, follow: bool = False
+    ) -> int | None:
+        """Return the offset behind the window, which may not exist yet, or None if no offset ends it.
+
+        Raises:
+            OffsetOutOfRangeError: retention has removed the offset.
+            InvalidArgumentError: a cut belongs to another history.
+        """
+        kind = self._end.WhichOneof("position")
+        if kind is None or (kind == "offsets" and ref.partition not in self._end.offsets.offsets):
+            return None
+        # A late event may lie at any offset, and a reader that follows may not have reached its end yet.
+        if kind == "time_us" and (follow or self._basis == "record"):
+            return None
+        return self._offset(reader, ref, state, self._end)
+
+    def stored_stop(self, reader: Reader, ref: PartitionRef, state: PartitionState, rows: int) -> int:
+        """Return an offset behind all stored records of the window.
+
+        Args:
+            rows: how many index rows to search for late events. If there are more, the log's end is returned.
+        """
+        stop = self.stop(reader, ref, state)
+        if stop is not None:
+            return min(stop, state.next_offset)
+        if not self._end.HasField("time_us"):
+            return state.next_offset
+        stop = searched = self._offset(reader, ref, state, self._end)
+        for row in islice(partitions.index_scan(reader, ref.topic_id, ref.partition, stop), rows):
+            searched = row.next_offset
+            if row.min_timestamp_us < self._end.time_us:
+                stop = searched
+        return stop if searched >= state.next_offset else state.next_offset
+
+    def _offset(self, reader: Reader, ref: PartitionRef, state: PartitionState, at: bus_pb2.Position) -> int:
+        kind = at.WhichOneof("position")
+        if kind in (None, "earliest"):
+            return state.start_offset
+        if kind == "latest":
+            return state.next_offset
+        if kind == "time_us":
+            found = partitions.offset_at_time(reader, ref.topic_id, ref.partition, at.time_us, self._basis)
+            return min(max(found, state.start_offset), state.next_offset)
+        if kind == "cut":
+            check_cut(reader, at.cut)
+            return partitions.offset_after(reader, ref.topic_id, ref.partition, state, at.cut.index)
+        offset = at.offset if kind == "offset" else at.offsets.offsets.get(ref.partition, state.start_offset)
+        if offset < state.start_offset:
+            raise out_of_range(ref, offset, state.start_offset, state.next_offset)
+        return offset
+
+    def _starts_in_removed(self, reader: Reader, ref: PartitionRef, state: PartitionState) -> bool:
+        """Tell whether retention has removed a record from the start time on."""
+        time_us, by_append = self._start.time_us, self._basis == "append"
+        if (trimmed := state.trimmed_times) is not None:
+            return (trimmed.append_us if by_append else trimmed.event_us) >= time_us
+        # Below feature level 5 a trim stores no times, so they are estimated from what is left.
+        first = partitions.index_at(reader, ref.topic_id, ref.partition, state.start_offset)
+        if first is None:
+            return (state.last_append_us if by_append else state.max_timestamp_us) >= time_us
+        if not by_append and first.running_max_timestamp_us > first.max_timestamp_us:
+            return first.running_max_timestamp_us >= time_us
+        topic = topics.read(reader, ref.topic_id)
+        kept_us = 0 if topic is None or topic.retention_bytes else topic.retention_ms * 1_000
+        if kept_us and time_us > self._now_us - kept_us:
+            return False
+        return (first.append_time_us if by_append else first.min_timestamp_us) > time_us
+
+
+def _first_record_at(reader: Reader, ref: PartitionRef, offset: int, time_us: int) -> int:
+    """Find the first offset from ``offset`` on, within its batch, with an event time >= ``time_us``.
+
+    ``offset`` is what a time was resolved to: the start of the first batch that
+    can hold such a record. Unchanged when the batch cannot be read; whoever
+    reads it next reports that.
+    """
+    row = partitions.index_at(reader, ref.topic_id, ref.partition, offset)
+    if row is None or row.is_hole or row.min_timestamp_us >= time_us:
+        return offset
+    try:
+        times = decode_batch(partitions.read_batch(reader, row)).timestamps_us
+    except HoldfastError:
+        return offset
+    for at, stamp in enumerate(times):
+        if stamp >= time_us and not row.is_removed(row.base_offset + at):
+            return max(offset, row.base_offset + at)
+    return offset
+
+
+def invalid(field: str, message: str) -> InvalidArgumentError:
+    """Build the error for an argument of a window."""
+    return InvalidArgumentError(message, metadata={"field": field})
+
+
+def out_of_range(ref: PartitionRef, offset: int, start: int, end: int) -> OffsetOutOfRangeError:
+    return OffsetOutOfRangeError(
+        f"offset {offset} of topic {ref.topic!r} partition {ref.partition} is out of range;"
+        f" valid are {start} to {end}",
+        metadata={
+            "topic": ref.topic,
+            "partition": str(ref.partition),
+            "offset": str(offset),
+            "start_offset": str(start),
+            "end_offset": str(end),
+        },
+    )
+
+
+def _cut_removed(ref: PartitionRef, state: PartitionState) -> OffsetOutOfRangeError:
+    return OffsetOutOfRangeError(
+        f"retention has removed records of topic {ref.topic!r} partition {ref.partition} that were appended "
+        f'after the cut; start at "earliest" to read what is left, from offset {state.start_offset} on',
+        metadata={
+            "topic": ref.topic,
+            "partition": str(ref.partition),
+            "offset": str(state.start_offset - 1),
+            "start_offset": str(state.start_offset),
+            "end_offset": str(state.next_offset),
+        },
+    )
