@@ -395,6 +395,15 @@ def check_sources(topics: Iterable[str], patterns: Iterable[str]) -> tuple[tuple
     return _topics(message), _patterns(message)
 
 
+def check_exclude(patterns: Iterable[str]) -> tuple[str, ...]:
+    """Return what the patterns of a route leave out, checked and sorted as for a group.
+
+    Raises:
+        InvalidArgumentError: they are too many, or one is malformed.
+    """
+    return _checked_patterns(list(patterns), "exclude", MAX_TOPICS)
+
+
 @lru_cache(maxsize=1_024)
 def _compiled(pattern: str) -> re.Pattern[str]:
     # What stands between two stars is found once, where it comes first, and not looked for again further

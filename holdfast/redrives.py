@@ -53,6 +53,15 @@ def may_have_copies(batch: DecodedBatch) -> bool:
     return column is not None and MARK in b"".join(column.bodies)
 
 
+def superseding_keys(batch: DecodedBatch) -> list[bytes]:
+    """Return a batch's keys as compaction counts them: a copy with an addressee has none."""
+    if not may_have_copies(batch):
+        return batch.keys
+    return [
+        key if is_for(None, headers) else b"" for key, headers in zip(batch.keys, batch.headers, strict=True)
+    ]
+
+
 def is_repeated_as_letter(
     topic: str, headers: Headers, named: Container[str], reads: Callable[[str], bool]
 ) -> bool:

@@ -23,7 +23,7 @@ class Progress(NamedTuple):
     """Holds the progress of compaction in one partition.
 
     Attributes:
-        clean_below: below this offset no key has two records.
+        clean_below: below this offset no key has two records, except for redriven copies.
         tombstones: those that have not expired, by ascending offset.
     """
 

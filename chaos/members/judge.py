@@ -25,6 +25,11 @@ from holdfast.chaos.members.evidence import SLACK, Evidence, Letter, Look, NodeL
 _UNSETTLED = 10.0
 
 
+def _due(evidence: Evidence, group: rules.Group) -> list[Spot]:
+    """Return the places of the records that a group must get. Only the mail group has redriven copies."""
+    return [spot for spot in evidence.log if group.name == rules.MAIL.name or spot not in evidence.copies]
+
+
 def lost_at_most_once(evidence: Evidence, group: rules.Group, members: int) -> tuple[int, list[str]]:
     """How many records nobody was handed, which is for each loss of a stream what a member may hold.
 
@@ -32,7 +37,7 @@ def lost_at_most_once(evidence: Evidence, group: rules.Group, members: int) -> t
         members: that many at once, each of which a change of leader may cost what is on its way.
     """
     handed = evidence.handed[group.name]
-    lost = sorted(spot for spot in evidence.log if spot not in handed)
+    lost = sorted(spot for spot in _due(evidence, group) if spot not in handed)
     changes = max(0, len(evidence.leaders) - 1)
     most = (len(evidence.gone) + changes * members) * group.max_in_flight
     if len(lost) <= most:
@@ -62,7 +67,7 @@ def unhandled(evidence: Evidence, group: rules.Group, dead: Iterable[DeadLetter]
     told = evidence.told[group.name]
     return [
         f"{group.name}: {spot} was never handled to its end, and is no dead letter"
-        for spot in evidence.log
+        for spot in _due(evidence, group)
         if spot not in died
         and not any(each.outcome == "ack" and not each.refused for each in told.get(spot, ()))
     ]
@@ -298,6 +303,8 @@ def mended(evidence: Evidence, copies: Sequence[Redriven]) -> list[str]:
         acked = [told for told in evidence.told[copy.group].get(spot, ()) if told.outcome == "ack"]
         if len(acked) != 1:
             wrong.append(f"the redriven record at {spot} was handled {len(acked)} times")
+        others = [name for name, handed in evidence.handed.items() if name != copy.group and handed.get(spot)]
+        wrong += [f"the redriven record at {spot} reached {name} too" for name in others]
     return wrong
 
 

@@ -17,7 +17,6 @@ from holdfast.chaos.members.notes import MemberNotes
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.types import Record
-from holdfast.headers import REDRIVE_GROUP
 
 
 async def work(endpoints: Sequence[str], client: str, directory: Path) -> None:
@@ -91,14 +90,8 @@ class Desk:
     async def _handle(self, item: Item) -> None:
         record, notes, member = item.record, item.notes, self._member
         notes.handed(record, item.session, item.received, item.fence)
-        to = record.header(REDRIVE_GROUP)
-        if to is not None and to.decode() != self._group.name:
-            fate = rules.Fate(0.0)  # it came again for another group
-        else:
-            value = record.value.decode()
-            fate = rules.fate(
-                self._group, value, record.attempt, mended=to is not None, rested=item.spot in self._rested
-            )
+        value, rested = record.value.decode(), item.spot in self._rested
+        fate = rules.fate(self._group, value, record.attempt, mended=record.redriven, rested=rested)
         if fate.extends:
             member.extend(record, fate.extends)
         await asyncio.sleep(fate.takes)

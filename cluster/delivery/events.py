@@ -80,7 +80,7 @@ class OffsetsTrimmed:
 
 @dataclass(frozen=True, slots=True)
 class CopiesSkipped:
-    """Reports redriven copies that were settled without delivery, because the group reads their originals."""
+    """Reports redriven copies that were settled without delivery, because they are not for the group."""
 
     group: str
     topic: str

@@ -59,10 +59,10 @@ class Draft:
         """Add a record that matches, or for which the condition gave an error; False: the step is full.
 
         Raises:
-            UnfinishedError: the new key needs more turns, and nothing was added.
+            UnfinishedError: an expression needs more turns, and nothing was added.
         """
         record = record_format.column(batch.columns, index)
-        if self._rule.passes_over(batch.topic, record):
+        if self._rule.passes_over(batch.topic, record, evaluator, compacted=index in batch.compacted):
             return True
         if self.records and (
             self.records >= self._max_records or self.bytes + len(record.value) > self._max_bytes

@@ -5,13 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from holdfast import headers as names
-from holdfast.cluster.delivery.dead_letters.record_format import Plain, failed_place
+from holdfast import redrives
+from holdfast.cluster.delivery.dead_letters import record_format
+from holdfast.cluster.delivery.dead_letters.record_format import Plain
+from holdfast.cluster.state.route_view import is_source
 from holdfast.conditions import Condition, EvaluationError, KeyExpression, Subject
 from holdfast.conditions.budget import Evaluator
 from holdfast.deletions import KEY_ADVICE, is_deletion, is_from_erase, judge_deletion
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import routes_pb2
+
+#: Dead letters name a route as a group with this prefix.
+GROUP_PREFIX = "_route/"
 
 
 class Rule:
@@ -39,7 +45,8 @@ class Rule:
         sources: Iterable[TopicRow] = (),
     ) -> None:
         self.name = name
-        self.group = f"_route/{name}"
+        self.group = GROUP_PREFIX + name
+        self._definition = definition
         self.condition = Condition(definition.where) if definition.where else None
         self._new_key = KeyExpression(definition.new_key) if definition.new_key else None
         self._max_key_bytes = limits.max_key_bytes
@@ -63,7 +70,7 @@ class Rule:
             UnfinishedError: an expression needs more turns.
         """
         subject = Subject(topic, record.key, record.value, record.headers, record.timestamp_us)
-        if self.passes_over(topic, record) or not self.matches(subject, evaluator):
+        if self.passes_over(topic, record, evaluator) or not self.matches(subject, evaluator):
             return None
         return self.copy(record, subject, evaluator)
 
@@ -100,16 +107,43 @@ class Rule:
                 raise EvaluationError(f"new_key fails on this tombstone, so {KEY_ADVICE}") from None
             raise
 
-    def passes_over(self, topic: str, record: Plain) -> bool:
-        """Tell whether a record was redriven for someone else, and this route has judged its original."""
-        found = dict(record.headers)
-        # A dead letter keeps the headers of an earlier redrive, but it is a new record in its own topic.
-        if names.REDRIVE_GROUP not in found or names.DEAD_GROUP in found:
+    def reads(self, topic: str) -> bool:
+        """Tell whether a topic is a source of the route."""
+        return is_source(self._definition, topic)
+
+    def passes_over(
+        self, topic: str, record: Plain, evaluator: Evaluator, *, compacted: bool = False
+    ) -> bool:
+        """Tell whether a record only repeats an event, as a redriven copy or as a dead letter.
+
+        Args:
+            compacted: see ``redrives.is_for``.
+
+        Raises:
+            UnfinishedError: the condition needs more turns.
+        """
+        if not record.headers:
             return False
-        original = failed_place(record.headers)
-        if original is not None and original.topic != topic:
-            return False
-        return found[names.REDRIVE_GROUP] != self.group.encode()
+        if not redrives.is_repeated_as_letter(topic, record.headers, self._definition.topics, self.reads):
+            # Release 0.4 addressed copies to routes too.
+            return not redrives.is_for(self.group, record.headers, compacted=compacted)
+        letter, partition = record_format.read(record), evaluator.partition
+        evaluator.partition = partition, "original"  # The evaluator must not reuse the letter's result.
+        try:
+            original = self._selects(letter.death.topic, letter.record, evaluator)
+        finally:
+            evaluator.partition = partition
+        # A condition that selects the letter and not its original is meant for dead letters. If it fails on
+        # both, the route reports only the original.
+        return not self._selects(topic, record, evaluator) if original is None else original
+
+    def _selects(self, topic: str, record: Plain, evaluator: Evaluator) -> bool | None:
+        """Tell whether a record matches, or return None if the condition fails."""
+        subject = Subject(topic, record.key, record.value, record.headers, record.timestamp_us)
+        try:
+            return self.matches(subject, evaluator)
+        except EvaluationError:
+            return None
 
     def copy(self, record: Plain, subject: Subject, evaluator: Evaluator) -> Plain:
         """Return the copy of a matching record without the route's header.
@@ -130,8 +164,7 @@ class Rule:
             if pair[0] != names.ROUTE and not pair[0].startswith(names.REDRIVE)
         ]
         copy = Plain(key, record.value, record.timestamp_us, tuple(kept))
-        # As for any publish, Holdfast's own headers do not count.
-        size = copy.size - sum([len(name) + len(value) for name, value in kept if name.startswith(names.OWN)])
+        size = copy.size_for_limits
         if size > self._max_record_bytes:
             raise EvaluationError(
                 f"the record has {size} bytes, and the target takes {self._max_record_bytes}"

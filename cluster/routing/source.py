@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 
+from holdfast.cluster.delivery.dead_letters.copies import find_copies
 from holdfast.conditions import Subject
 from holdfast.records import decode_batch
+from holdfast.redrives import may_have_copies
 from holdfast.storage import partitions
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
@@ -26,6 +28,8 @@ class SourceBatch:
         self.row = row
         self.columns = decode_batch(data)
         self.size = sum(map(len, self.columns.values)) + _RECORD_OVERHEAD * row.count
+        #: The indexes of the redriven copies whose originals compaction may have removed.
+        self.compacted: set[int] = set()
         self._subjects: list[Subject | None] = [None] * row.count
         self._header_values: dict[frozenset[str], Sequence[Hashable]] = {}
 
@@ -104,6 +108,9 @@ class Sources:
             found = None
         if found is None:
             found = SourceBatch(topic, row, partitions.read_batch(reader, row, verify=True))
+            if may_have_copies(found.columns):
+                copies = find_copies(reader, row, found.columns, range(row.base_offset, row.next_offset))
+                found.compacted = {copy.offset - row.base_offset for copy in copies if copy.compacted}
             self._bytes += found.size
             while self._batches and self._bytes > _CACHE_BYTES:
                 self._bytes -= self._batches.pop(next(iter(self._batches))).size

@@ -51,6 +51,8 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.Position.cut": CUTS,
     "holdfast.v1.SettleOp.erased_at": ERASE,
     "holdfast.v1.TransactOp.delays": DELAYS,
+    "holdfast.v1.TransactOp.routed": Feature(5, "counts of redrives through routes need"),
+    "holdfast.v1.RouteDefinition.exclude": Feature(5, "exclusions of routes need", "exclude"),
 }
 
 

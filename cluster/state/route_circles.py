@@ -93,8 +93,9 @@ def _check(r: Reader, new: _Link, field: str) -> None:
 
 
 def _links_of(route: StoredRoute) -> Iterator[_Link]:
+    definition = route.definition
     for output in route.outputs:
-        yield _Link("route", route.name, route.definition.topics, route.definition.patterns, output)
+        yield _Link("route", route.name, definition.topics, definition.patterns, output, definition.exclude)
 
 
 def _stored_links(r: Reader) -> Iterator[_Link]:

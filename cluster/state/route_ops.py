@@ -7,7 +7,7 @@ however often. The state machine stores a route's expressions as text and never 
 
 from __future__ import annotations
 
-from holdfast.cluster.group_definition import check_sources
+from holdfast.cluster.group_definition import check_exclude, check_sources
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.catalog import check_partition, partition_state
 from holdfast.cluster.state.context import WINDOWS, EntryContext
@@ -33,7 +33,7 @@ from holdfast.errors import (
 )
 from holdfast.storage import definitions, routes, topics
 from holdfast.storage.definitions import Kind
-from holdfast.storage.port import Reader
+from holdfast.storage.port import Reader, Writer
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, routes_pb2
 
@@ -173,6 +173,14 @@ def _is_dead_letter_topic(context: EntryContext, name: str, topic_id: int) -> bo
     return route is not None and route.definition.dead_letter_topic == topic.name
 
 
+def count_routed(w: Writer, name: str, records: int) -> None:
+    """Count the copies that a redrive has made for a route, unless the route is gone."""
+    progress = progress_of(w, name)
+    if progress.generation:
+        progress.counts.routed += records
+        routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
+
+
 def check_generation(op: log_pb2.RouteStepOp, generation: int) -> None:
     """Check that a step was planned under the route's present definition.
 
@@ -239,6 +247,7 @@ def check_definition(given: routes_pb2.RouteDefinition) -> routes_pb2.RouteDefin
     return routes_pb2.RouteDefinition(
         topics=names,
         patterns=patterns,
+        exclude=check_exclude(given.exclude),
         target=given.target,
         where=given.where,
         new_key=given.new_key,

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from holdfast.cluster.group_definition import fits_pattern
+from holdfast.cluster.group_definition import fits_any
 from holdfast.errors import UnknownRouteError
 from holdfast.storage import definitions, partitions, routes, topics
 from holdfast.storage.definitions import Kind
@@ -35,13 +35,19 @@ class StoredRoute(msgspec.Struct, frozen=True):
 
     def reads(self, topic: str) -> bool:
         """Tell whether a topic is a source of the route."""
-        definition = self.definition
-        return topic in definition.topics or any(fits_pattern(topic, each) for each in definition.patterns)
+        return is_source(self.definition, topic)
 
     def sources(self, existing: Iterable[TopicRow]) -> list[TopicRow]:
         """List those of the given topics that the route reads."""
         names, patterns = set(self.definition.topics), self.definition.patterns
         return [topic for topic in existing if topic.name in names or (patterns and self.reads(topic.name))]
+
+
+def is_source(definition: routes_pb2.RouteDefinition, topic: str) -> bool:
+    """Tell whether a route with this definition reads a topic."""
+    return topic in definition.topics or (
+        fits_any(topic, definition.patterns) and not fits_any(topic, definition.exclude)
+    )
 
 
 def find_route(r: Reader, name: str) -> StoredRoute | None:

@@ -17,7 +17,9 @@ from holdfast.storage.groups import CommittedOffset
 from holdfast.storage.port import Writer
 from holdfast.v1 import groups_pb2, log_pb2
 
-RESTARTS_SINCE_LEVEL = 4
+_RESTARTS_SINCE_LEVEL = 4
+#: From this level on, every broker follows ``holdfast.redrives``.
+REDRIVES_SINCE_LEVEL = 5
 
 
 class _Goal(NamedTuple):
@@ -91,9 +93,14 @@ def _fence(w: Writer, group: str, goal: _Goal, generation: int, **changes: int) 
     flows.write(w, group, goal.topic_id, goal.partition, replace(flow, fence=generation, **changes))
 
 
+def notes_first_position(level: int, dead_letter_topic: str) -> bool:
+    """Tell whether a group's first position in a partition is stored as a restart."""
+    return level >= (_RESTARTS_SINCE_LEVEL if dead_letter_topic else REDRIVES_SINCE_LEVEL)
+
+
 def note_restart(context: EntryContext, group: str, start: CommittedOffset) -> None:
     """Store that a group reads a partition from an offset on, so that it can skip redriven copies."""
-    if context.level >= RESTARTS_SINCE_LEVEL:
+    if context.level >= _RESTARTS_SINCE_LEVEL:
         flow = flows.read(context.w, group, start.topic_id, start.partition)
         flow = replace(
             flow, restart_index=context.index, restart_offset=start.offset, discarded_first=0, discarded_end=0

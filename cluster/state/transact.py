@@ -20,7 +20,8 @@ from holdfast.cluster.state.flow_rules import FlowEdit, open_flow, ranges_of
 from holdfast.cluster.state.group_view import unknown_group
 from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.marks import RepeatedKeysError
-from holdfast.cluster.state.names import HIDDEN_PREFIX, check_group_name, replay_of
+from holdfast.cluster.state.names import HIDDEN_PREFIX, check_group_name, check_name, replay_of
+from holdfast.cluster.state.route_ops import count_routed
 from holdfast.cluster.state.settle import check_not_erased
 from holdfast.errors import (
     AlreadySettledError,
@@ -69,6 +70,8 @@ def transact(
     edits = _check_consumption(context, op)
     if op.delays:
         check_delays(context, op.delays)
+    for each in op.routed:
+        check_name(each.route, what="route", field="routed")
     mark_rules.check_room(context, marks.TRANSACTIONS, 1)
     redriven = [
         flow.topic_id for each in op.consume if each.group.startswith(HIDDEN_PREFIX) for flow in each.flows
@@ -222,6 +225,8 @@ def _store(
             # Others have no leases that would have to be read anew.
             context.groups_changed.add(edit.group)
     store_delays(context, op.delays, delayed_start, result.transact)
+    for each in op.routed:
+        count_routed(w, each.route, each.records)
     mark_rules.make_room(context, 1)
     answer = result.transact.SerializeToString(deterministic=True)
     expires_us = context.time_us + op.keep_ms * 1_000

@@ -436,10 +436,11 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         new_key: str | None = None,
         start: Place = "latest",
         dead_letter: str | None = None,
+        exclude: str | Sequence[str] = (),
     ) -> None:
         """Set a route, as ``Client.set_route`` does. Without a client, its named topics are created."""
         request = set_route_request(
-            name, topics, to, where, new_key, start, dead_letter, self.clock.wall_us()
+            name, topics, to, where, new_key, start, dead_letter, self.clock.wall_us(), exclude
         )
         if self._stand_in is None:
             for topic in filter(None, (*request.definition.topics, to, dead_letter)):

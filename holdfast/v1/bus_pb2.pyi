@@ -585,7 +585,7 @@ class Notice(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., text: _Optional[str] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("protocol", "member_id", "session", "definition", "heartbeat_ms", "kept", "note")
+    __slots__ = ("protocol", "member_id", "session", "definition", "heartbeat_ms", "kept", "note", "selects_copies")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
@@ -593,6 +593,7 @@ class Welcome(_message.Message):
     HEARTBEAT_MS_FIELD_NUMBER: _ClassVar[int]
     KEPT_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
+    SELECTS_COPIES_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     member_id: str
     session: str
@@ -600,7 +601,8 @@ class Welcome(_message.Message):
     heartbeat_ms: int
     kept: _containers.RepeatedCompositeFieldContainer[Holding]
     note: str
-    def __init__(self, protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., session: _Optional[str] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., note: _Optional[str] = ...) -> None: ...
+    selects_copies: bool
+    def __init__(self, protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., session: _Optional[str] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., note: _Optional[str] = ..., selects_copies: bool = ...) -> None: ...
 
 class Assignment(_message.Message):
     __slots__ = ("generation", "partitions", "missing_topics", "heartbeat_ms")

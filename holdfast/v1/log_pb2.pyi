@@ -508,20 +508,30 @@ class RetryItem(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., cause: _Optional[_Union[RetryCause, str]] = ..., delay_ms: _Optional[int] = ..., lane: _Optional[int] = ..., error: _Optional[str] = ..., dead: bool = ...) -> None: ...
 
 class TransactOp(_message.Message):
-    __slots__ = ("transaction_id", "appends", "consume", "keep_ms", "unleased", "delays")
+    __slots__ = ("transaction_id", "appends", "consume", "keep_ms", "unleased", "delays", "routed")
     TRANSACTION_ID_FIELD_NUMBER: _ClassVar[int]
     APPENDS_FIELD_NUMBER: _ClassVar[int]
     CONSUME_FIELD_NUMBER: _ClassVar[int]
     KEEP_MS_FIELD_NUMBER: _ClassVar[int]
     UNLEASED_FIELD_NUMBER: _ClassVar[int]
     DELAYS_FIELD_NUMBER: _ClassVar[int]
+    ROUTED_FIELD_NUMBER: _ClassVar[int]
     transaction_id: bytes
     appends: _containers.RepeatedCompositeFieldContainer[AppendOp]
     consume: _containers.RepeatedCompositeFieldContainer[SettleOp]
     keep_ms: int
     unleased: bool
     delays: _containers.RepeatedCompositeFieldContainer[DelayItem]
-    def __init__(self, transaction_id: _Optional[bytes] = ..., appends: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., consume: _Optional[_Iterable[_Union[SettleOp, _Mapping]]] = ..., keep_ms: _Optional[int] = ..., unleased: bool = ..., delays: _Optional[_Iterable[_Union[DelayItem, _Mapping]]] = ...) -> None: ...
+    routed: _containers.RepeatedCompositeFieldContainer[RoutedRecords]
+    def __init__(self, transaction_id: _Optional[bytes] = ..., appends: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., consume: _Optional[_Iterable[_Union[SettleOp, _Mapping]]] = ..., keep_ms: _Optional[int] = ..., unleased: bool = ..., delays: _Optional[_Iterable[_Union[DelayItem, _Mapping]]] = ..., routed: _Optional[_Iterable[_Union[RoutedRecords, _Mapping]]] = ...) -> None: ...
+
+class RoutedRecords(_message.Message):
+    __slots__ = ("route", "records")
+    ROUTE_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    route: str
+    records: int
+    def __init__(self, route: _Optional[str] = ..., records: _Optional[int] = ...) -> None: ...
 
 class DelayItem(_message.Message):
     __slots__ = ("topic_id", "name", "due_us", "length")

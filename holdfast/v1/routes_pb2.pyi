@@ -9,20 +9,22 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class RouteDefinition(_message.Message):
-    __slots__ = ("topics", "patterns", "target", "where", "new_key", "dead_letter_topic")
+    __slots__ = ("topics", "patterns", "target", "where", "new_key", "dead_letter_topic", "exclude")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     PATTERNS_FIELD_NUMBER: _ClassVar[int]
     TARGET_FIELD_NUMBER: _ClassVar[int]
     WHERE_FIELD_NUMBER: _ClassVar[int]
     NEW_KEY_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_TOPIC_FIELD_NUMBER: _ClassVar[int]
+    EXCLUDE_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedScalarFieldContainer[str]
     patterns: _containers.RepeatedScalarFieldContainer[str]
     target: str
     where: str
     new_key: str
     dead_letter_topic: str
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., target: _Optional[str] = ..., where: _Optional[str] = ..., new_key: _Optional[str] = ..., dead_letter_topic: _Optional[str] = ...) -> None: ...
+    exclude: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., target: _Optional[str] = ..., where: _Optional[str] = ..., new_key: _Optional[str] = ..., dead_letter_topic: _Optional[str] = ..., exclude: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Route(_message.Message):
     __slots__ = ("name", "definition", "version", "defined_by", "defined_at_us", "waiting_reason", "lag", "counts", "positions", "last_error_at_us")

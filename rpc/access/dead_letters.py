@@ -11,7 +11,8 @@ from collections.abc import Iterable
 from typing import Literal
 
 from holdfast.cluster.delivery.dead_letters.record_format import Letter
-from holdfast.cluster.delivery.dead_letters.redrive import GroupFacts, is_copy_of_origin
+from holdfast.cluster.delivery.dead_letters.redrive import is_copy_of_origin
+from holdfast.cluster.redriving import Planned
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.names import check_name, is_hidden
 from holdfast.errors import HoldfastError, InvalidArgumentError
@@ -65,22 +66,25 @@ class LetterAccess:
         """Tell whether a letter may be shown as a sample."""
         return self._policy.shows(self._to_read(letter))
 
-    def redrive_refusal(
-        self, reader: Reader, letter: Letter, target: str, group: GroupFacts
-    ) -> HoldfastError | None:
-        """Return the error that forbids the caller to redrive a letter to ``target``, or None.
+    def redrive_refusal(self, reader: Reader, planned: Planned) -> HoldfastError | None:
+        """Return the error that forbids the caller to redrive a letter as planned, or None.
 
-        Without the permission to publish, a letter may only go back to its group, and only while its origin
-        still holds the same record.
+        Without the permission to write to the target, a letter may only go back to its group or route, and
+        only while its origin still holds the same record.
 
         Raises:
             DamagedRowError: the original record is damaged on this node.
         """
+        letter, target = planned.found.letter, planned.target.name
         need = Need("publish", "topic", target)
-        if self._policy.may(need):
+        enough = [need]
+        if planned.route:
+            # The route's owner and the publishers of its source decide anyway what the target gets.
+            enough += Need("manage", "topic", target), Need("publish", "topic", letter.death.topic)
+        if any(map(self._policy.may, enough)):
             return None
-        goes_back = need != WRITE_TRAIL and target == letter.death.topic and group.reads(target)
-        if goes_back and is_copy_of_origin(reader, letter):
+        goes_back = planned.route or (letter.death.group and target == letter.death.topic)
+        if goes_back and need != WRITE_TRAIL and is_copy_of_origin(reader, letter):
             return None
         return self._policy.refuse(need)
 

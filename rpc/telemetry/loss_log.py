@@ -80,5 +80,5 @@ def _log_detail(event: OffsetsTrimmed | CopiesSkipped) -> None:
         )
         logger.info(text, event.group, name, event.start_offset, event.committed, extra=fields)
     else:
-        text = "group %s skips %d redriven copies from %s@%d on, because it reads their originals again"
+        text = "group %s skips %d redriven copies from %s@%d on, because their originals stand for them"
         logger.info(text, event.group, len(event.offsets), name, event.offsets[0], extra=fields)

@@ -296,7 +296,8 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
     copies = counter(
         "holdfast.redriven.skipped",
         "{record}",
-        "Redriven copies that were skipped because a seek delivers their originals again, by group",
+        "Redriven copies that a group skipped, because they are for another group or it reads their"
+        " originals again, by group",
     )
     ended = counter(
         "holdfast.sessions.ended",

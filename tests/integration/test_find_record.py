@@ -155,6 +155,7 @@ async def test_the_command_follows_a_redriven_event(bus, tmp_path):
         (await anext(aiter(member))).park(error="never")
     await bus.redrive_dead_letters("t.dead")
     await consume(bus, "deathly")
+    await bus.publish("t", b"behind the copy")
     await consume(bus, "other", 2)
     event, copy = (await where(bus, tmp_path, "t", "0", "0")).split("\nt[0]@1 ")
     assert re.search(r"deathly redriven its dead letter is t.dead\[\d\]@0; its copy is t\[0\]@1", event)

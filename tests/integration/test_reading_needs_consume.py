@@ -81,10 +81,28 @@ async def test_a_forged_dead_letter_is_not_redriven_without_publish(tmp_path):
         assert [record.value async for record in cluster.admin.replay("pay")] == [b"card", b"card"]
 
 
+async def test_the_letters_of_a_route_are_redriven_without_publish_on_its_source(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("pay", "dead", "mine")
+        owner = await cluster.as_("owner", "consume topic:pay", "manage topic:mine", "manage topic:dead")
+        keeper = await cluster.as_("keeper", "manage topic:dead")
+        await owner.set_route("r", "pay", to="mine", where="json.n > 1", dead_letter="dead")
+        await cluster.admin.publish_many("pay", [b"first", b"second"])
+        await owner.wait_for_route("r")
+        assert "not JSON" in str((await owner.redrive_dead_letters("dead")).last_error)
+        assert "not JSON" not in str((await keeper.redrive_dead_letters("dead")).last_error)
+        await owner.set_route("r", "pay", to="mine")
+        assert (await owner.redrive_dead_letters("dead", limit=1)).redriven == 1
+        await forge_letter(cluster.admin, "dead", group="_route/r", origin="pay")
+        assert "keeper may not publish to mine" in str((await keeper.redrive_dead_letters("dead")).last_error)
+        assert [record.value async for record in cluster.admin.replay("mine")] == [b"first", b"second"]
+
+
 async def test_a_trial_changes_no_dead_letter_call(tmp_path, caplog):
     async with secured(tmp_path, auth={"trial": True, "admins": "admin"}) as cluster:
         await fail_one(cluster)
-        await forge_letter(cluster.admin, "dead", group="gone", origin="mine")
+        await cluster.admin.create_group("other", holdfast.GroupDefinition(topics=["mine"]))
+        await forge_letter(cluster.admin, "dead", group="other", origin="mine")
         nobody = await cluster.as_("nobody")
         assert await values(nobody, "dead") == [b"card", b"forged"]
         assert len((await nobody.discard_dead_letters("dead", dry_run=True)).sample) == 2

@@ -100,8 +100,8 @@ async def test_a_record_is_followed_to_its_copy_and_a_dead_letter_is_redriven(en
         await bus.redrive_dead_letters("rf.failed")
         await bus.wait_for_route("rf")
         assert await values(bus, "rf.big") == [b'{"n": 2}', b"text"]
-        (failed,) = (await bus.find_record("rf", 0, 2)).routes
-        assert failed.detail.endswith("redriven or discarded since")
+        redriven = await bus.find_record("rf", 0, 2)
+        assert redriven.routes == (hf.RecordInRoute("rf", "copied", ("rf.big", 0, 1)),)
 
 
 async def test_a_test_bus_routes_to_its_handlers():

@@ -202,6 +202,7 @@ async def test_the_synchronous_client(tmp_path: Path) -> None:
                 letters = list(bus.dead_letters("dead"))
                 assert [letter.value for letter in letters] == [b"1", b"2", b"3"]
                 assert bus.discard_dead_letters("dead", limit=1).discarded == 1
+                bus.create_group("billing", holdfast.GroupDefinition(topics=["t"]))
                 assert bus.redrive_dead_letters("dead", limit=1).redriven == 1
                 assert [letter.value for letter in bus.dead_letters("dead", limit=5)] == [b"3"]
                 assert [record.value for record in bus.replay("out")] == [b"copied"]
@@ -224,6 +225,7 @@ async def test_dead_letters_through_any_node(tmp_path: Path) -> None:
             assert (first.group, first.origin_topic, first.attempts) == ("billing", "t", 3)
             assert (first.key, first.value, first.headers) == (b"k", b"0", (("h", b"x"),))
             assert [text for _, text in first.errors] == ["db down"]
+            await bus.create_group("billing", holdfast.GroupDefinition(topics=["t"]))
             progress: list[int] = []
             dry = await bus.redrive_dead_letters("dead", dry_run=True)
             assert (dry.matched, dry.redriven, len(dry.sample), dry.done) == (250, 0, 10, True)

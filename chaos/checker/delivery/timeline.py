@@ -149,10 +149,13 @@ class Flow:
         return publish.key if publish is not None else None
 
     def find_filtered(self, view: View) -> None:
-        """Note which records of the log at rest the group's filter rejects."""
+        """Note which records of the log at rest the group's filter rejects, or are other groups' copies."""
         if rejected := self.group.rejected_keys:
             offsets = range(self.log.start, self.log.end)
             self.filtered = {offset for offset in offsets if (self.key(view, offset) or "") in rejected}
+        for copy in view.of(Redriven):
+            if (copy.topic, copy.partition) == (self.topic, self.partition) and copy.group != self.group.name:
+                self.filtered.add(copy.offset)
 
 
 class Group:

@@ -39,8 +39,18 @@ class Plain(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def size(self) -> int:
-        """Return the record's size in bytes, as limits count it."""
+        """Return the record's size in bytes."""
         return len(self.key) + len(self.value) + _size(self.headers)
+
+    @property
+    def size_for_limits(self) -> int:
+        """Return the size without Holdfast's own headers, which count toward no limit."""
+        return self.size - _size([pair for pair in self.headers if pair[0].startswith(names.OWN)])
+
+    def without(self, *prefixes: str) -> Plain:
+        """Return the record without the headers whose names have one of these prefixes."""
+        kept = tuple(pair for pair in self.headers if not pair[0].startswith(prefixes))
+        return Plain(self.key, self.value, self.timestamp_us, kept)
 
 
 class Death(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,7 +90,8 @@ def make(record: Plain, death: Death) -> Plain:
 
     These headers fit into ``headers.MAX_OWN_BYTES``, and count against no limit of the record.
     """
-    kept = [pair for pair in record.headers if not pair[0].startswith(names.DEAD)]
+    # Handlers up to release 0.4 would skip a dead letter that names an addressee.
+    kept = record.without(names.DEAD, names.REDRIVE_GROUP).headers
     errors = [(at, cut(text)) for at, text in death.errors[-MAX_ERRORS:]]
     added = [*_fixed(death, redrives_of(kept)), (names.DEAD_ERRORS, _json(errors))]
     if death.replay:
@@ -118,7 +129,7 @@ def redrives_of(headers: Iterable[Header]) -> int:
     return _number(_last(headers, names.REDRIVE_COUNT), (1 << 32) - 1)
 
 
-def redriven(letter: Letter, *, for_group: bool) -> Plain:
+def redriven(letter: Letter, *, for_group: bool, keeps_key: bool = False) -> Plain:
     """Build the record that a redrive publishes.
 
     Its headers name the place where it was first published, however often it has failed since: consumers that
@@ -126,6 +137,7 @@ def redriven(letter: Letter, *, for_group: bool) -> Plain:
 
     Args:
         for_group: only that group is to handle it.
+        keeps_key: no broker of the cluster compacts a key in favour of an addressed copy.
     """
     death, record = letter.death, letter.record
     known = {name: value for name, value in record.headers if name.startswith(names.REDRIVE)}
@@ -143,7 +155,9 @@ def redriven(letter: Letter, *, for_group: bool) -> Plain:
     known.pop(names.REDRIVE_GROUP, None)
     if for_group:
         known[names.REDRIVE_GROUP] = death.group.encode()
-    own = [pair for pair in record.headers if not pair[0].startswith(names.REDRIVE)]
+    if for_group and keeps_key:
+        known[names.REDRIVE_KEEPS_KEY] = b""
+    own = record.without(names.REDRIVE).headers
     return Plain(record.key, record.value, record.timestamp_us, (*own, *sorted(known.items())))
 
 

@@ -1,16 +1,12 @@
-"""Lists dead letters, and builds the transactions that redrive or discard them.
+"""Lists dead letters, and builds the transactions that take them off the list.
 
 A dead letter is listed until the topic's hidden group has settled it; redriving and
 discarding settle it, by transactions. No clock, no I/O but a reader.
-
-A redriven record is published to its topic again, and marked for the group that gave it up. To bring it
-back at its old offset would need rows below the group's floor. Other groups' members pass the marked
-record over; plain readers see it. After a seek the group itself may skip it, too (``superseded.py``).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
@@ -19,16 +15,13 @@ import xxhash
 from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
 from holdfast.cluster.delivery.dead_letters.record_format import Letter
 from holdfast.cluster.delivery.log.reading import PartitionRef, Slice, read_step
-from holdfast.cluster.group_definition import Definition, check
-from holdfast.errors import FailedPreconditionError, HoldfastError, RedriveLoopError, UnknownTopicError
+from holdfast.headers import DEAD, REDRIVE_GROUP
 from holdfast.records import decode_batch
 from holdfast.storage import acks, bits, flow_keys, groups, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
 
-#: After this many redrives, a record is redriven only by force.
-MAX_REDRIVES = 3
 #: How long the result of a step is kept, in milliseconds: longer than a step is retried.
 KEEP_MS = 60_000
 
@@ -136,115 +129,6 @@ class Filter(msgspec.Struct, frozen=True):
         )
 
 
-class GroupFacts(msgspec.Struct, frozen=True):
-    """Holds the facts about a group that are needed to detect a redrive loop."""
-
-    generation: int = 0  # 0: there is no such group
-    definition: Definition | None = None
-
-    @classmethod
-    def read(cls, reader: Reader, group: str) -> GroupFacts:
-        row = groups.read(reader, group) if group else None
-        if row is None or not row.definition:
-            return cls(0 if row is None else row.generation)
-        return cls(row.generation, check(log_pb2.GroupRow.FromString(row.definition).definition))
-
-    def reads(self, topic: str) -> bool:
-        return self.definition is not None and self.definition.reads(topic)
-
-
-class Redrive(msgspec.Struct, frozen=True):
-    """Decides where dead letters are redriven to, and builds the transactions.
-
-    Attributes:
-        dead: the dead-letter topic.
-        to: the topic all go to; empty: each one's origin.
-        force: also redrive records that failed again after a redrive, and redrive into compacted topics.
-    """
-
-    dead: TopicRow
-    to: str = ""
-    force: bool = False
-
-    def target(self, letter: Letter) -> str:
-        return self.to or letter.death.topic
-
-    def refusal(self, found: Found, target: TopicRow | None, facts: GroupFacts) -> HoldfastError | None:
-        """Return the error that forbids redriving a dead letter, or None if it may be redriven."""
-        letter = found.letter
-        name = self.target(letter)
-        place = {"topic": self.dead.name, "partition": str(found.partition), "offset": str(found.offset)}
-        if not name:
-            return UnknownTopicError(
-                "the record does not say which topic it came from; name one to redrive it to", metadata=place
-            )
-        if name == self.dead.name:
-            return RedriveLoopError(
-                f"{name!r} is the dead-letter topic itself; redrive to another topic", metadata=place
-            )
-        if target is None:
-            return UnknownTopicError(
-                f"there is no topic {name!r} any more; create it, or redrive to another one",
-                metadata=place | {"target": name},
-            )
-        if self.force:
-            return None
-        if letter.death.replay:
-            return FailedPreconditionError(
-                f"the record failed in replay {letter.death.replay!r}, and a redrive would deliver it as "
-                "a live record; start another replay for it, or force the redrive",
-                metadata=place | {"replay": letter.death.replay},
-            )
-        if target.compact_after_ms and letter.record.key:
-            return FailedPreconditionError(
-                f"topic {name!r} is compacted, so a redrive makes this old value the latest of its key; "
-                "discard the record, redrive it to another topic, or force it",
-                metadata=place | {"target": name},
-            )
-        if letter.redrives >= MAX_REDRIVES:
-            return RedriveLoopError(
-                f"the record has been redriven {letter.redrives} times and came back each time; fix the "
-                "cause and force the redrive, or discard the record",
-                metadata=place | {"redrives": str(letter.redrives)},
-            )
-        before = letter.death.generation
-        comes_back = facts.definition is not None and facts.definition.dead_letter_topic == self.dead.name
-        if letter.redrives and comes_back and facts.reads(name) and before and facts.generation == before:
-            return RedriveLoopError(
-                f"group {letter.death.group!r} still has the members that failed on this record after a "
-                "redrive; restart them with the fix, then redrive again, or force the redrive",
-                metadata=place | {"group": letter.death.group, "generation": str(before)},
-            )
-        return None
-
-    def step(
-        self,
-        chosen: Sequence[Found],
-        targets: Mapping[str, TopicRow],
-        facts: Mapping[str, GroupFacts],
-    ) -> tuple[log_pb2.Op, list[bytes]]:
-        """Build one transaction that publishes the records to their targets and takes them off the list."""
-        op = settle_step(self.dead, chosen, self.to)
-        batches: list[bytes] = []
-        by_target: dict[str, list[Found]] = {}
-        for found in chosen:
-            by_target.setdefault(self.target(found.letter), []).append(found)
-        for name in sorted(by_target):
-            target = targets[name]
-            placed = []
-            for found in by_target[name]:
-                death = found.letter.death
-                known = facts.get(death.group, GroupFacts())
-                for_group = bool(death.group) and (name == death.topic or known.reads(name))
-                record = dead_letters.redriven(found.letter, for_group=for_group)
-                origin = death.partition if death.topic else found.partition
-                placed.append((dead_letters.partition_of(record, origin, target.partitions), record))
-            append, blobs = dead_letters.append_op(target.id, placed)
-            op.transact.appends.append(append)
-            batches += blobs
-        return op, batches
-
-
 def is_copy_of_origin(reader: Reader, letter: Letter) -> bool:
     """Tell whether the place that a letter names as its origin holds the same record.
 
@@ -261,7 +145,7 @@ def is_copy_of_origin(reader: Reader, letter: Letter) -> bool:
         return False
     batch = decode_batch(partitions.read_batch(reader, row))
     original = dead_letters.column(batch, death.offset - row.base_offset)
-    return dead_letters.read(original).record == letter.record
+    return original.without(DEAD, REDRIVE_GROUP) == letter.record.without(REDRIVE_GROUP)
 
 
 def settle_step(dead: TopicRow, chosen: Iterable[Found], to: str | None = None) -> log_pb2.Op:
@@ -271,7 +155,7 @@ def settle_step(dead: TopicRow, chosen: Iterable[Found], to: str | None = None) 
     steps have different ids.
 
     Args:
-        to: where they go, see ``Redrive``; None: nowhere.
+        to: where they go, see ``cluster/redriving.py``; None: nowhere.
     """
     by_partition: dict[int, list[int]] = {}
     for found in chosen:

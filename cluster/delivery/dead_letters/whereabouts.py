@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.dead_letters.redrive import Found
@@ -19,7 +17,7 @@ from holdfast.cluster.state.group_view import definition_of, stored
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
 from holdfast.deletions import is_deletion, is_from_erase, judge_deletion
-from holdfast.headers import REDRIVE_PREVIOUS
+from holdfast.headers import REDRIVE_KEEPS_KEY, REDRIVE_PREVIOUS
 from holdfast.records import decode_batch
 from holdfast.redrives import addressee
 from holdfast.storage import acks, flow_keys, flows, groups, partitions, retries, topics
@@ -174,14 +172,14 @@ def letter_searches(dead: TopicRow, place: Place, record: StoredRecord | None) -
 
 def copy_search(place: Place, dead: Found) -> Search:
     """Make the search for the copy that a redrive of a dead letter appends to the record's own topic."""
-    copy = record_format.redriven(dead.letter, for_group=True)
+    copy = record_format.redriven(dead.letter, for_group=True, keeps_key=True)
     number = record_format.partition_of(copy, place.partition, place.topic.partitions)
-    # Releases up to 0.3 wrote the same copy without this header.
-    older = replace(copy, headers=tuple(pair for pair in copy.headers if pair[0] != REDRIVE_PREVIOUS))
+    # Release 0.4 wrote the same copy without the first of these headers, and earlier releases without both.
+    older = copy.without(REDRIVE_KEEPS_KEY), copy.without(REDRIVE_KEEPS_KEY, REDRIVE_PREVIOUS)
     return Search(
         place.topic.id,
         number,
-        (copy, older).__contains__,
+        (copy, *older).__contains__,
         since_us=dead.dead_us,
         timestamp_us=copy.timestamp_us,
     )

@@ -23,6 +23,8 @@ class Verdict(IntEnum):
     FILTER_ERROR = 2
     #: Compaction or an erase has removed the record.
     REMOVED = 3
+    #: The record is a redriven copy that is not for this group.
+    REDRIVEN = 4
 
 
 class Failure(NamedTuple):

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import repeat
+from itertools import repeat, takewhile
 from typing import Protocol
 
+from holdfast import redrives
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Pick, as_slices, cut, is_small_part
 from holdfast.cluster.delivery.log.batch_cache import BatchCache, Columns
-from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
+from holdfast.cluster.delivery.log.reading import PartitionRef, Slice, read_step
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import (
@@ -295,7 +296,7 @@ class Selection:
             flow.at_end = at >= self._end
             if flow.at_end or room <= 0:
                 break
-            if self._judging and at >= flow.judged:
+            if self._needs_judging(flow):
                 if not self._judge(flow):
                     break
                 continue
@@ -330,7 +331,7 @@ class Selection:
             flow.at_end = at >= self._end
             if flow.at_end or room <= 0 or not self._fits(picks, used):
                 break
-            if self._judging and at >= flow.judged:
+            if self._needs_judging(flow):
                 if not self._judge(flow):
                     break
                 continue
@@ -340,6 +341,11 @@ class Selection:
                 stop = min(stop, flow.judged)
             flow.read_on(columns.tenants(flow.fair_by), stop)
             self._looked_at += _TENANT_LOOKS * (flow.cursor - at)
+
+    def _needs_judging(self, flow: Flow) -> bool:
+        """Tell whether the record at the cursor must be judged first. Any group judges redriven copies."""
+        self._judging = self._judging or self._columns(flow, flow.cursor).has_copies
+        return self._judging and flow.cursor >= flow.judged
 
     def _judge(self, flow: Flow) -> bool:
         """Have the records at the cursor judged; return False if that has to wait."""
@@ -384,7 +390,7 @@ class Selection:
             return
         # A part that is cut out needs no stored batch, which would be read and checked for each part.
         columns = None if holder.whole_only else self._cache.cached(*flow.key, run.first)
-        if columns is not None:
+        if columns is not None and not columns.has_copies:
             end = min(columns.end, run.first + most, columns.end if run.stop is None else run.stop)
             if end > run.first and is_small_part(columns.row, end - run.first):
                 if end == columns.end or not self._waits_for_credits(end - run.first, batches=1):
@@ -435,7 +441,11 @@ class Selection:
         )
         if step is None or not step.slices:
             return
-        slices, tail = step.slices, step.slices[-1]
+        slices = list(takewhile(_lacks_copies, step.slices)) if run.fresh else step.slices
+        if not slices:
+            self._runs_between_skipped(flow, run)
+            return
+        tail = slices[-1]
         if tail.last + 1 < tail.row.next_offset and self._waits_for_credits(step.records, len(slices)):
             slices.pop()
         if not self._holder.whole_only:
@@ -477,3 +487,8 @@ class Selection:
             self._fetched.spent.append((flow, (first, end)))
         else:
             flow.hand_out_run(first, end, self._holder, self._lease)
+
+
+def _lacks_copies(stored: Slice) -> bool:
+    # Redrives and imports do not compress their batches. Only the removal of records does.
+    return not stored.row.removed and redrives.MARK not in stored.data

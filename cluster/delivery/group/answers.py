@@ -20,7 +20,7 @@ from holdfast.cluster.delivery.log.group_rows import Restart
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.results import Completed
-from holdfast.cluster.state.seek import RESTARTS_SINCE_LEVEL
+from holdfast.cluster.state.seek import notes_first_position
 from holdfast.errors import HoldfastError, NoLeaderError, OverloadedError, StorageFullError, from_reason
 from holdfast.v1 import errors_pb2, log_pb2
 
@@ -235,7 +235,7 @@ class Answers:
             partition = None if key in state.partitions.by_key else state.add(key)
             if partition is not None:
                 partition.flow.load(start.offset, (), ())
-                if state.definition.dead_letter_topic and state.context.level() >= RESTARTS_SINCE_LEVEL:
+                if notes_first_position(state.context.level(), state.definition.dead_letter_topic):
                     # The row says the same, but records may be sent before readers see it.
                     partition.flow.restart = Restart(generation, start.offset)
         moved = timed_out = 0

@@ -88,15 +88,15 @@ class LookAhead:
         rested = not flow.tenants.turns
         at = flow.cursor
         stop, cost = at + flow.room, 0
-        if self._skipping.judges(flow, state):
+        judges = self._skipping.judges(flow, state)
+        column = None if judges else read_tenants(reader, *flow.key, at, flow.fair_by)
+        if column is None or column.has_copies:
             if at >= flow.judged:
                 cost = self._skipping.judge_next(reader, flow, now) or 0
                 if not cost:
                     return STEP  # Judging has to wait, in the group's other partitions too.
             columns = self._state.context.cache.at(reader, *flow.key, at)
             column, stop = columns.tenants(flow.fair_by), min(stop, flow.judged)
-        else:
-            column = read_tenants(reader, *flow.key, at, flow.fair_by)
         flow.read_on(column, min(column.end, stop))
         if rested and flow.tenants.turns:
             self._notifications.wake(partition)

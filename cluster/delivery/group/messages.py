@@ -26,6 +26,7 @@ def welcome(session: Session, definition: Definition, kept: Iterable[bus_pb2.Hol
         definition=to_message(definition),
         heartbeat_ms=_heartbeat_ms(definition),
         kept=kept,
+        selects_copies=True,
         note=_NOTES[definition.semantics],
     )
 

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.delivery.dead_letters.record_format import failed_place
 from holdfast.cluster.delivery.fetching.record_filter import Verdict
 from holdfast.cluster.delivery.log.batch_cache import Columns
-from holdfast.headers import DEAD_GROUP, REDRIVE_GROUP
-from holdfast.records import Headers
 from holdfast.v1 import bus_pb2
 from holdfast.v1.replays_pb2 import ReplayDefinition
 
@@ -14,7 +11,7 @@ _NO_END = 1 << 63
 
 
 class ReplayFilter:
-    """Skips records that lie outside the replay's event times, or are redriven copies.
+    """Skips records that lie outside the replay's event times.
 
     Attributes:
         where: the replay's own condition, which ``Skipping`` evaluates together with the group's filter.
@@ -27,7 +24,7 @@ class ReplayFilter:
         self._from_us = start.time_us if by_record and start.HasField("time_us") else -_NO_END
         self._to_us = end.time_us if by_record and end.HasField("time_us") else _NO_END
 
-    def judge(self, topic: str, columns: Columns, first: int, verdicts: bytearray) -> None:
+    def judge(self, columns: Columns, first: int, verdicts: bytearray) -> None:
         """Add the replay's verdicts to those of the group, for the records of a batch from ``first`` on."""
         row, end = columns.row, first + len(verdicts)
         part = slice(first - columns.base, end - columns.base)
@@ -35,17 +32,3 @@ class ReplayFilter:
             for at, time_us in enumerate(columns.batch.timestamps_us[part]):
                 if not self._from_us <= time_us < self._to_us:
                     verdicts[at] = Verdict.FILTERED
-        if columns.batch.has_headers:
-            for at, headers in enumerate(columns.batch.headers[part]):
-                if headers and is_copy(topic, headers):
-                    verdicts[at] = Verdict.FILTERED
-
-
-def is_copy(topic: str, headers: Headers) -> bool:
-    """Tell whether a record was redriven into the topic of its original, which stands for it in a replay."""
-    names = {name for name, _ in headers}
-    # A dead letter keeps the headers of an earlier redrive, but it is a new record in its own topic.
-    if REDRIVE_GROUP not in names or DEAD_GROUP in names:
-        return False
-    original = failed_place(headers)
-    return original is not None and original.topic == topic

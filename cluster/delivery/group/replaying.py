@@ -6,6 +6,7 @@ import math
 
 from holdfast.cluster.delivery.group.partitions import GroupPartitions
 from holdfast.cluster.delivery.group.replay_filter import ReplayFilter
+from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.state.replay_view import StoredReplay, find_replay, progress_of
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2, log_pb2
@@ -48,10 +49,17 @@ class Replaying:
         self.filter = ReplayFilter(replay.row.definition)
         self.ends = {window.topic_id: list(window.ends) for window in replay.row.windows}
         self.with_gaps = {(window.topic_id, n) for window in replay.row.windows for n in window.gaps}
+        self._starts = {window.topic_id: list(window.starts) for window in replay.row.windows}
         self.wake_at: float | None = None
         self._paused, self._rate = replay.row.paused, replay.row.rate
         self._tokens, self._filled_at = 1.0, now
         self._open = [(topic, number) for topic, ends in self.ends.items() for number in range(len(ends))]
+
+    def covers(self, key: PartitionKey, offset: int) -> bool:
+        """Tell whether an offset lies in the window of a partition."""
+        topic_id, partition = key
+        starts = self._starts.get(topic_id, [])
+        return partition < len(starts) and starts[partition] <= offset < self.ends[topic_id][partition]
 
     def follow(self, row: log_pb2.ReplayRow) -> None:
         """Adopt the pause and the rate of the replay's row."""

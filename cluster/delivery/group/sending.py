@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from holdfast.cluster.delivery.events import RecordsHeard
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
-from holdfast.cluster.delivery.group.copy_filter import CopyFilter
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
 from holdfast.cluster.delivery.group.skipping import Skipping
@@ -47,7 +46,6 @@ class Sending:
         self._notifications = notifications
         self.turns = Turns(state)
         self.skipping = Skipping(state, settling)
-        self._copies = CopyFilter(state, settling, progress)
         self._by_holder: dict[Holder, Session] = {}
         #: Streams that take no turns, and are woken for all new records.
         self._always: dict[Session, None] = {}
@@ -149,10 +147,6 @@ class Sending:
             self._take_flow_events(now)
         if fetched is not None and replay is not None:
             replay.sent(fetched.records)
-        if fetched is not None and not fetched.spent:
-            leased, fetched = fetched, self._copies.apply(reader, session.holder, fetched, now)
-            if fetched is not leased:
-                self.call()  # The keys of the skipped records are free again.
         self._end_turn(session, fetched)
         if fetched is None or not fetched.spent:
             return fetched

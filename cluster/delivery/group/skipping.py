@@ -12,7 +12,9 @@ from __future__ import annotations
 
 import re
 
-from holdfast.cluster.delivery.events import RecordsSkipped
+from holdfast import redrives
+from holdfast.cluster.delivery.dead_letters.copies import Copy, find_copies
+from holdfast.cluster.delivery.events import CopiesSkipped, RecordsSkipped
 from holdfast.cluster.delivery.fetching.record_filter import RecordFilter, Verdict
 from holdfast.cluster.delivery.group.filter_failures import FilterFailures
 from holdfast.cluster.delivery.group.state import GroupState
@@ -21,6 +23,7 @@ from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.state.group_view import stored
+from holdfast.cluster.state.names import live_group
 from holdfast.conditions.budget import Budget
 from holdfast.storage import groups, partitions, rewrites
 from holdfast.storage.damage import DamagedRowError
@@ -32,6 +35,8 @@ STEP = 2_048
 #: The work of one step, and the bytes of a decoded batch for which reading it costs one more unit.
 _BATCH_COST = 64
 _BYTES_PER_COST = 512
+#: The work of judging a redriven copy.
+_COPY_COST = 100
 
 _SKIPPED_RUN = re.compile(b"[^%c]+" % Verdict.DELIVER)
 
@@ -48,7 +53,7 @@ class Skipping:
         self._failures = FilterFailures(state, settling)
 
     def judges(self, flow: Flow, state: PartitionState) -> bool:
-        """Tell whether records from the cursor on may have to be skipped; if not, none is judged."""
+        """Tell whether records from the cursor on may have to be skipped, apart from redriven copies."""
         return self._selects or flow.cursor < state.rewrites.removed_below
 
     @property
@@ -86,7 +91,7 @@ class Skipping:
             reading = columns.size // _BYTES_PER_COST
         end = min(columns.end, first + flow.room, first + STEP, flow.stop)
         flow.notice_gaps(end)
-        verdicts = self._judge(flow, columns, first, end, budget)
+        verdicts = self._judge(reader, flow, columns, first, end, budget)
         budget.spend(_BATCH_COST + reading + len(verdicts))
         if not verdicts:
             return None
@@ -95,7 +100,7 @@ class Skipping:
             to_skip = self._failures.take(reader, flow, first, verdicts, self._filter.failures, now)
         flow.judged = first + len(verdicts)
         self.skip(flow, first, to_skip, now)
-        self._report(flow, verdicts, now)
+        self._report(flow, first, verdicts, now)
         return before - budget.left
 
     def _pass_hole(self, flow: Flow, hole: IndexRow, now: float) -> int:
@@ -181,20 +186,43 @@ class Skipping:
             self._confirmed = row.definition
         return True
 
-    def _judge(self, flow: Flow, columns: Columns, first: int, end: int, budget: Budget) -> bytes:
+    def _judge(
+        self, reader: Reader, flow: Flow, columns: Columns, first: int, end: int, budget: Budget
+    ) -> bytes:
         """Return verdicts as far as the budget goes. Settled, leased and failed records stay as they are."""
         left = bytearray(end - first)
         if self._filter is not None:
             left[:] = self._filter.judge(self._state.topics[flow.key[0]], columns, first, end, budget)
             end = first + len(left)
         if self._state.replay is not None:
-            self._state.replay.filter.judge(flow.topic, columns, first, left)
+            self._state.replay.filter.judge(columns, first, left)
+        if columns.has_copies:
+            group = live_group(self._state.name)
+            for copy in find_copies(reader, columns.row, columns.batch, range(first, end)):
+                budget.spend(_COPY_COST)
+                rereads = self.rereads(copy, columns.row)
+                if not redrives.is_for(group, copy.headers, rereads=rereads, compacted=copy.compacted):
+                    left[copy.offset - first] = Verdict.REDRIVEN
         for low, high in rewrites.removed_ranges(columns.row, first, end):
             left[low - first : high - first] = bytes([Verdict.REMOVED]) * (high - low)
         for offset in range(first, min(end, flow.seen)):
             if left[offset - first] and flow.has_begun(offset):
                 left[offset - first] = Verdict.DELIVER
         return bytes(left)
+
+    def rereads(self, copy: Copy, row: IndexRow) -> bool:
+        """Tell whether the group reads again the record that a copy was made of."""
+        if copy.failed is None:
+            return False
+        key, offset = copy.failed
+        if self._state.replay is not None:
+            return self._state.replay.covers(key, offset)
+        partition = self._state.partitions.get(key)
+        if partition is None:
+            return False
+        # An operator who redrives after a seek wants the record to be delivered.
+        restart = partition.flow.restart
+        return row.appended_at < restart.at and restart.offset <= offset
 
     def skip(self, flow: Flow, first: int, verdicts: bytes, now: float) -> None:
         """Settle the records from offset ``first`` on whose verdict is not to deliver them."""
@@ -217,12 +245,15 @@ class Skipping:
         if floor > flow.durable:
             self._settling.floor(flow.key, floor, now)
 
-    def _report(self, flow: Flow, verdicts: bytes, now: float) -> None:
+    def _report(self, flow: Flow, first: int, verdicts: bytes, now: float) -> None:
         name, replay = self._state.name, self._state.replay
         if replay is not None:  # Its expected end goes by all records of the window.
             self._state.throughput.note(len(verdicts) - verdicts.count(Verdict.DELIVER), now)
+        if Verdict.REDRIVEN in verdicts:
+            offsets = tuple(at for at, verdict in enumerate(verdicts, first) if verdict == Verdict.REDRIVEN)
+            self._state.context.tell(CopiesSkipped(name, flow.topic, flow.key[1], offsets))
         for verdict in Verdict:
-            if verdict is not Verdict.DELIVER and (records := verdicts.count(verdict)):
+            if verdict not in (Verdict.DELIVER, Verdict.REDRIVEN) and (records := verdicts.count(verdict)):
                 self._state.context.tell(RecordsSkipped(name, verdict.name.lower(), records))
 
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from holdfast.cluster.delivery.log.keys import queue_id_of, queue_id_within, queue_ids_of, tenant_of
 from holdfast.cluster.group_definition import BY_KEY
 from holdfast.records import BatchCutter, DecodedBatch, Headers, decode_batch, encode_batch
+from holdfast.redrives import may_have_copies
 from holdfast.storage import partitions
 from holdfast.storage.port import Reader
 
@@ -34,12 +35,13 @@ class TenantColumn:
         tenants: one number per record, see ``keys.tenant_of``.
     """
 
-    __slots__ = ("_keys", "base", "end", "fair_by", "tenants")
+    __slots__ = ("_keys", "base", "end", "fair_by", "has_copies", "tenants")
 
     def __init__(self, base: int, batch: DecodedBatch, fair_by: str) -> None:
         self.base = base
         self.end = base + batch.count
         self.fair_by = fair_by
+        self.has_copies = may_have_copies(batch)
         self._keys = batch.keys if batch.has_keys else None
         names = batch.keys if fair_by == BY_KEY else batch.header(fair_by)
         self.tenants = list(map(tenant_of, names))
@@ -69,6 +71,7 @@ class Columns:
         "base",
         "batch",
         "end",
+        "has_copies",
         "row",
         "size",
         "values",
@@ -79,6 +82,8 @@ class Columns:
         self.base = row.base_offset
         self.end = row.next_offset
         self.batch = batch
+        #: The batch may hold redriven copies, so every group judges its records.
+        self.has_copies = may_have_copies(batch)
         self.values = batch.values
         self._keys = batch.keys if batch.has_keys else None
         self._cutter: BatchCutter | None = None

@@ -128,7 +128,7 @@ def redrive(
         typer.Option(
             "--force",
             help="Also redrive records that were redriven too often before, and records for a compacted "
-            "topic, where the old value becomes the latest.",
+            "topic. Pass the target's limits of size and backlog.",
         ),
     ] = False,
     dry_run: DryRun = False,

@@ -56,6 +56,12 @@ def set_route(
             help="A pattern for source topics, with * and ?. It also matches topics that are created later.",
         ),
     ] = None,
+    exclude: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--exclude", metavar="PATTERN", help="Topics that the patterns leave out. May be repeated."
+        ),
+    ] = None,
     where: Where = None,
     new_key: NewKey = None,
     start: Annotated[
@@ -100,6 +106,7 @@ def set_route(
             new_key=new_key,
             start=begin,
             dead_letter=dead_letter,
+            exclude=exclude or (),
             timeout=timeout,
         )
         if existed:
@@ -335,7 +342,8 @@ def _why(verdict: holdfast.RouteVerdict) -> str:
 
 
 def _sources(route: holdfast.RouteInfo) -> str:
-    return ", ".join((*route.topics, *route.patterns))
+    sources = ", ".join((*route.topics, *route.patterns))
+    return f"{sources} except {', '.join(route.exclude)}" if route.exclude else sources
 
 
 def _time(moment: datetime) -> str:

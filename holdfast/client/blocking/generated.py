@@ -743,16 +743,17 @@ class BlockingCalls:
     ) -> RedriveResult:
         """Publish dead letters again, exactly once each, and remove them from the list.
 
-        Each copy is appended to its original topic and marked for the group in which it failed. A dead letter
-        is refused and stays listed if it has come back three times, or if the same members have already
-        failed on its last redrive.
+        A group's dead letter is appended to its original topic, as a copy that only this group gets. A
+        route's dead letter goes through the route into its target. A dead letter is refused and stays listed
+        if its group or route would not take it.
 
         Args:
             to: a topic to use instead of the original one.
             rate: records per second. The default is 1,000.
             limit: the maximum number of dead letters.
-            force: also redrive dead letters that would be refused, and those whose target is compacted. In a
-                compacted topic, the old value becomes the latest of its key.
+            force: also redrive a record that has come back three times, that the same members have failed on
+                after a redrive, or that failed in a named replay. Allow a compacted target, and pass the
+                target's limits of size and backlog.
             dry_run: only report what would be done.
             on_progress: called after each step.
 
@@ -1066,6 +1067,7 @@ class BlockingCalls:
         new_key: str | None = None,
         start: Place = "latest",
         dead_letter: str | None = None,
+        exclude: str | Sequence[str] = (),
         timeout: float | timedelta | None = None,
     ) -> RouteInfo:
         """Create or change a route: the brokers copy each matching record to a topic, exactly once.
@@ -1080,6 +1082,7 @@ class BlockingCalls:
                 stays.
             start: "latest", "earliest", an event time, or offsets if there is a single source.
             dead_letter: the topic for records that give an error. With None, they are only counted.
+            exclude: names or patterns of topics that the patterns leave out. It needs feature level 5.
 
         Raises:
             InvalidArgumentError: an expression is malformed, or records would go in a circle.
@@ -1095,6 +1098,7 @@ class BlockingCalls:
                 new_key=new_key,
                 start=start,
                 dead_letter=dead_letter,
+                exclude=exclude,
                 timeout=timeout,
             )
         )

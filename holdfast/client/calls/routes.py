@@ -23,6 +23,7 @@ from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict, fr
 from holdfast.client.model.times import to_seconds, to_us
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
+from holdfast.client.transport.feature_level import check_route_level
 from holdfast.conditions import Condition, KeyExpression
 from holdfast.errors import DeadlineExceededError, UnknownRouteError
 from holdfast.time_window import missed_in_words
@@ -63,6 +64,7 @@ class RouteCalls(Calls):
         new_key: str | None = None,
         start: Place = "latest",
         dead_letter: str | None = None,
+        exclude: str | Sequence[str] = (),
         timeout: float | timedelta | None = None,
     ) -> RouteInfo:
         """Create or change a route: the brokers copy each matching record to a topic, exactly once.
@@ -77,6 +79,7 @@ class RouteCalls(Calls):
                 stays.
             start: "latest", "earliest", an event time, or offsets if there is a single source.
             dead_letter: the topic for records that give an error. With None, they are only counted.
+            exclude: names or patterns of topics that the patterns leave out. It needs feature level 5.
 
         Raises:
             InvalidArgumentError: an expression is malformed, or records would go in a circle.
@@ -84,8 +87,9 @@ class RouteCalls(Calls):
             FailedPreconditionError: the cluster's feature level is below 4.
         """
         request = set_route_request(
-            name, topics, to, where, new_key, start, dead_letter, self._effects.wall_us()
+            name, topics, to, where, new_key, start, dead_letter, self._effects.wall_us(), exclude
         )
+        await check_route_level(self._connected, request.definition, timeout)
         answer = await self._connected.call(_SET, request, timeout)
         for warning in answer.warnings:
             logger.warning("route %s: %s", name, warning)
@@ -245,17 +249,18 @@ def set_route_request(
     start: Place,
     dead_letter: str | None,
     now_us: int,
+    exclude: str | Sequence[str] = (),
 ) -> pb.SetRouteRequest:
     """Check the arguments of ``set_route``, and build its request."""
-    sources = [topics] if isinstance(topics, str) or not isinstance(topics, Sequence) else topics
     definition = pb.RouteDefinition(
         target=to_text(to, "to"),
+        exclude=_names(exclude or (), "exclude"),
         where=to_condition_text(where),
         new_key=_key_expression(new_key),
         dead_letter_topic="" if dead_letter is None else to_text(dead_letter, "dead_letter"),
     )
-    for source in sources:
-        is_pattern = not {"*", "?"}.isdisjoint(to_text(source, "topics"))
+    for source in _names(topics, "topics"):
+        is_pattern = not {"*", "?"}.isdisjoint(source)
         (definition.patterns if is_pattern else definition.topics).append(source)
     return pb.SetRouteRequest(
         name=to_text(name, "name"), definition=definition, start=to_position(start, "start", now_us)
@@ -266,6 +271,11 @@ def _positioned(answer: pb.SetRouteResponse | pb.SeekRouteResponse) -> RouteInfo
     if answer.missed:
         logger.warning("route %s: %s", answer.route.name, missed_in_words(answer.missed))
     return from_route(answer.route)
+
+
+def _names(given: str | Sequence[str], field: str) -> list[str]:
+    names = [given] if isinstance(given, str) or not isinstance(given, Sequence) else given
+    return [to_text(name, field) for name in names]
 
 
 def _key_expression(new_key: str | None) -> str:

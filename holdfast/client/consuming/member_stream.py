@@ -131,6 +131,7 @@ class MemberStream(GroupStream):
         self.session = ""
         #: Once welcomed: what the group is.
         self.definition: bus_pb2.GroupDefinition | None = None
+        self.broker_selects_copies = False
 
     @property
     def _handed(self) -> InFlightRecords:
@@ -351,6 +352,7 @@ class MemberStream(GroupStream):
 
     def _welcome(self, welcome: bus_pb2.Welcome) -> None:
         self.session = welcome.session
+        self.broker_selects_copies = welcome.selects_copies
         self.definition, self._asks_for = welcome.definition, None
         self._heartbeat_s = welcome.heartbeat_ms / 1000
         self._handed.in_order = welcome.definition.ordering == bus_pb2.ORDERING_PARTITION

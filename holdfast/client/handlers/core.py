@@ -37,7 +37,7 @@ from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.handlers.verdicts import Policy, Verdicts, gone
 from holdfast.client.model.types import Record
-from holdfast.headers import REDRIVE_GROUP
+from holdfast.redrives import is_for
 
 #: Seconds a cancelled call has for putting things in order; then it is given up.
 CANCEL_GRACE = 5.0
@@ -158,8 +158,12 @@ class RunnerCore:
 
     # -- what happens ----------------------------------------------------------------
 
-    def deliver(self, records: Iterable[Record], now: float) -> list[Decision]:
-        """Queue delivered records, and begin those for which slots are free."""
+    def deliver(self, records: Iterable[Record], now: float, *, selected: bool = False) -> list[Decision]:
+        """Queue delivered records, and begin those for which slots are free.
+
+        Args:
+            selected: the broker has already skipped the redriven copies of other groups.
+        """
         out: list[Decision] = []
         once = self._options.semantics == "exactly_once"
         for record in records:
@@ -169,7 +173,7 @@ class RunnerCore:
             # What has failed before is handed over alone: it is nobody else's fault, nor risk.
             most = 1 if self._batch is None or record.attempt > 1 else self._batch
             job = Job(record, self._queue_id(record), most, now)
-            if record.headers and self._foreign(record):
+            if not selected and record.headers and not is_for(self._options.group, record.headers):
                 if not once:  # there, only a transaction settles
                     out.append(Settle(record, DONE))
                     continue
@@ -326,11 +330,6 @@ class RunnerCore:
         return out
 
     # -- queues and slots ---------------------------------------------------------------
-
-    def _foreign(self, record: Record) -> bool:
-        """Tell whether a record was redriven for another group; this group has had it already."""
-        meant = [value for name, value in record.headers if name == REDRIVE_GROUP]
-        return bool(meant) and self._options.group.encode() not in meant
 
     def _queue_id(self, record: Record) -> QueueId:
         ordering = self._options.ordering

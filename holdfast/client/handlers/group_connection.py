@@ -24,6 +24,10 @@ class GroupConnection(Protocol):
         """Return the group's definition; None if it is not known yet."""
 
     @property
+    def broker_selects_copies(self) -> bool:
+        """Tell whether the broker skips the redriven copies of other groups, as it does from 0.5 on."""
+
+    @property
     def committed(self) -> Mapping[tuple[str, int], int]:
         """Return the group's last known durable offsets, by (topic, partition)."""
 

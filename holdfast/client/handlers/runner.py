@@ -320,7 +320,8 @@ class Runner:
     def _deliver(self, records: list[Record]) -> None:
         if not self._is_async:  # a handler may say something of its record by itself
             records = [settled_through(record, self._from_threads) for record in records]
-        self._do(self._core.deliver(records, self._timers.time()))
+        selected = self._connection.broker_selects_copies
+        self._do(self._core.deliver(records, self._timers.time(), selected=selected))
 
     # -- decisions out --------------------------------------------------------------------
 

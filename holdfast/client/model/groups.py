@@ -239,7 +239,7 @@ _CAVEAT_WORDS = {
     "discarded": "it may have been parked and then discarded",
     "at most once": "it may be lost: the group settles records before it delivers them",
     "before start": "it may have been skipped: it is older than the group's start",
-    "for another group": "it was redriven for another group: handlers skip it, other members do not",
+    "for another group": "it was redriven for another group, so this group skips it",
     "record removed": "retention, compaction or an erase may have removed it before the group had it",
     "dead letters removed": "it may be dead: dead letters were removed, or went to another topic",
     "search timed out": "it may be dead: the search timed out, try `holdfast dead-letter list`",

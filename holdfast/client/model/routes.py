@@ -33,6 +33,7 @@ class RouteInfo:
         missed: records that the route never read, because of retention, a deleted source or a seek forward.
         last_error: the latest error, with the place of its record.
         last_error_at: the time of that error. Brokers store it from feature level 5 on.
+        exclude: names or patterns of topics that the patterns leave out.
     """
 
     name: str
@@ -53,6 +54,7 @@ class RouteInfo:
     missed: int
     last_error: str
     last_error_at: datetime | None = None
+    exclude: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +114,7 @@ def from_route(message: routes_pb2.Route) -> RouteInfo:
         name=message.name,
         topics=tuple(definition.topics),
         patterns=tuple(definition.patterns),
+        exclude=tuple(definition.exclude),
         to=definition.target,
         where=definition.where or None,
         new_key=definition.new_key or None,

@@ -8,11 +8,12 @@ from datetime import timedelta
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_STATUS
 from holdfast.errors import FailedPreconditionError
-from holdfast.v1 import bus_pb2, cluster_pb2, topics_pb2
+from holdfast.v1 import bus_pb2, cluster_pb2, routes_pb2, topics_pb2
 
 #: The level of filters, exclusions, and members that are sent only their own topics.
 GROUPS_LEVEL = 4
 _FILTER_LETTERS_LEVEL = 5
+_ROUTE_EXCLUSIONS_LEVEL = 5
 #: A new cluster reaches its level within moments: so many looks, so many seconds apart, wait for that.
 _LOOKS = 30
 _PAUSE_S = 0.1
@@ -50,6 +51,18 @@ async def check_compaction_level(
     """
     if limits.compact_after_ms or limits.tombstone_ttl_ms:
         await _check_level(connection, "compacted topics", "compact_after_ms", timeout)
+
+
+async def check_route_level(
+    connection: Connection, definition: routes_pb2.RouteDefinition, timeout: float | timedelta | None
+) -> None:
+    """Check that every broker knows the exclusions of routes, if a definition has any.
+
+    Raises:
+        FailedPreconditionError: the cluster's feature level is too low.
+    """
+    if definition.exclude:
+        await _check_level(connection, "exclusions of routes", "exclude", timeout, _ROUTE_EXCLUSIONS_LEVEL)
 
 
 async def _check_level(

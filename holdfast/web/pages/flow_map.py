@@ -74,7 +74,8 @@ def _topic(name: str, detail: str = "", rate: float = 0.0) -> Box:
 
 
 def _reads(route: RouteInfo, topic: str) -> bool:
-    return topic in route.topics or any(fnmatchcase(topic, pattern) for pattern in route.patterns)
+    fits = any(fnmatchcase(topic, pattern) for pattern in route.patterns)
+    return topic in route.topics or (fits and not any(fnmatchcase(topic, each) for each in route.exclude))
 
 
 def _lay_out(boxes: list[Box]) -> FlowMap:

@@ -108,8 +108,13 @@ class Scan:
                 first, end = min(self._filter.offsets), min(end, max(self._filter.offsets) + 1)
             self._spans.append((PartitionRef(topic.name, topic.id, number), first, end))
 
-    async def pages(self, max_records: int, max_bytes: int) -> AsyncGenerator[list[Found], None]:
+    async def pages(
+        self, max_records: int, max_bytes: int, piece: int = 0
+    ) -> AsyncGenerator[list[Found], None]:
         """Yield the matching dead letters in bounded pages, by partition and offset.
+
+        Args:
+            piece: split each page that was read into pieces of this many letters; 0: do not split.
 
         Raises:
             UnknownTopicError: the topic was deleted meanwhile.
@@ -124,8 +129,9 @@ class Scan:
                     CALL_SECONDS,
                 )
                 found = await self._select(page.found)
-                if found:
-                    yield found
+                size = piece or max_records
+                for begin in range(0, len(found), size):
+                    yield found[begin : begin + size]
                 if page.next_offset <= at:
                     break
                 at = page.next_offset

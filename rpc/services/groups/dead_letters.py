@@ -6,11 +6,11 @@ ends early, the finished ones stay committed, and there is nothing to clean up.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from typing import Literal
 
-from holdfast.cluster.delivery.dead_letters.redrive import Found, GroupFacts, Redrive, settle_step
+from holdfast.cluster.delivery.dead_letters.redrive import Found, settle_step
 from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.cluster.state.names import check_name
 from holdfast.errors import HoldfastError, OverloadedError, RedriveLoopError
@@ -20,17 +20,15 @@ from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.events import DeadLettersTaken, TracedLetter
 from holdfast.rpc.node.handlers import Context
-from holdfast.rpc.node.status import invalid, to_wire
-from holdfast.rpc.node.topic_cache import unknown_topic
+from holdfast.rpc.node.status import invalid
 from holdfast.rpc.overload.waiting import Rate
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.groups.dead_letter_steps import CALL_SECONDS, Scan, Steps, Time, cut
-from holdfast.storage import topics
-from holdfast.storage.port import Store
+from holdfast.rpc.services.groups.redrive_steps import RedriveSteps
 from holdfast.storage.topics import TopicRow
 from holdfast.trace_context import sampled_context, trace_id_of
-from holdfast.v1 import groups_pb2, log_pb2, records_pb2
+from holdfast.v1 import groups_pb2, records_pb2
 
 #: Records a second that are redriven when the caller does not say, and at most.
 DEFAULT_RATE = 1_000
@@ -110,28 +108,27 @@ class DeadLetterService(Service):
                 request.topic, request.filter, "manage", reveals=bool(request.to)
             )
             await self._check_target(request, topic)
-            plan = Redrive(topic, request.to, request.force)
-            progress = groups_pb2.RedriveProgress()
+            plan = RedriveSteps(self._node, topic, request, access)
+            steps = Steps(self._store, self._bridge, topic, plan.build, self._time, self._auditor, event)
+            progress = plan.progress
             left = request.limit or (1 << 64)
             # Slow ones go record by record rather than a hundred every minute.
             size = max(1, min(_REDRIVE_STEP, rate // 10))
             spacing = Rate()
-            async with aclosing(scan.pages(_REDRIVE_STEP, _STEP_BYTES)) as pages:
+            async with aclosing(scan.pages(_REDRIVE_STEP, _STEP_BYTES, size)) as pages:
                 async for page in pages:
-                    chosen, facts = self._choose(plan, access, page, left, progress)
+                    chosen = await plan.choose(page, left)
                     if request.dry_run:
                         left -= len(chosen)
                         _show(progress, topic.name, [each for each in chosen if access.shows(each.letter)])
-                    build = _Builder(self._store, plan, facts)
-                    steps = Steps(self._store, self._bridge, topic, build, self._time, self._auditor, event)
-                    for step in () if request.dry_run else cut(chosen, size, _STEP_BYTES):
-                        await self._time.sleep(spacing.take(len(step) / rate, self._time.now()))
-                        taken = await steps.take(step)
+                    for step in () if request.dry_run else cut(chosen, plan.max_records, _STEP_BYTES):
+                        admitted = await plan.admit(step)
+                        await self._time.sleep(spacing.take(len(admitted) / rate, self._time.now()))
+                        taken = await steps.take(admitted)
                         left -= taken.records
                         progress.redriven += taken.records
-                        progress.refused += taken.refused
                         if taken.error is not None:
-                            progress.last_error.CopyFrom(to_wire(taken.error))
+                            plan.refuse(taken.refused, taken.error)
                         self._tell(topic.name, "redriven", taken.found)
                         yield progress
                     if left <= 0:
@@ -234,72 +231,11 @@ class DeadLetterService(Service):
                 error.metadata["field"] = "to"
                 raise
 
-    def _choose(
-        self,
-        plan: Redrive,
-        access: LetterAccess,
-        page: Sequence[Found],
-        left: int,
-        progress: groups_pb2.RedriveProgress,
-    ) -> tuple[list[Found], Mapping[str, GroupFacts]]:
-        """Return up to ``left`` letters of a page that may be redriven, and facts about their groups.
-
-        The matched and the refused letters are counted in ``progress``.
-        """
-        chosen: list[Found] = []
-        facts: dict[str, GroupFacts] = {}
-        targets: dict[str, TopicRow | None] = {}
-        with self._store.read() as reader:
-            for found in page:
-                if len(chosen) >= left:
-                    break
-                group, name = found.letter.death.group, plan.target(found.letter)
-                if group not in facts:
-                    facts[group] = GroupFacts.read(reader, group)
-                if name not in targets:
-                    targets[name] = topics.find(reader, name) if name else None
-                progress.matched += 1
-                error = plan.refusal(found, targets[name], facts[group]) or access.redrive_refusal(
-                    reader, found.letter, name, facts[group]
-                )
-                if error is None:
-                    chosen.append(found)
-                else:
-                    progress.refused += 1
-                    progress.last_error.CopyFrom(to_wire(error))
-        return chosen, facts
-
     def _tell(self, topic: str, how: Literal["redriven", "discarded"], taken: Sequence[Found]) -> None:
         if self._emit is not None and taken:
             traced = [each for found in taken if (each := _traced(found)) is not None]
             origins = tuple([_origin(found) for found in taken if found.letter.death.group])
             self._emit(DeadLettersTaken(topic, how, len(taken), tuple(traced), origins))
-
-
-class _Builder:
-    """Builds the operation of a redrive step from the current rows of its target topics."""
-
-    def __init__(self, store: Store, plan: Redrive, facts: Mapping[str, GroupFacts]) -> None:
-        self._store = store
-        self._plan = plan
-        self._facts = facts
-
-    def __call__(self, step: Sequence[Found]) -> tuple[log_pb2.Op, list[bytes]]:
-        """Build the operation that redrives these dead letters, and its batches.
-
-        Raises:
-            UnknownTopicError: a target was deleted meanwhile.
-        """
-        targets: dict[str, TopicRow] = {}
-        with self._store.read() as reader:
-            for found in step:
-                name = self._plan.target(found.letter)
-                if name not in targets:
-                    row = topics.find(reader, name)
-                    if row is None:
-                        raise unknown_topic(name)
-                    targets[name] = row
-        return self._plan.step(step, targets, self._facts)
 
 
 def to_message(topic: str, found: Found, *, brief: bool = False) -> groups_pb2.DeadLetter:

@@ -148,3 +148,19 @@ def test_records_that_only_look_like_copies_are_delivered(group):
     )
     assert group.work() == [5, 6, 7]
     assert group.seek(0) == [0, 1, 2, 5, 6, 7]
+
+
+@pytest.mark.parametrize("kind", GROUPS)
+def test_copies_for_others_are_skipped_between_records_and_by_a_new_leader(kind):
+    group = Projection(**GROUPS[kind])
+    plain, foreign = Plain(b"k", b"plain", 0), Plain(b"k", b"copy", 0, ((REDRIVE_GROUP, b"other"),))
+    group.append(foreign, plain, foreign, foreign, plain)
+    group.append(foreign)
+    assert group.work(4) == [0, 1, 2, 7]
+    assert group.skipped() == [3, 5, 6, 8]
+    group.member.disconnect(orderly=True)
+    group.append(foreign, plain)
+    group.world.settle_down()
+    group.world.lead()
+    group.join()
+    assert group.work() == [10]

@@ -73,17 +73,17 @@ def one(spot: Spot) -> dict[Spot, str]:
 
 
 def test_what_is_lost_at_most_once_is_bounded_by_what_processes_may_have_held() -> None:
-    log = {(rules.FEED, 0, offset): f"feed0:{offset}:x" for offset in range(11)}
+    log = {(rules.FEED, 1, offset): f"feed0:{offset}:x" for offset in range(11)}
     book = Book(gone=[Gone("w", 1, "kill", 1.0)])
     lost, wrong = judge.lost_at_most_once(book.evidence(log), rules.SCREEN, 3)
     assert (lost, len(wrong)) == (11, 1)
     assert "11 records were lost" in wrong[0]
-    del log[rules.FEED, 0, 10]
+    del log[rules.FEED, 1, 10]
     assert judge.lost_at_most_once(book.evidence(log), rules.SCREEN, 3) == (10, [])
 
 
 def test_a_change_of_leader_may_cost_every_member_what_was_on_its_way() -> None:
-    log = {(rules.FEED, 0, offset): f"feed0:{offset}:x" for offset in range(30)}
+    log = {(rules.FEED, 1, offset): f"feed0:{offset}:x" for offset in range(30)}
     assert judge.lost_at_most_once(Book().evidence(log), rules.SCREEN, 3)[1]
     book = Book([Leader("n1", 1, 0.0), Leader("n2", 2, 1.0)])
     assert judge.lost_at_most_once(book.evidence(log), rules.SCREEN, 3) == (30, [])

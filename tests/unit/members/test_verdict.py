@@ -61,7 +61,7 @@ class Run:
 
     def _handle(self, offset: int, at: float) -> float:
         value = VALUES[offset]
-        for group in rules.GROUPS:
+        for group in [rules.MAIL] if offset == COPY else rules.GROUPS:
             attempt, now, rested = 1, at, False
             while True:
                 fate = rules.fate(group, value, attempt, mended=offset == COPY, rested=rested)
@@ -147,11 +147,19 @@ def test_a_run_without_a_fault_is_clean() -> None:
     assert run.wrong() == []
 
 
+def test_a_copy_that_reaches_another_group_is_seen():
+    run = Run()
+    other = next(group for group in rules.GROUPS if group is not rules.MAIL)
+    run.handed(other, COPY, 140.0)
+    _, wrong = verdict(History(run.events), run.found, NODES, len(WORKERS))
+    assert f"reached {other.name} too" in str(wrong)
+
+
 def test_the_numbers_of_the_line() -> None:
     run = Run()
     facts, _ = verdict(History(run.events), run.found, NODES, len(WORKERS))
     assert facts["fed"] == COPY
-    assert facts["handled"] == len(VALUES) * len(rules.GROUPS)
+    assert facts["handled"] == COPY * len(rules.GROUPS) + 1
     assert (facts["redelivered"], facts["lost_at_most_once"]) == (7, 0)
     assert (facts["nacked"], facts["parked"], facts["lags_compared"]) == (7, 1, 8)
     assert (facts["dead"], facts["redriven"]) == (2, 1)

@@ -12,9 +12,8 @@ from holdfast.chaos.sim.plan import Plan, make_plan
 from holdfast.chaos.sim.planting import replaced
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE, Sabotage
-from holdfast.cluster.delivery.group import copy_filter
+from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.log.lag import LagReader
-from holdfast.headers import REDRIVE_GROUP
 
 SEEDS = (1, 2, 3, 4, 5, 7, 8, 11)
 
@@ -73,10 +72,10 @@ def test_a_node_that_counts_otherwise_is_found(monkeypatch: pytest.MonkeyPatch) 
 def test_a_copy_that_is_skipped_without_its_original_is_found():
     """The bug is planted here, because few drawn seeds seek to between an original and its copy."""
 
-    def any_copy(_reader, group, headers, *_):
-        return (REDRIVE_GROUP, group.encode()) in headers
+    def any_copy(*_):
+        return True
 
-    bug = Sabotage("any_copy_skipped", "", planted=lambda: replaced(copy_filter, "is_superseded", any_copy))
+    bug = Sabotage("any_copy_skipped", "", planted=lambda: replaced(Skipping, "rereads", any_copy))
     # With these seeds the operator redrives, and then seeks to between an original and its copy.
     plans = [
         Plan(seed, 1, settings, 8.0, (), guests=("operator",), level=4)

@@ -82,16 +82,18 @@ def test_a_redriven_record_is_copied_only_by_the_route_that_gave_it_up():
     assert [each.headers for each in bus.records("mine")] == [(("holdfast-route", b"r/a/0/1"),)]
 
 
-def test_a_record_that_is_redriven_into_another_topic_is_new_to_the_routes_there():
+@pytest.mark.parametrize(("addressed", "copied"), [(False, [b"{}"]), (True, [])])
+def test_a_copy_in_another_topic_is_new_to_routes_unless_it_has_an_addressee(addressed, copied):
+    """An import under another name brings an addressed copy together with its original."""
     bus = Routed("a", "b", "mine", "other", "failed")
     bus.do(set_route("r", "a", to="mine", where="json.n > 0", dead_letter_topic="failed"))
     bus.do(set_route("s", "b", to="other"))
     bus.publish("a", record(b"{}"))
     bus.drain()
     (letter,) = map(record_format.read, bus.records("failed"))
-    bus.publish("b", record_format.redriven(letter, for_group=True))
+    bus.publish("b", record_format.redriven(letter, for_group=addressed))
     bus.drain()
-    assert bus.values("other") == [b"{}"]
+    assert bus.values("other") == copied
 
 
 def test_copies_follow_the_order_of_the_log_across_partitions_and_topics():

@@ -707,7 +707,7 @@ async def test_a_handler_that_ends_the_program(kind: str) -> None:
 async def test_a_fault_of_ours_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
     connection = FakeConnection([record(1)])
     runner = Runner(decorate(lambda record: None), connection)
-    monkeypatch.setattr(runner._core, "deliver", lambda records, now: 1 / 0)
+    monkeypatch.setattr(runner._core, "deliver", lambda *_, **__: 1 / 0)
     with pytest.raises(Exception, match="the runner stopped unexpectedly: ZeroDivisionError"):
         await runner.run()
 

@@ -86,6 +86,7 @@ class Node:
     async def start(self) -> Node:
         await self.create("orders")
         await self.create("dead")
+        await self.define()
         return self
 
     async def create(self, name: str, partitions_: int = 2) -> None:
@@ -275,7 +276,7 @@ async def test_bad_redrives(node: Node) -> None:
 
 
 async def test_redriven_records_go_where_they_came_from_and_off_the_list(node: Node) -> None:
-    await node.define()
+    await node.define("other")
     await node.die(
         (0, letter(b"1", headers=(("h", b"x"),), partition=1, offset=5)),
         (1, letter(b"2", group="other", partition=7)),
@@ -358,6 +359,7 @@ async def test_a_topic_that_is_gone_keeps_its_letters(node: Node) -> None:
     assert done.last_error.metadata["target"] == "gone"
     assert await node.listed() == [b"2"]
     await node.create("gone")
+    await node.define(topic="gone")
     assert (await node.redrive())[-1].redriven == 1
     assert await node.listed() == []
 
