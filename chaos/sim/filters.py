@@ -17,6 +17,7 @@ from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.conditions.budget import Budget
+from holdfast.storage.topics import TopicRow
 
 #: What publishers draw from; the empty key stands for records without one.
 _KEYS = ("", *(f"k{number}" for number in range(6)))
@@ -47,7 +48,7 @@ def _first_unjudged() -> AbstractContextManager[None]:
     stock = RecordFilter.judge
 
     def judge(
-        self: RecordFilter, topic: str, columns: Columns, first: int, end: int, budget: Budget
+        self: RecordFilter, topic: TopicRow, columns: Columns, first: int, end: int, budget: Budget
     ) -> bytes:
         verdicts = stock(self, topic, columns, first, end, budget)
         return verdicts and b"\0" + verdicts[1:]
@@ -59,7 +60,7 @@ def _whole_batch_skipped() -> AbstractContextManager[None]:
     stock = RecordFilter.judge
 
     def judge(
-        self: RecordFilter, topic: str, columns: Columns, first: int, end: int, budget: Budget
+        self: RecordFilter, topic: TopicRow, columns: Columns, first: int, end: int, budget: Budget
     ) -> bytes:
         verdicts = stock(self, topic, columns, first, end, budget)
         return verdicts[:1] * len(verdicts) if any(verdicts[:1]) else verdicts

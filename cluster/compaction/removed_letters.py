@@ -10,11 +10,11 @@ import xxhash
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.work import ROW_WORK, STEP_WORK
-from holdfast.cluster.delivery.dead_letters.destinations import dead_letter_topics
 from holdfast.cluster.delivery.dead_letters.record_format import group_of
 from holdfast.cluster.delivery.dead_letters.redrive import KEEP_MS
 from holdfast.cluster.delivery.log.offset_ranges import Range, runs_of
 from holdfast.cluster.delivery.partition.settled import Settled
+from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.names import HIDDEN_PREFIX

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, islice
 
-from holdfast.cluster.delivery.dead_letters.destinations import dead_letter_topics
 from holdfast.cluster.delivery.group.workload import Workload
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
 from holdfast.cluster.ports import Clock
+from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.names import is_hidden
 from holdfast.errors import UnknownGroupError

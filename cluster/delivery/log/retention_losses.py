@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.dead_letters.destinations import dead_letter_topics
 from holdfast.cluster.delivery.events import RecordsLost
 from holdfast.cluster.delivery.log.group_rows import start_of
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.lag import reading_rules
+from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.names import HIDDEN_PREFIX, is_hidden
 from holdfast.storage import acks, bits, flow_keys, groups, partitions, topics
 from holdfast.storage.port import Reader

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, NamedTuple, TypeVar
 
-from holdfast.cluster.delivery.dead_letters.destinations import dead_letter_topics
 from holdfast.cluster.delivery.log.lag import LagReader
+from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.names import is_hidden
 from holdfast.cluster.state.route_view import progress_of, scan_routes

@@ -7,6 +7,7 @@ from types import SimpleNamespace as Stub
 from unittest.mock import AsyncMock
 
 from holdfast.cluster.routing.router import MAX_STEP_BYTES, Router
+from holdfast.conditions.pacer import Pacer
 from holdfast.records import DEFAULT_LIMITS
 from holdfast.rpc.jobs.routing import Routing
 from holdfast.rpc.node.watches import Watches
@@ -30,6 +31,7 @@ async def test_a_source_that_is_created_during_a_load_keeps_its_place_in_the_ord
         copy_limits=DEFAULT_LIMITS,
         delivery=Stub(commit_delay=0),
         events=None,
+        pacer=Pacer(),
     )
     stock = Router.load
 

@@ -10,7 +10,7 @@ from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.telemetry import lag_gauges
 from holdfast.rpc.telemetry.gauges import DeadLetters, GroupMembers, GroupsMoment
 from holdfast.rpc.telemetry.lag_gauges import LagGauges
-from holdfast.storage import flow_keys, flows, groups, members, retries
+from holdfast.storage import flow_keys, flows, groups, lineage, members, retries
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.members import MemberRow
 from holdfast.storage.retries import RetryRow, State
@@ -144,6 +144,10 @@ async def test_dead_letters_wait_until_they_are_redriven_or_discarded() -> None:
         for name in ("a", "b"):
             await served.groups.DeleteGroup(groups_pb2.DeleteGroupRequest(name=name))
         assert read().dead == ()
+        # A topic that has received dead letters, also from a route, is shown without any group.
+        lineage.note_dead_letters(served.engine.store.writer(), 2)
+        served.engine.store.commit()
+        assert read().dead == (DeadLetters("t.dead", 3),)
 
 
 def test_names_of_many_groups_are_read_when_their_number_changes_or_in_time(
