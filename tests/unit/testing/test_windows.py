@@ -199,3 +199,30 @@ async def test_a_current_table_reports_no_silence_after_a_long_advance():
         bus.restart_broker()
         await bus.advance(104_400)
         assert table.silence < 5
+
+
+async def test_a_replay_misses_the_rest_of_a_topic_that_its_group_no_longer_reads():
+    async with opened() as (bus, client):
+        await client.put_group("billing", holdfast.GroupDefinition(topics=["orders", "copies"]))
+        await publish(bus, client, 10)
+        await client.seek_group("billing", None, "latest")
+        await client.start_replay("fix", "billing", start=4, topics=["orders"])
+        await client.put_group("billing", holdfast.GroupDefinition(topics=["copies"]))
+        await bus.advance(600)
+        info = await client.replay_info("fix")
+        assert (info.state, counts(info)) == ("done", (0, 0, 0, 6, 0))
+
+
+@pytest.mark.parametrize("ordering", ["key", "none"])
+async def test_a_replay_passes_holes_before_in_and_behind_its_gaps(ordering):
+    async with opened() as (bus, client):
+        replayed = billing(bus, lambda it: not it.replay and it.offset in (3, 6), ordering=ordering)
+        for number in range(10):
+            await client.publish("orders", "x", key=str(number))
+        await bus.advance(1)
+        await client.start_replay("fix", "billing", start="earliest", rate=0.1)
+        for key in "2347":
+            await client.erase("orders", key)
+        await bus.advance(100)
+        assert replayed == [0, 1, 5, 8, 9]
+        assert counts(await client.replay_info("fix")) == (5, 3, 0, 0, 2)
