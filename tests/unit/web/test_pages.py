@@ -254,6 +254,17 @@ async def test_a_topic_counts_only_the_records_that_are_left(shop):
     assert [topic.records for topic in (await shop.bus.summary("orders")).topics] == [2]
 
 
+async def test_the_dead_letter_of_a_route_is_listed_with_its_route(shop):
+    for topic in ("big", "big.dead"):
+        await shop.bus.create_topic(topic, partitions=1)
+    await shop.bus.set_route("big", "orders", to="big", where="json.cents > 5", dead_letter="big.dead")
+    await shop.bus.publish("orders", "no JSON")
+    await shop.bus.wait_for_route("big")
+    assert "/dead-letters/big.dead" in await get(shop, "/dead-letters")
+    assert "not JSON" in await get(shop, "/dead-letters/big.dead")
+    assert "Route big" in words(await get(shop, "/dead-letters/big.dead/0/0"))
+
+
 async def test_a_large_value_is_shown_in_part_and_downloaded_whole(shop):
     value = json.dumps(list(range(140_000))).encode()
     await shop.bus.publish_many("orders", [value] * 6)
