@@ -443,16 +443,17 @@ def test_dead_letters_are_listed_redriven_and_discarded(holdfast: Holdfast, endp
     assert "no dead letters" in holdfast("dead-letter", "list", "given-up").stderr
     with connect_sync(endpoint) as bus:
         for number, error in enumerate(["db down", "bad payload", "db down"]):
-            facts = {"group": "billing", "topic": "source", "partition": "0", "offset": str(number)}
+            facts = {"group": "invoicing", "topic": "source", "partition": "0", "offset": str(number)}
             facts |= {"attempts": "5", "errors": json.dumps([[1_700_000_000_000_000, error]])}
             headers = {f"holdfast-dead-{name}": value for name, value in facts.items()}
             bus.publish("given-up", b"v%d" % number, headers=headers)
+        bus.create_group("invoicing", GroupDefinition(topics=["source"]))
     rows = [line.split("\t") for line in holdfast("dead-letter", "list", "given-up").stdout.splitlines()]
     assert [(row[0], row[1], row[2], row[3], row[5]) for row in rows] == [
         ("DEAD LETTER", "GROUP", "ORIGIN", "ATTEMPTS", "LAST ERROR"),
-        ("given-up[0]@0", "billing", "source[0]@0", "5", "db down"),
-        ("given-up[0]@1", "billing", "source[0]@1", "5", "bad payload"),
-        ("given-up[0]@2", "billing", "source[0]@2", "5", "db down"),
+        ("given-up[0]@0", "invoicing", "source[0]@0", "5", "db down"),
+        ("given-up[0]@1", "invoicing", "source[0]@1", "5", "bad payload"),
+        ("given-up[0]@2", "invoicing", "source[0]@2", "5", "db down"),
     ]
     (second,) = _lines(
         holdfast("dead-letter", "list", "given-up", "--error", "payload", "--values", "--json")

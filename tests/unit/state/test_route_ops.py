@@ -148,6 +148,13 @@ def test_routes_and_their_sources_are_bounded():
     bus.do(set_route("2", "a1", to="out", where="true"))
 
 
+@pytest.mark.parametrize(("level", "stored"), [(4, []), (5, ["ab"])])
+def test_exclusions_are_stored_from_level_5_on(level, stored):
+    bus = Routed("a", "out", level=level)
+    bus.do(set_route("r", "a", to="out", exclude=["ab"]))
+    assert list(bus.route("r").definition.exclude) == stored
+
+
 def test_level_3_knows_no_routes():
     assert Routed("a", "b", level=3).refused(set_route("r", "a", to="b"))[0] == "INVALID_ARGUMENT"
 
