@@ -6,51 +6,20 @@ So the member numbers its deliveries itself.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from itertools import repeat
-from typing import Any
 
 from holdfast.client.consuming.in_flight import InFlightRecords, Place
+from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.types import Acknowledger, Record
 
 #: Entries of a partition that may pile up before those of finished records are dropped.
 _SLACK = 64
 
 
-class Delivery:
-    """Stands for the member in ``Record.subscription``, and adds the number of the record's delivery.
-
-    A record is a tuple that programs unpack, so the number cannot be another field of it.
-    """
-
-    __slots__ = ("_member", "number")
-
-    def __init__(self, member: Acknowledger, number: int) -> None:
-        self._member = member
-        self.number = number
-
-    @property
-    def subscription(self) -> Acknowledger:
-        """Return the member itself, also if it is wrapped for other threads."""
-        return getattr(self._member, "subscription", self._member)
-
-    def ack(self, record: Record) -> Awaitable[None]:
-        """Pass an ack on to the member, faster than ``__getattr__`` would."""
-        return self._member.ack(record)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(object.__getattribute__(self, "_member"), name)
-
-    def __eq__(self, other: object) -> bool:
-        return self._member == (other._member if isinstance(other, Delivery) else other)
-
-    def __hash__(self) -> int:
-        return hash(self._member)
-
-
 def settled_through(record: Record, wrapper: Acknowledger) -> Record:
     """Return a copy of the same delivery whose outcomes go through a wrapper of its member."""
-    source = record.subscription
+    source = record[SUBSCRIPTION_FIELD]
     return record._replace(
         subscription=Delivery(wrapper, source.number) if type(source) is Delivery else wrapper
     )
@@ -93,5 +62,5 @@ class Deliveries:
 
     def came_after(self, record: Record, offset: int) -> bool:
         """Tell whether an offset of a record's partition has come again since that record's delivery."""
-        latest, source = self.latest.get(record[:2]), record.subscription
+        latest, source = self.latest.get(record[:2]), record[SUBSCRIPTION_FIELD]
         return latest is not None and type(source) is Delivery and latest.get(offset, 0) > source.number

@@ -10,6 +10,7 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
 
 from holdfast.client.model import trace_headers as tracing
+from holdfast.client.model.delivery import subscription_of
 from holdfast.client.model.times import from_us, moment
 from holdfast.errors import FailedPreconditionError
 from holdfast.headers import route_origin
@@ -230,6 +231,9 @@ class Record(NamedTuple):
             f"timestamp={self.timestamp:%Y-%m-%dT%H:%M:%S.%fZ}, headers={self.headers!r})"
         )
 
+
+# The body of a NamedTuple cannot define both a field and a property of one name.
+Record.subscription = property(subscription_of)  # type: ignore[misc, assignment]
 
 #: Builds a Record from a tuple of its fields without entering Python code.
 make_record = partial(tuple.__new__, Record)

@@ -42,6 +42,16 @@ async def test_a_call_for_an_earlier_delivery_is_refused(call, ended_by, caplog)
     assert len(member.say().acks) == 1
 
 
+async def test_a_record_names_its_member_and_a_copy_keeps_its_delivery():
+    member = Member()
+    member.connect(0)
+    (first,), (second,) = delivered(member, 0), delivered(member, 0)
+    assert first.subscription is second.subscription is member
+    *_, unpacked, _ = first
+    assert (unpacked, unpacked.group) == (member, member.group)
+    assert [member.lease(each._replace(value=b"other")) for each in (first, second)] == [None, (1, 7)]
+
+
 async def test_a_late_ack_through_leaves_the_retry_of_an_earlier_record_alone():
     member = Member()
     member.connect(0)
@@ -87,6 +97,7 @@ async def test_a_late_nack_in_a_blocking_client_makes_no_dead_letter_and_strands
             with bus.join("g", definition) as member:
                 records, handled = iter(member), []
                 first = next(records)
+                assert isinstance(first.subscription, type(member))
                 first.nack()
                 for _ in range(3):
                     record = next(records)

@@ -1,0 +1,37 @@
+"""Stores the number of a record's delivery in the record, without adding a field.
+
+Programs unpack a record as a tuple, and compare ``Record.subscription`` with their member. So the tuple holds
+a ``Delivery`` in that place, and the attribute returns the member inside it.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+#: The position of ``subscription`` among the fields of a record.
+SUBSCRIPTION_FIELD: Final = 8
+
+
+class Delivery:
+    """Holds a member and the number of one of its deliveries. It acts as the member if it is unpacked."""
+
+    __slots__ = ("_member", "number")
+
+    def __init__(self, member: Any, number: int) -> None:
+        self._member = member
+        self.number = number
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "_member"), name)
+
+    def __eq__(self, other: object) -> bool:
+        return bool(self._member == (other._member if isinstance(other, Delivery) else other))
+
+    def __hash__(self) -> int:
+        return hash(self._member)
+
+
+def subscription_of(record: tuple[Any, ...]) -> Any:
+    """Return the member that acknowledges a record, or None."""
+    source = record[SUBSCRIPTION_FIELD]
+    return source._member if type(source) is Delivery else source
