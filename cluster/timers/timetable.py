@@ -23,6 +23,8 @@ MAX_DELAY_US = 3_653 * 86_400 * SECOND_US
 MAX_MISSED = 1_000
 #: With ``missed="skip"``, a tick that is this late does not fire.
 SKIP_AFTER_US = 60 * SECOND_US
+#: New rules of a time zone are expected to move a tick by this much at most.
+_MAX_SHIFT_US = 3 * 3_600 * SECOND_US
 _CRON_FIELDS = 5
 _MAX_CRON_LENGTH = 512
 #: The short forms of crontab(5), which the library does not know.
@@ -94,6 +96,10 @@ def due_ticks(schedule: timers_pb2.Schedule, next_us: int, now_us: int) -> DueTi
     """
     kept = MAX_MISSED if schedule.missed == timers_pb2.MISSED_TICKS_ALL else 1
     ticks, following = deque([next_us], kept), next_tick(schedule, next_us)
+    if _has_moved(schedule, next_us, following):
+        return (
+            due_ticks(schedule, following, now_us) if following <= now_us else DueTicks([], following, False)
+        )
     if following <= now_us:
         for following in _ticks_after(schedule, _before_newest(schedule, kept, next_us, now_us)):
             if following > now_us:
@@ -102,6 +108,17 @@ def due_ticks(schedule: timers_pb2.Schedule, next_us: int, now_us: int) -> DueTi
     if schedule.missed == timers_pb2.MISSED_TICKS_SKIP and now_us - ticks[0] >= SKIP_AFTER_US:
         ticks.clear()
     return DueTicks(list(ticks), following, skipped=not ticks or ticks[0] != next_us)
+
+
+def _has_moved(schedule: timers_pb2.Schedule, stored_us: int, following_us: int) -> bool:
+    """Tell whether a stored tick and the following tick are the same one, under old and new zone rules.
+
+    A stored tick stands for the nearest tick under the present rules, which is usually that tick itself.
+    """
+    shift_us = following_us - stored_us
+    if not schedule.cron or schedule.timezone == "UTC" or shift_us > _MAX_SHIFT_US:
+        return False
+    return next_tick(schedule, stored_us - shift_us - SECOND_US) == following_us
 
 
 def _before_newest(schedule: timers_pb2.Schedule, wanted: int, next_us: int, now_us: int) -> int:

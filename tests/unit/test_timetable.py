@@ -123,3 +123,17 @@ def test_a_bad_timing_is_refused_with_its_field(fields, field, text):
     with pytest.raises(InvalidArgumentError, match=text) as raised:
         next_tick(schedule(**fields), us(SPRING))
     assert raised.value.metadata["field"] == field
+
+
+@pytest.mark.parametrize("missed", [MISSED_TICKS_ALL, MISSED_TICKS_ONCE, MISSED_TICKS_SKIP])
+@pytest.mark.parametrize("shift", [-120, -60, -30, 0, 30, 60, 120])
+def test_a_daily_tick_fires_once_when_new_zone_rules_move_it(shift, missed):
+    made, nine = schedule("0 9 * * *", missed=missed), us(datetime(2027, 1, 5, 9, tzinfo=BERLIN))
+    stored = next_us = nine - shift * MINUTE
+    fired = []
+    while next_us < nine + 24 * 60 * MINUTE:
+        ticks, next_us, skipped = due_ticks(made, next_us, next_us)
+        fired += ticks
+        assert not skipped
+    assert fired == [max(stored, nine)]
+    assert due_ticks(made, stored, max(stored, nine)) == (fired, next_us, False)
