@@ -423,6 +423,8 @@ class Broker:
                     subscriptions=lambda: services[SubscribeService].sessions,
                     status_waiting=lambda: len(node.leader_waits),
                     waiting_routes=lambda: node.waiting_routes,
+                    spent_turns=lambda: node.pacer.spent_turns,
+                    stalls=lambda: 0 if self._watchdog is None else self._watchdog.stalls,
                 ),
                 partial(missing, store),
             )

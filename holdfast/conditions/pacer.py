@@ -34,6 +34,8 @@ class Pacer(Budget):
 
     def __init__(self) -> None:
         super().__init__()
+        #: The turns so far that have used the whole budget.
+        self.spent_turns = 0
         self._waiting: dict[asyncio.Event, None] = {}
         self._is_planned = False
         #: All calls share this evaluator until one of them needs it for a long evaluation.
@@ -110,6 +112,7 @@ class Pacer(Budget):
             loop.call_soon(self._begin_turn)
 
     def _begin_turn(self) -> None:
+        self.spent_turns += self.is_spent
         self.left, self._is_planned = TURN_WORK, False
         if self._waiting:
             wake = next(iter(self._waiting))

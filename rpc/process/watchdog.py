@@ -88,6 +88,8 @@ class Watchdog:
         step_down: Callable[[], None],
         on_change: Callable[[bool], object],
     ) -> None:
+        #: How often a thread has become stuck.
+        self.stalls = 0
         self._stuck_s = limits.stuck_ms / 1000
         self._exit_s = limits.exit_ms / 1000
         self._threads = threads
@@ -126,6 +128,7 @@ class Watchdog:
             _log(logging.WARNING, f"the {watched.name} is no longer stuck", event="unstuck")
         elif not watched.stuck and watched.silent_s >= self._stuck_s:
             watched.stuck = True
+            self.stalls += 1
             message = (
                 f"{problem}; this broker gives up leadership and fails its health checks. "
                 "Please report this stack unless it shows a wait for the disk"

@@ -136,6 +136,8 @@ class BrokerGauges:
     voters: int = 1
     subscriptions: int = 0
     status_waiting: int = 0
+    spent_turns: int = 0
+    stalls: int = 0
     routes: tuple[routes_pb2.Route, ...] = ()
     waiting_routes: Collection[str] = ()
     named_replays: tuple[replays_pb2.NamedReplay, ...] = ()
@@ -332,6 +334,22 @@ GAUGES = (
         "Processor time that the broker's process has used",
         (),
         lambda g: (((), g.cpu_seconds),),
+        counts=True,
+    ),
+    Gauge(
+        "holdfast.process.stalls",
+        "{stall}",
+        "Times that the watchdog found the event loop or the engine stuck",
+        (),
+        lambda g: (((), g.stalls),),
+        counts=True,
+    ),
+    Gauge(
+        "holdfast.conditions.pauses",
+        "{pause}",
+        "Times that filters, named replays and routes used up their budget and paused for other work",
+        (),
+        lambda g: (((), g.spent_turns),),
         counts=True,
     ),
     Gauge(

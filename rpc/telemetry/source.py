@@ -66,7 +66,11 @@ class GaugeSource:
         status_waiting: Callable[[], int] = int,
         stamp_us: Callable[[], int] = _wall_us,
         waiting_routes: Callable[[], Collection[str]] = tuple,
+        spent_turns: Callable[[], int] = int,
+        stalls: Callable[[], int] = int,
     ) -> None:
+        self._spent_turns = spent_turns
+        self._stalls = stalls
         self._waiting_routes = waiting_routes
         self._stamp_us = stamp_us
         self._subscriptions = subscriptions
@@ -93,6 +97,8 @@ class GaugeSource:
                     gauges,
                     subscriptions=self._subscriptions(),
                     status_waiting=self._status_waiting(),
+                    spent_turns=self._spent_turns(),
+                    stalls=self._stalls(),
                     routes=_routes(self._store) if gauges.is_leader else (),
                     named_replays=_named_replays(self._store) if gauges.is_leader else (),
                     waiting_routes=self._waiting_routes(),

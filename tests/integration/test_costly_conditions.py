@@ -8,6 +8,7 @@ import holdfast
 from holdfast.conditions import Condition, Subject, values
 from holdfast.conditions.budget import TURN_WORK
 from holdfast.conditions.pacer import Pacer
+from holdfast.rpc.services.consume import receivers
 from holdfast.testing import TestBus
 
 from .brokers import single
@@ -77,3 +78,22 @@ async def test_all_groups_together_stay_within_the_budget(tmp_path, comparisons)
     assert [len(records) for records in found[4:]] == [1] * 4
     # A pass of the loop can hold the end of one turn and the next turn.
     assert 0 < max(comparisons) < 2.5 * TURN_WORK
+
+
+async def test_receive_ends_with_its_wait_and_the_next_call_continues_the_scan(monkeypatch):
+    bus = holdfast.connect("nowhere:7450")
+    async with TestBus(bus), bus:
+        await bus.create_topic("baskets", partitions=1)
+        await bus.publish_many("baskets", [{"skus": [0] * (TURN_WORK // 4)}] * 20 + [{"skus": [1]}])
+        assert len(await bus.receive("short-scan", definition=COSTLY)) == 1
+        monkeypatch.setattr(receivers, "_MIN_SCAN_S", 0.0)
+        counts = [len(await bus.receive("long-scan", definition=COSTLY)) for _ in range(30)]
+    assert (counts[0], sum(counts)) == (0, 1)
+
+
+async def test_the_pacer_counts_the_turns_that_used_the_whole_budget():
+    pacer = Pacer()
+    for work in (1, TURN_WORK, TURN_WORK, 1):
+        pacer.spend(work)
+        await pacer.wait()
+    assert pacer.spent_turns == 2

@@ -100,9 +100,18 @@ class Receiver:
         return again
 
     async def take(
-        self, records: int, read: Callable[[Session], Fetched | None], repaired: Repaired, pacer: Pacer
+        self,
+        records: int,
+        read: Callable[[Session], Fetched | None],
+        repaired: Repaired,
+        pacer: Pacer,
+        until: float,
     ) -> Fetched | None:
-        """Lease up to ``records`` records, or return None; ``changed`` is called when there may be some."""
+        """Lease up to ``records`` records, or return None; ``changed`` is called when there may be some.
+
+        Args:
+            until: the time at which a scan that has found nothing ends. The next call continues that scan.
+        """
         self._taking = True
         try:
             self._live.grant(self.session, records)
@@ -110,6 +119,8 @@ class Receiver:
                 if fetched.records:
                     self._live.grant(self.session, 0)
                     return fetched
+                if self._loop.time() >= until:
+                    break
                 # The fetch has looked through much and found nothing, so others run first.
                 await (pacer.wait() if fetched.needs_budget else asyncio.sleep(0))
                 if self.session.ended is not None:

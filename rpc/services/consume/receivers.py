@@ -41,6 +41,9 @@ _OTHER_HISTORY = "the token is from before the cluster was restored or recovered
 _NAME = "_receiver-"
 #: How often receivers that calls wait for say that they live, in seconds: the shortest ack timeout is 5 s.
 _PULSE_S = 1.0
+#: A call may scan for this many seconds even if its wait is over, so that a call without a wait finds
+#: a record behind some that a filter skips.
+_MIN_SCAN_S = 1.0
 
 
 class Receivers:
@@ -86,7 +89,7 @@ class Receivers:
         with self._call():
             while True:
                 full = self._look(request)
-                found = self._again(request.request_id) or await self._take(request, access)
+                found = self._again(request.request_id) or await self._take(request, access, until)
                 if found is not None:
                     self._wake()  # there may be more, for others
                     return self._with_notice(found)
@@ -115,13 +118,14 @@ class Receivers:
         return answer if answer is not None and answer.records else None
 
     async def _take(
-        self, request: bus_pb2.ReceiveRequest, access: MemberAccess
+        self, request: bus_pb2.ReceiveRequest, access: MemberAccess, until: float
     ) -> bus_pb2.ReceiveResponse | None:
+        until = max(until, self._loop.time() + _MIN_SCAN_S)
         for member, receiver in list(self._receivers.items()):
             if not receiver.idle:
                 continue
             fetched = await receiver.take(
-                request.max_records or 1, partial(self._read, access), self._repaired, self._host.pacer
+                request.max_records or 1, partial(self._read, access), self._repaired, self._host.pacer, until
             )
             if fetched is not None:
                 # The partitions of the others come first next time.

@@ -40,6 +40,7 @@ def test_a_silent_thread_is_stuck_until_it_answers(monkeypatch):
     rig.answer()
     rig.run(5)
     assert (rig.changes, len(rig.step_downs)) == ([True, False], 600)
+    assert rig.watchdog.stalls == 1
 
 
 def test_a_paused_process_is_not_stuck(monkeypatch):
