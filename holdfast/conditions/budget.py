@@ -21,9 +21,11 @@ from holdfast.conditions.values import EvaluationError
 _T = TypeVar("_T")
 
 #: All users of a budget together do this much work in one turn, which takes a few milliseconds.
-TURN_WORK = 10_000
-#: Each character of an expression costs one unit, and one more for this many bytes of the record's value.
+TURN_WORK = 15_000
+#: With a large value, each character of an expression costs one more unit for this many bytes.
 _BYTES_PER_WORK = 16 << 10
+#: The work of raising an error and of wording its message.
+_ERROR_WORK = 30
 #: A decoded value that took more work has so many objects that it is not kept for other expressions.
 _MAX_KEPT_WORK = 10 * TURN_WORK
 
@@ -127,10 +129,10 @@ class Evaluator:
             known = self._long.get((type(expression), expression.text, self.partition))
             if known is not None and known.offset == self.offset:
                 return cast(_T, known.result())
-        subject.work = len(expression.text)
+        subject.work = expression.work
         if len(subject.value) < _BYTES_PER_WORK or "json" not in expression.variables:
             return self._attempt(expression, subject)
-        subject.work *= 1 + len(subject.value) // _BYTES_PER_WORK
+        subject.work += len(expression.text) * (len(subject.value) // _BYTES_PER_WORK)
         if subject.work > TURN_WORK:
             raise self._postpone(expression, subject)
         with CollectorPause():  # Collections would take most of the time of decoding a large value.
@@ -142,6 +144,9 @@ class Evaluator:
             return expression.evaluate(subject)
         except TooLongError:
             raise self._postpone(expression, subject) from None
+        except EvaluationError:
+            subject.work += _ERROR_WORK
+            raise
         finally:
             subject.max_work = math.inf
             self._budget.spend(subject.work)

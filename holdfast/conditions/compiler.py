@@ -46,6 +46,8 @@ def compile_tree(node: Node) -> Evaluate:
             return VARIABLES[name]
         case Path(Variable("headers"), [(Constant(str(name)), text)]):
             return _header(name, text)
+        case Path(base, [(Constant(str(name)), text)]):
+            return _field(compile_tree(base), name, text)
         case Path(base, steps):
             return _path(compile_tree(base), [(compile_tree(index), text) for index, text in steps])
         case Call("&&" | "||" as symbol, operands):
@@ -90,6 +92,18 @@ def _string(operand: Evaluate) -> Evaluate:
         if type(value) is int:
             subject.spend(0, value.bit_length() // 8)
         return _UNARY["string"](value)
+
+    return evaluate
+
+
+def _field(base: Evaluate, name: str, text: str) -> Evaluate:
+    """Return a function for the most common path, such as ``json.region``, which saves two calls."""
+
+    def evaluate(subject: Subject) -> Any:
+        value = base(subject)
+        if type(value) is dict and type(found := value.get(name)) in (str, int):
+            return found
+        return element(value, name, text)
 
     return evaluate
 

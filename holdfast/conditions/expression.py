@@ -21,6 +21,8 @@ _T = TypeVar("_T")
 
 #: An error shows this many characters on each side of a mistake.
 _CONTEXT = 36
+#: An expression of one comparison has about this length and work. Each further character costs one more unit.
+_SHORT_LENGTH, _SHORT_WORK = 32, 6
 
 
 class RecordLike(Protocol):
@@ -45,6 +47,7 @@ class Expression(ABC, Generic[_T]):
         text: the expression as it was written.
         variables: the parts of a record that the expression names. A caller need not decode the others.
         header_names: the headers that the expression reads. With None, it may read any.
+        work: what one evaluation costs apart from its steps, in the units of ``budget``.
     """
 
     def __init__(self, text: str, field: str) -> None:
@@ -56,6 +59,7 @@ class Expression(ABC, Generic[_T]):
         except MistakeError as mistake:
             raise _refusal(text, field, mistake) from None
         self.text = text
+        self.work = _SHORT_WORK + max(0, len(text) - _SHORT_LENGTH)
         self.header_names = _header_names(tree)
         self._evaluate = compile_tree(tree)
         self._tree = tree

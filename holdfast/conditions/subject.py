@@ -16,16 +16,19 @@ from holdfast.conditions.values import EvaluationError, Timestamp
 #: One evaluation may take this many steps. A list in a record of 1 MiB has half as many items or fewer.
 MAX_STEPS = 1_000_000
 
-#: Decoding JSON costs one unit of work for this many bytes.
-_JSON_BYTES_PER_WORK = 96
-#: A longer value costs three times as much, and one more unit for each list and map, which are slow to make.
+#: Decoding JSON costs one unit of work for this many bytes, and one for each field of the outermost map.
+_JSON_BYTES_PER_WORK = 256
+#: In a value that is longer than this, or has lists or inner maps, one unit pays for fewer bytes, and each
+#: list and map costs one more unit.
 _LARGE_JSON = 2_048
+_NESTED_BYTES_PER_WORK = 48
 #: The standard library's decoder costs this many times as much.
 _SLOW_DECODING = 3
 _HEADER_WORK = 4
 
 NESTED_TOO_DEEPLY = "the value is nested too deeply"
 
+_LIST, _MAP = ord("["), ord("{")
 _UNDECODED: Any = object()
 _NOT_JSON: Any = object()
 _TOO_DEEP: Any = object()
@@ -112,14 +115,18 @@ class Subject:
     def _decode(self) -> Any:
         text = self.value.removeprefix(BOM_UTF8)
         work = len(text) // _JSON_BYTES_PER_WORK
-        if len(text) > _LARGE_JSON:
-            work = 3 * work + text.count(b"[") + text.count(b"{")
+        # Searching is much faster than counting.
+        if len(text) > _LARGE_JSON or _LIST in text or text.rfind(_MAP) > 0:
+            work = len(text) // _NESTED_BYTES_PER_WORK + text.count(_LIST) + text.count(_MAP)
         try:
-            return _decode_json(text)
+            value = _decode_json(text)
         except (msgspec.DecodeError, ValueError):
             # Python's json also writes NaN, Infinity and halves of surrogate pairs, which msgspec refuses.
-            work += work * _SLOW_DECODING
+            work += max(work, len(text) // _NESTED_BYTES_PER_WORK) * _SLOW_DECODING
             return json.loads(text.decode())
+        else:
+            work += len(value) if type(value) is dict else 0
+            return value
         finally:
             self.work += work
             self.max_work += work

@@ -27,6 +27,10 @@ class Verdict(IntEnum):
     REDRIVEN = 4
 
 
+# Looking up a member of an enum is slow, and these two are needed for each record.
+_DELIVER, _FILTERED = Verdict.DELIVER, Verdict.FILTERED
+
+
 class Failure(NamedTuple):
     """Names the condition that failed on a record, and the error."""
 
@@ -65,15 +69,15 @@ class RecordFilter:
         headers = batch.headers if "headers" in named else None
         times = batch.timestamps_us if "timestamp" in named else None
         # Many records share their headers, or their key: each different value is judged once.
-        inputs: Sequence[Hashable] = (len(named) == 1 and (keys or headers)) or range(batch.count)
+        inputs: Sequence[Hashable] = (len(named) == 1 and (keys or headers)) or ()
         deletions = _deletions(columns, first, end) if topic.compact_after_ms else ()
         if deletions:
-            inputs = range(batch.count)  # A deletion does not share the verdict of other records.
+            inputs = ()  # A deletion does not share the verdict of other records.
         known: dict[Hashable, Verdict | Failure] = {}
         self.failures = {}
         verdicts = bytearray()
         for at in range(first - columns.base, end - columns.base):
-            verdict = known.get(inputs[at])
+            verdict = known.get(inputs[at]) if inputs else None
             if verdict is None:
                 if verdicts and budget.left <= 0:
                     break
@@ -87,10 +91,12 @@ class RecordFilter:
                 )
                 test = self._test_deletion if at in deletions else self._test
                 try:
-                    verdict = known[inputs[at]] = test(subject)
+                    verdict = test(subject)
                 except UnfinishedError:
                     break
-            if isinstance(verdict, Failure):
+                if inputs:
+                    known[inputs[at]] = verdict
+            if not isinstance(verdict, Verdict):
                 self.failures[columns.base + at] = verdict
                 verdict = Verdict.FILTER_ERROR
             verdicts.append(verdict)
@@ -104,10 +110,10 @@ class RecordFilter:
         for condition in self._conditions:
             try:
                 if not self._evaluator.evaluate(condition, subject):
-                    return Verdict.FILTERED
+                    return _FILTERED
             except EvaluationError as error:
                 return Failure(condition.text, str(error))
-        return Verdict.DELIVER
+        return _DELIVER
 
 
 def _deletions(columns: Columns, first: int, end: int) -> set[int]:

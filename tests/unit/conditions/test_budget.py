@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from contextlib import suppress
 
 import pytest
 
@@ -75,3 +76,23 @@ async def test_a_cheap_condition_does_not_wait_for_the_end_of_a_costly_one():
     assert await pacer.test(Condition("json == 1"), subject_of(1))
     assert not costly.done()
     assert await costly is False
+
+
+@pytest.mark.parametrize(
+    ("value", "fewest", "most"),
+    [
+        ({"region": "us", "note": "x" * 990}, 1_000, 2_000),
+        ({"region": [[[[[]]]]] * 180}, 10, 30),
+        ({"region": "us"} | dict.fromkeys(range(180), 0), 30, 150),
+        ({}, 200, 500),
+    ],
+    ids=["ordinary", "many lists", "many fields", "error"],
+)
+def test_a_turn_holds_many_cheap_records_and_few_costly_ones(value, fewest, most):
+    budget, condition, records = Budget(), Condition("json.region == 'eu'"), 0
+    evaluator = Evaluator(budget)
+    while not budget.is_spent:
+        records += 1
+        with suppress(EvaluationError):
+            evaluator.evaluate(condition, subject_of(value))
+    assert fewest <= records <= most

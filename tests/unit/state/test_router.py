@@ -254,7 +254,7 @@ def test_a_turn_counts_the_steps_of_a_costly_condition():
     bus = Routed("a", "out")
     bus.do(set_route("r", "a", to="out", where=" || ".join(["1 in json"] * 50)))
     bus.publish("a", *[record(json.dumps([0] * 100).encode())] * 20)
-    assert passed_in_one_scan(bus) == 2
+    assert passed_in_one_scan(bus) == 3
 
 
 def test_a_trial_counts_the_steps_of_a_costly_condition():
@@ -265,7 +265,7 @@ def test_a_trial_counts_the_steps_of_a_costly_condition():
     while trial.step(bus.w, Budget()):
         turns += 1
     assert (trial.result.matches, trial.result.others) == (2, 1)
-    assert turns >= 9
+    assert turns >= 6
 
 
 def test_records_whose_condition_and_key_take_many_turns_are_copied_once_and_in_order():
