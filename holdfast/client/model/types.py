@@ -233,7 +233,7 @@ class Record(NamedTuple):
 
 
 # The body of a NamedTuple cannot define both a field and a property of one name.
-Record.subscription = property(subscription_of)  # type: ignore[misc, assignment]
+Record.subscription = property(subscription_of)  # type: ignore[assignment]
 
 #: Builds a Record from a tuple of its fields without entering Python code.
 make_record = partial(tuple.__new__, Record)
