@@ -37,6 +37,10 @@ class HandOver:
         # Both belong to one term, and nobody leads in term 0.
         self._request = _Request(0, 0.0, "")
         self._attempt = _Attempt(0, 0.0)
+        #: The ``node_id`` of the request for which the last attempt began.
+        self._attempted_for = ""
+        #: The voter that was told in the attempt before, and did not stand.
+        self._failed: str | None = None
 
     def ask(self, node_id: str, deadline: float) -> None:
         """Let a voter lead as soon as it has the whole log; any voter if ``node_id`` is empty."""
@@ -61,8 +65,11 @@ class HandOver:
         core, request, attempt = self._core, self._request, self._attempt
         if request.term != core.term or now >= request.deadline or not core.leading:
             return
-        may_begin = attempt.term != core.term or now >= attempt.holds_until + core.settings.election_max
-        if may_begin and self.successors(request.node_id):
+        # Between two attempts at the same transfer, the leader appends for a while.
+        pause = core.settings.election_max if request.node_id == self._attempted_for else 0.0
+        is_first = attempt.term != core.term
+        if (is_first or now >= attempt.holds_until + pause) and self.successors(request.node_id):
+            self._attempted_for, self._failed = request.node_id, None if is_first else attempt.told
             self._hold(told=None)
         if self._attempt.told is None:
             self.tell_successor(request.node_id)
@@ -75,7 +82,7 @@ class HandOver:
         if self.holds_appends and self._attempt.told is not None:
             # A second candidate would split the votes.
             return self._attempt.told
-        for voter in self.successors(node_id):
+        for voter in sorted(self.successors(node_id), key=lambda each: each.node_id == self._failed):
             if core.match_index(voter) == core.journal.last_index:
                 core.outbox.send(voter.node_id, core.envelope.timeout_now(core.term))
                 self._hold(told=voter.node_id)

@@ -70,3 +70,33 @@ def test_a_successor_that_is_down_delays_no_publish():
     cluster.run_for(0.2)
     leader.engine.hand_over(down, 5.0)
     assert cluster.publish(b"at once", leader.node_id, timeout=0.1).ok
+
+
+def ignore_first_successor(cluster):
+    """Drop every request to stand that goes to the voter who is asked first."""
+    asked = []
+
+    def tap(_, receiver, frame):
+        if not frame.HasField("timeout_now"):
+            return frame
+        asked.append(receiver)
+        return None if receiver == asked[0] else frame
+
+    cluster.network.taps.append(tap)
+
+
+def test_a_transfer_to_any_voter_passes_over_one_that_did_not_stand():
+    cluster, leader = busy()
+    cluster.run_for(0.5)
+    ignore_first_successor(cluster)
+    leader.engine.hand_over("", 5.0)
+    assert cluster.run_until(lambda: cluster.leader() not in (None, leader), 5.0)
+
+
+def test_a_failed_transfer_does_not_delay_the_next_one_to_another_voter():
+    cluster, leader = busy()
+    ignore_first_successor(cluster)
+    leader.engine.hand_over(cluster.followers()[0].node_id, 0.2)
+    cluster.run_for(EngineSettings().election_min + 0.15)
+    leader.engine.hand_over("", 0.1)
+    assert cluster.run_until(lambda: cluster.leader() not in (None, leader), 5.0)
