@@ -11,6 +11,7 @@ from holdfast.client.blocking.loop_thread import LoopThread
 from holdfast.client.consuming.from_threads import FromThreads
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.events import Lost, Revoking, SubscriptionEvent
+from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
 from holdfast.client.model.types import Record
 
 #: Records fetched from the loop's thread at a time.
@@ -65,6 +66,20 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
         """Acknowledge this record and all earlier ones of its partition. See ``Membership.ack_through``."""
         self._membership.check_ack()
         return self._say(self._membership.ack_through, record)
+
+    def pause(self) -> None:
+        """Stop deliveries until ``resume``. Buffered records can still be taken."""
+        self._say(self._membership.pause)
+
+    def resume(self) -> None:
+        """Resume deliveries after ``pause``."""
+        self._say(self._membership.resume)
+
+    def set_max_in_flight(self, count: int) -> None:
+        """Change the ``max_in_flight`` of ``join``. See ``Membership.set_max_in_flight``."""
+        # The loop's thread could not raise the error in the caller.
+        check_count(count, "max_in_flight", MAX_IN_FLIGHT)
+        self._say(self._membership.set_max_in_flight, count)
 
     def settled(self, timeout: float | timedelta | None = None) -> None:
         """Wait until all acks and nacks so far are durable or refused. See ``Membership.settled``."""

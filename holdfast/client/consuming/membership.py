@@ -16,7 +16,7 @@ from holdfast.client.consuming.member_stream import MemberStream
 from holdfast.client.consuming.readers import Readers
 from holdfast.client.model.events import AckRefused, SubscriptionEvent
 from holdfast.client.model.handler_errors import MAX_DELAY
-from holdfast.client.model.inputs import check_least
+from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count, check_least
 from holdfast.client.model.times import seconds_of, to_seconds
 from holdfast.client.model.types import Record
 from holdfast.client.telemetry.metrics import client_metrics
@@ -395,6 +395,12 @@ class Membership(MemberStream):
         """Resume deliveries; with a ``limit``, ask for only that many records until the next call."""
         self._limit = limit
         self._paused = False
+        self._flush_now.set()
+
+    def set_max_in_flight(self, count: int) -> None:
+        """Change the ``max_in_flight`` of ``join``. Records that were already requested still arrive."""
+        check_count(count, "max_in_flight", MAX_IN_FLIGHT)
+        self._max_in_flight = count
         self._flush_now.set()
 
     def let_go(self, topic: str, partition: int) -> None:
