@@ -1,0 +1,34 @@
+"""Registers the scheme ``holdfast://`` as a broker for Celery when it is imported."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from holdfast.integrations.extras import needs_extra
+
+with needs_extra("celery"):
+    from celery.signals import worker_init
+    from kombu.transport import TRANSPORT_ALIASES
+
+from holdfast.integrations.celery.channel import NO_RPC_RESULTS
+from holdfast.integrations.celery.transport import Transport
+
+__all__ = ["Transport"]
+
+
+def _prepare_worker(sender: Any, **_: Any) -> None:
+    """Stop a worker whose settings cannot work. Celery ignores a receiver's errors, except ``SystemExit``."""
+    from celery.worker.consumer import Mingle  # noqa: PLC0415  (Publishers need not load the worker.)
+
+    if not str(sender.app.conf.broker_read_url).startswith("holdfast:"):
+        return
+    if any(name in str(sender.pool_cls) for name in ("gevent", "eventlet")):
+        raise SystemExit("Holdfast does not support the pools gevent and eventlet: use --pool threads")
+    if str(sender.app.backend_cls or sender.app.conf.result_backend).partition(":")[0] == "rpc":
+        raise SystemExit(NO_RPC_RESULTS)
+    # In this step, a new worker learns from the others which tasks are revoked.
+    Mingle.compatible_transports.add(Transport.driver_type)
+
+
+TRANSPORT_ALIASES["holdfast"] = f"{__name__}:Transport"
+worker_init.connect(_prepare_worker)

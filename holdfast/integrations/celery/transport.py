@@ -1,0 +1,164 @@
+"""Connects kombu to a cluster, and passes messages from the reading threads to kombu's thread."""
+
+from __future__ import annotations
+
+import importlib.metadata
+import os
+import re
+import socket
+import threading
+import time
+from contextlib import suppress
+from typing import Any
+
+from kombu.transport import virtual
+
+from holdfast import errors
+from holdfast.integrations.celery.bindings import Bindings
+from holdfast.integrations.celery.broadcasts import Broadcasts
+from holdfast.integrations.celery.channel import Channel
+from holdfast.integrations.task_queues import QueueOptions, TaskQueues
+
+
+class Transport(virtual.Transport):
+    """Implements one kombu connection."""
+
+    Channel = Channel
+    driver_type = driver_name = "holdfast"
+    default_port = 7450
+    # kombu's own parser refuses a URL with several addresses.
+    can_parse_url = True
+    implements = virtual.Transport.implements.extend(
+        asynchronous=True, exchange_type=frozenset(("direct", "topic", "fanout"))
+    )
+    # After these errors, Celery connects again and declares its queues again.
+    connection_errors = (
+        *virtual.Transport.connection_errors,
+        errors.DeadlineExceededError,
+        errors.HistoryChangedError,
+        errors.NotDeliveredError,
+        errors.OffsetOutOfRangeError,
+        errors.OutcomeUnknownError,
+        errors.OverloadedError,
+        errors.StorageFullError,
+        errors.UnavailableError,
+        errors.UnknownGroupError,
+        errors.UnknownTopicError,
+    )
+
+    def __init__(self, client: Any, **options: Any) -> None:
+        super().__init__(client, **options)
+        self._pid = os.getpid()
+        self._ready = threading.Event()
+        #: The worker's event loop, the socket that it watches, and the socket that wakes it.
+        self._loop: tuple[Any, socket.socket, socket.socket] | None = None
+        self._turn = 0
+
+    @property
+    def inherited(self) -> bool:
+        """Tell whether this is a forked copy, which must leave the parent's consumers alone."""
+        return self._pid != os.getpid()
+
+    def driver_version(self) -> str:
+        return importlib.metadata.version("holdfast")
+
+    def as_uri(self, uri: str | None, include_password: bool = False, mask: str = "**") -> str:
+        uri = uri or "holdfast://"
+        return uri if include_password else re.sub(r"(?<=://).*(?=@)|(?<=\?).*", mask, uri)
+
+    def establish_connection(self) -> Any:
+        self._pid = os.getpid()
+        self.queues = TaskQueues(_options_of(self.client))
+        self.bindings = Bindings(self.queues)
+        self.broadcasts = Broadcasts(self.queues, self.wake)
+        return super().establish_connection()
+
+    def close_connection(self, connection: Any) -> None:
+        if self.inherited:
+            return
+        self.broadcasts.close()
+        self._leave_loop()
+        super().close_connection(connection)
+
+    def wake(self) -> None:
+        """Tell kombu's thread that a message or an error may be waiting. Any thread may call this."""
+        if self._ready.is_set():
+            return
+        self._ready.set()
+        if loop := self._loop:
+            # A full socket wakes the loop anyway, and a closed one has no loop to wake.
+            with suppress(OSError):
+                loop[2].send(b"\0")
+
+    def drain_events(self, connection: Any, timeout: float | None = None) -> None:
+        deadline = None if timeout is None else time.monotonic() + timeout
+        while not self._deliver_one():
+            if not self._ready.wait(None if deadline is None else deadline - time.monotonic()):
+                raise TimeoutError
+
+    def register_with_event_loop(self, connection: Any, loop: Any) -> None:
+        self._leave_loop()
+        watched, waker = socket.socketpair()
+        watched.setblocking(False)
+        waker.setblocking(False)
+        self._loop = loop, watched, waker
+        loop.add_reader(watched, self._on_readable, watched)
+        waker.send(b"\0")
+
+    def _on_readable(self, watched: socket.socket) -> None:
+        # The socket stays readable while messages wait. The loop thus sends acks between two messages.
+        if not self._deliver_one():
+            with suppress(BlockingIOError):
+                watched.recv(65536)
+            # That call may have taken the signal of a message that has just arrived.
+            if self._ready.is_set():
+                self._ready.clear()
+                self.wake()
+
+    def _deliver_one(self) -> bool:
+        """Pass a message to its consumer, and return whether there was one. Consumers take turns."""
+        self._ready.clear()
+        consumers = [(channel, tag) for channel in self.channels for tag in channel.consumers]
+        for _ in consumers:
+            self._turn = (self._turn + 1) % len(consumers)
+            channel, tag = consumers[self._turn]
+            if channel.deliver_next(tag):
+                return True
+        return False
+
+    def _leave_loop(self) -> None:
+        if self._loop is not None:
+            (loop, watched, waker), self._loop = self._loop, None
+            loop.remove(watched)
+            watched.close()
+            waker.close()
+
+
+def _options_of(connection: Any) -> QueueOptions:
+    """Read the URL and the transport options of a kombu connection."""
+    _, scheme, address = (connection.hostname or "").rpartition("://")
+    address = address.rstrip("/")
+    if not scheme and address and connection.port:
+        address = f"{address}:{connection.port}"
+    if re.search(r"[@/?#]", address):
+        raise errors.ConfigurationError(
+            "the broker URL takes only addresses, as in holdfast://n1:7450,n2:7450; use the transport "
+            "option 'client' for credentials, and 'prefix' to keep applications apart"
+        )
+    given = connection.transport_options
+    client = given.get("client", {})
+    if "token" in client:
+        raise errors.ConfigurationError(
+            "`celery inspect stats` would show the option 'token': use 'token_file' or HOLDFAST_TOKEN"
+        )
+    if connection.ssl:
+        raise errors.ConfigurationError(
+            "Holdfast does not read broker_use_ssl: give 'ca', 'cert' and 'key' in the option 'client'"
+        )
+    return QueueOptions(
+        address=address or None,
+        prefix=given.get("prefix", "celery."),
+        attempts=given.get("attempts"),
+        retention=given.get("retention"),
+        client=client,
+    )

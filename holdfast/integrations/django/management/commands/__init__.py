@@ -1,0 +1,1 @@
+"""Holds the commands that this app adds to ``manage.py``."""

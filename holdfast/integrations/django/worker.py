@@ -1,0 +1,92 @@
+"""Runs Django's tasks in an ordinary handler, which brings retries and dead letters."""
+
+from __future__ import annotations
+
+import os
+import socket
+import traceback
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from django.db import close_old_connections, reset_queries
+from django.utils import timezone
+from django.utils.module_loading import import_string
+
+from holdfast import Record, RejectRecord
+from holdfast.integrations.django.backend import Backend, may_import
+from holdfast.integrations.django.framework import base, signals
+
+
+@dataclass(frozen=True)
+class Call:
+    """Holds the value of a record."""
+
+    id: str
+    task: str
+    args: list[Any]
+    kwargs: dict[str, Any]
+
+
+def add_handler(backend: Backend, queue: str, concurrency: int) -> None:
+    """Make the backend's client run the tasks of a queue."""
+    queues = backend.task_queues
+    topic = queues.prepare_worker(queue)
+
+    def run_task(call: Call, record: Record) -> None:
+        task = _find(call.task).using(queue_name=queue, backend=backend.alias)
+        # Django does this around each web request, and a worker gets none.
+        reset_queries()
+        close_old_connections()
+        try:
+            _run(backend, backend.new_result(task, call.id, call.args, call.kwargs), record)
+        except SystemExit as error:
+            # Management commands often end like this, and one task must not stop the worker.
+            raise RuntimeError(f"the task called sys.exit({error.code!r})") from error
+        finally:
+            close_old_connections()
+
+    # A prefetched task could wait behind a long one while another worker is idle.
+    subscribe = queues.bus.subscriber(
+        topic, group=topic, ordering="none", concurrency=concurrency, prefetch=concurrency
+    )
+    subscribe(run_task)
+
+
+def _find(path: str) -> Any:
+    """Import a task. An unknown name is retried, because a deployment may be about to add it."""
+    if not may_import(path):
+        raise ImportError(f"{path!r} is not in an installed app")
+    task = import_string(path)
+    if not isinstance(task, base.Task):
+        raise RejectRecord(f"{path!r} is not a task")
+    return task
+
+
+def _run(backend: Backend, result: Any, record: Record) -> None:
+    status, now = base.TaskResultStatus, timezone.now()
+    backend.announce(
+        signals.task_started,
+        result,
+        status=status.RUNNING,
+        enqueued_at=datetime.fromtimestamp(record.append_time_us / 1e6, now.tzinfo),
+        started_at=now,
+        last_attempted_at=now,
+        # Django counts attempts by this list. The brokers do not remember who made the earlier ones.
+        worker_ids=["unknown"] * (record.attempt - 1) + [f"{socket.gethostname()}:{os.getpid()}"],
+    )
+    context = [base.TaskContext(task_result=result)] if result.task.takes_context else []
+    try:
+        value = result.task.call(*context, *result.args, **result.kwargs)
+    except BaseException as error:
+        kind = f"{type(error).__module__}.{type(error).__qualname__}"
+        result.errors.append(base.TaskError(exception_class_path=kind, traceback=traceback.format_exc()))
+        backend.announce(signals.task_finished, result, status=status.FAILED, finished_at=timezone.now())
+        raise
+    backend.announce(
+        signals.task_finished,
+        result,
+        status=status.SUCCESSFUL,
+        finished_at=timezone.now(),
+        _return_value=value,
+    )

@@ -1,0 +1,183 @@
+"""Stores the queues of Celery and Django, each as a topic and a group of the same name."""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import re
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
+from typing import Any
+
+from holdfast import GroupDefinition, Retry, SyncClient, TopicInfo, connect_sync
+from holdfast.errors import (
+    ConfigurationError,
+    GroupConflictError,
+    PermissionDeniedError,
+    UnknownGroupError,
+    UnknownTopicError,
+)
+
+logger = logging.getLogger("holdfast.integrations")
+
+_ATTEMPTS = 10
+_RETENTION = timedelta(days=14)
+#: The seconds between two checks of a queue by one publisher.
+_CHECK_SECONDS = 60.0
+#: This is the brokers' maximum. So many later tasks can pass one task that is still running.
+_MAX_UNACKED = 200_000
+#: One transaction can cancel this many delayed records.
+_MAX_CANCELS = 4096
+#: The adapters use these names after the prefix for topics that are no queues.
+_RESERVED = re.compile(r"dead|bindings|exchange\..*")
+
+#: Both frameworks make many connection objects, which share one client. The client survives forks.
+_clients: dict[str, SyncClient] = {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class QueueOptions:
+    """Holds the options of both adapters. With None, an existing queue keeps its setting."""
+
+    prefix: str
+    address: str | None = None
+    attempts: int | None = None
+    retention: float | timedelta | None = None
+    client: Mapping[str, Any] = field(default_factory=dict, repr=False)
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.prefix, str) or not re.fullmatch(r"[A-Za-z0-9._-]{1,100}", self.prefix):
+            raise ConfigurationError(f"prefix is {self.prefix!r}: use 1 to 100 characters of [A-Za-z0-9._-]")
+        if self.attempts is not None and self.attempts not in range(1, 1001):
+            raise ConfigurationError(f"attempts is {self.attempts!r}: give a number from 1 to 1,000")
+        if not isinstance(self.retention, int | float | timedelta | None) or self.retention_ms < 0:
+            raise ConfigurationError(f"retention is {self.retention!r}: give seconds, a timedelta, or 0")
+
+    @property
+    def retention_ms(self) -> int:
+        """Return the retention of a new queue; 0 means forever."""
+        value = _RETENTION if self.retention is None else self.retention
+        return round(1000 * (value.total_seconds() if isinstance(value, timedelta) else value))
+
+
+class TaskQueues:
+    """Names, creates and fills the queues under one prefix."""
+
+    def __init__(self, options: QueueOptions) -> None:
+        self.options = options
+        self.bus = _shared_client(options)
+        self.dead_letter = f"{options.prefix}dead"
+        self._next_check: dict[str, float] = {}
+
+    def topic(self, queue: str) -> str:
+        """Return the name of a queue's topic and group."""
+        return self.options.prefix + valid_name(queue)
+
+    def topics(self) -> list[str]:
+        """List the topics of all queues."""
+        prefix = self.options.prefix
+        names = (topic.name for topic in self.bus.topics() if topic.name.startswith(prefix))
+        return [name for name in names if not _RESERVED.fullmatch(name.removeprefix(prefix))]
+
+    def ensure_topic(self, name: str, **settings: Any) -> TopicInfo:
+        """Return a topic, and create it only if it is missing, because that needs ``manage``."""
+        try:
+            return self.bus.topic(name)
+        except UnknownTopicError:
+            return self.bus.create_topic(name, partitions=1, if_not_exists=True, **settings)
+
+    def declare(self, queue: str) -> str:
+        """Create a queue if it is missing, warn if its tasks are about to expire, and return its topic."""
+        name = self.topic(queue)
+        if time.monotonic() >= self._next_check.get(name, 0.0):
+            topic = self.ensure_topic(name, retention_ms=self.options.retention_ms)
+            # A publisher needs no permission on the group. Without one, it leaves the group to the workers.
+            with suppress(PermissionDeniedError):
+                self._check_age(topic)
+            self._next_check[name] = time.monotonic() + _CHECK_SECONDS
+        return name
+
+    def prepare_worker(self, queue: str) -> str:
+        """Declare a queue, apply the options that were given, and return its topic."""
+        name = self.declare(queue)
+        definition, attempts = self._ensure_group(name), self.options.attempts
+        retention_ms = self.bus.topic(name).retention_ms
+        try:
+            if attempts not in (None, definition.retry.attempts):
+                retry = replace(definition.retry, attempts=attempts)
+                self.bus.put_group(name, replace(definition, retry=retry))
+            if self.options.retention is not None and retention_ms != self.options.retention_ms:
+                self.bus.change_topic(name, retention_ms=self.options.retention_ms)
+        except PermissionDeniedError as error:
+            logger.warning("queue %s keeps its earlier attempts and retention: %s", name, error)
+        if self.options.retention is None:
+            effect = "keeps handled tasks forever, which can fill the disk"
+            if retention_ms:
+                effect = f"removes tasks after {retention_ms / 86_400_000:g} days, even if they still wait"
+            logger.warning("queue %s %s; set the option 'retention' to confirm or change this", name, effect)
+        return name
+
+    def put(self, queue: str, value: str, *, at: datetime | None = None, task_id: str | None = None) -> None:
+        """Store a task durably. If it is due later, ``cancel`` can remove it by its id until then."""
+        topic = self.declare(queue)
+        if at is not None and at.timestamp() > time.time():
+            self.bus.publish_later(topic, value, at=at, name=valid_name(task_id) if task_id else None)
+        else:
+            self.bus.publish(topic, value)
+
+    def cancel(self, topic: str, task_ids: Sequence[str]) -> None:
+        """Remove those of these tasks that are not due yet."""
+        for first in range(0, len(task_ids), _MAX_CANCELS):
+            with self.bus.transaction() as transaction:
+                for task_id in task_ids[first : first + _MAX_CANCELS]:
+                    transaction.cancel_delayed(topic, valid_name(task_id))
+
+    def _ensure_group(self, name: str) -> GroupDefinition:
+        with suppress(UnknownGroupError):
+            if definition := self.bus.group(name).definition:
+                return definition
+        self.ensure_topic(self.dead_letter)
+        definition = GroupDefinition(
+            topics=[name],
+            ordering="none",
+            retry=Retry(attempts=self.options.attempts or _ATTEMPTS),
+            dead_letter=self.dead_letter,
+            max_unacked=_MAX_UNACKED,
+        )
+        # A process with other options may have created the group in the meantime.
+        with suppress(GroupConflictError):
+            self.bus.create_group(name, definition)
+        return definition
+
+    def _check_age(self, topic: TopicInfo) -> None:
+        # Brokers report lag and lost records only for a group, so it must exist before any worker does.
+        self._ensure_group(topic.name)
+        age = max((lag.seconds for lag in self.bus.lag(topic.name, linearizable=True)), default=0.0)
+        if 0 < topic.retention_ms / 2000 < age:
+            logger.warning(
+                "a task in queue %s has waited %s and is lost after %s: add workers or raise the retention",
+                topic.name,
+                timedelta(seconds=round(age)),
+                timedelta(milliseconds=topic.retention_ms),
+            )
+
+
+def valid_name(text: str) -> str:
+    """Return a name that brokers accept. If the text has to change, a hash keeps different texts apart."""
+    name = re.sub(r"[^A-Za-z0-9._-]", "_", text)[:120]
+    if name == text and not _RESERVED.fullmatch(name):
+        return name
+    return f"{name[:100].replace('.', '_')}-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
+
+
+def _shared_client(options: QueueOptions) -> SyncClient:
+    key = repr((options.address, sorted(options.client.items())))
+    if key not in _clients:
+        # A lock could be held during a fork, so threads race here and the losers close their clients.
+        client = connect_sync(options.address, **options.client)
+        if _clients.setdefault(key, client) is not client:
+            client.close()
+    return _clients[key]

@@ -1,0 +1,77 @@
+"""Runs real Celery workers with the prefork pool."""
+
+import time
+
+import pytest
+from celery import chord
+
+import holdfast
+from holdfast.chaos.processes import LocalCluster
+from tests.integration.tasks.celery_app import make_app
+from tests.integration.tasks.conftest import running, until, waiting
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("bus")]
+
+LEASE = 5
+
+
+def worker(address, folder, *options):
+    return running(address, "celery", "-A", "celery_app", "worker", "-c2", *options, TASK_FOLDER=str(folder))
+
+
+def create_queue_with_short_lease(bus):
+    for topic in ("celery.celery", "celery.dead"):
+        bus.create_topic(topic, partitions=1)
+    definition = holdfast.GroupDefinition(
+        topics="celery.celery", ordering="none", ack_timeout=LEASE, dead_letter="celery.dead"
+    )
+    bus.create_group("celery.celery", definition)
+
+
+def test_a_long_task_runs_once_beside_chords_commands_crashes_and_a_shutdown(bus, endpoint, tmp_path):
+    create_queue_with_short_lease(bus)
+    with make_app(endpoint, tmp_path) as app, worker(endpoint, tmp_path) as process:
+        total, long = app.tasks["total"], app.tasks["note"].delay("long", "gate")
+        until((tmp_path / "started-long").exists)
+        lease_over = time.monotonic() + LEASE + 1
+
+        header = [total.s([1, 2]), total.s([3]).set(countdown=0.3)]
+        assert chord(header, total.s(10), app=app)().get(timeout=60, interval=0.1) == 16
+        (active,) = app.control.inspect(timeout=60, limit=1).active().values()
+        assert long.id in [task["id"] for task in active]
+
+        app.send_task("missing")
+        app.tasks["crash"].delay()
+        until(lambda: len(list(bus.dead_letters("celery.dead"))) == 2)
+        attempts = {b'"crash"' in dead.value: dead.attempts for dead in bus.dead_letters("celery.dead")}
+        assert attempts == {False: 1, True: 3}
+
+        until(lambda: time.monotonic() > lease_over)
+        process.terminate()
+        until(lambda: not app.control.ping(timeout=0.3, limit=1))
+        (tmp_path / "gate").touch()
+        assert process.wait(60) == 0
+    assert (tmp_path / "started-long").read_text() == "x"
+    assert waiting(bus, "celery.celery") == 0
+
+
+def test_no_task_is_lost_when_a_worker_and_the_leader_are_killed(tmp_path):
+    def count(kind):
+        return len(list(tmp_path.glob(f"{kind}-*")))
+
+    with LocalCluster(tmp_path / "brokers") as cluster, holdfast.connect_sync(cluster.endpoints) as bus:
+        address = ",".join(cluster.endpoints)
+        create_queue_with_short_lease(bus)
+        with make_app(address, tmp_path) as app, worker(address, tmp_path, "-na", "--without-mingle"):
+            note = app.tasks["note"]
+            with worker(address, tmp_path, "-nb", "--without-mingle"):
+                for number in range(50):
+                    note.delay(number, "gate")
+                until(lambda: count("started") == 4)
+                note.apply_async(["later"], countdown=1)
+            cluster.brokers[cluster.wait_leader()].kill()
+            for number in range(50, 99):
+                note.delay(number)
+            (tmp_path / "gate").touch()
+            until(lambda: count("done") == 100 and not waiting(bus, "celery.celery"))
+        assert not list(bus.dead_letters("celery.dead"))
