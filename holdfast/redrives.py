@@ -12,7 +12,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container
 
-from holdfast.headers import DEAD_TOPIC, REDRIVE, REDRIVE_COUNT, REDRIVE_GROUP, REDRIVE_KEEPS_KEY
+from holdfast.headers import (
+    DEAD_TOPIC,
+    REDRIVE,
+    REDRIVE_APPEND_US,
+    REDRIVE_COUNT,
+    REDRIVE_GROUP,
+    REDRIVE_KEEPS_KEY,
+    REDRIVE_OFFSET,
+    REDRIVE_PARTITION,
+    REDRIVE_TOPIC,
+)
 from holdfast.records import DecodedBatch, Headers
 
 #: Uncompressed bytes that lack this mark hold no copy.
@@ -45,6 +55,23 @@ def addressee(headers: Headers) -> str | None:
 def is_copy(headers: Headers) -> bool:
     """Tell whether a redrive published a record, with or without an addressee."""
     return _of_copy(headers, REDRIVE_COUNT) is not None
+
+
+def origin(headers: Headers) -> tuple[str, int, int, int] | None:
+    """Return the topic, partition, offset and append time of a copy's original; None for other records."""
+    topic = _of_copy(headers, REDRIVE_TOPIC)
+    if topic is None:
+        return None
+    found = dict(headers)
+    try:
+        return (
+            topic.decode(),
+            int(found[REDRIVE_PARTITION]),
+            int(found[REDRIVE_OFFSET]),
+            int(found[REDRIVE_APPEND_US]),
+        )
+    except (KeyError, ValueError):
+        return None
 
 
 def may_have_copies(batch: DecodedBatch) -> bool:

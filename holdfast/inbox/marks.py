@@ -20,7 +20,6 @@ from collections.abc import Callable, Iterator, Mapping
 from datetime import timedelta
 from typing import Any, NamedTuple
 
-from holdfast import headers as names
 from holdfast.client.model.handler_errors import RejectRecord
 from holdfast.client.model.times import seconds_of
 from holdfast.client.model.types import Record
@@ -28,6 +27,7 @@ from holdfast.database import tables
 from holdfast.database.names import check_table
 from holdfast.database.styles import for_psycopg
 from holdfast.errors import InvalidArgumentError
+from holdfast.redrives import origin
 
 #: The table, unless another name is given.
 TABLE = "holdfast_inbox"
@@ -37,9 +37,6 @@ KEEP = 86_400.0
 _MAX_CONSUMER = 249
 #: Guards the making of the table.
 _LOCK = 0x686F6C64666173
-
-#: On a redriven record: where it was published first.
-_ORIGIN = (names.REDRIVE_TOPIC, names.REDRIVE_PARTITION, names.REDRIVE_OFFSET, names.REDRIVE_APPEND_US)
 
 # The time of append tells records of one offset apart: that of a topic made anew, and that of the one
 # before, whose dead letters may yet be redriven.
@@ -187,14 +184,4 @@ def _checked(keep: float | timedelta) -> float:
 
 def _origin(record: Record) -> tuple[str, int, int, int]:
     """Place and time of append of a record, or of the one it is a repetition of."""
-    own = record.topic, record.partition, record.offset, record.append_time_us
-    # A dead letter is a record of its own, also when the dead one had been redriven: two groups may
-    # have given up the same record, and whoever reads their dead letters has two.
-    if not record.headers or record.header(names.DEAD_TOPIC) is not None:
-        return own
-    found = [record.header(name) for name in _ORIGIN]
-    try:
-        topic, part, off, append_us = [value.decode() for value in found if value is not None]
-        return topic, int(part), int(off), int(append_us)
-    except ValueError:  # not four, or not numbers: it has only its own
-        return own
+    return origin(record.headers) or (record.topic, record.partition, record.offset, record.append_time_us)

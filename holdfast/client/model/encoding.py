@@ -17,9 +17,9 @@ from typing import Any, TypeAlias
 import msgspec
 
 from holdfast.client.model.inputs import to_key
-from holdfast.client.model.payloads import is_pydantic, needs_pydantic
 from holdfast.client.model.types import Record
 from holdfast.errors import InvalidArgumentError
+from holdfast.payload_types import is_pydantic, needs_pydantic
 
 #: What can be published: bytes and text; as JSON dicts, lists, dataclasses, msgspec and pydantic objects.
 Value: TypeAlias = object

@@ -7,14 +7,15 @@ as they are.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from types import NoneType, UnionType
-from typing import Annotated, Any, NewType, TypeAlias, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, NewType, TypeAlias, Union, get_args, get_origin
 
 import msgspec
 
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.errors import InvalidArgumentError
+from holdfast.payload_types import custom_types, needs_pydantic
 
 #: Raises PayloadError when the bytes are not what they should be.
 Decoder: TypeAlias = Callable[[bytes], Any]
@@ -45,13 +46,10 @@ def decoder_for(kind: Any) -> Decoder:
 
 
 def _json_decoder(kind: Any) -> Decoder:
-    if any(map(is_pydantic, _parts(kind))):
+    if needs_pydantic(kind):
         return _pydantic_decoder(kind)
     try:
-        customs = _customs_of(kind)
-        if any(map(is_pydantic, customs)):
-            return _pydantic_decoder(kind)
-        if customs:
+        if customs := custom_types(kind):
             raise TypeError(f"{', '.join(sorted(_name(custom) for custom in customs))} has no form in JSON")
         decode = msgspec.json.Decoder(kind).decode
     except Exception as error:
@@ -61,16 +59,6 @@ def _json_decoder(kind: Any) -> Decoder:
             metadata={"field": "payload"},
         ) from error
     return guarded(decode)
-
-
-def needs_pydantic(kind: Any) -> bool:
-    """Tell whether values of this type are decoded by pydantic, and not by msgspec."""
-    if any(map(is_pydantic, _parts(kind))):
-        return True
-    try:
-        return any(map(is_pydantic, _customs_of(kind)))
-    except Exception:  # noqa: BLE001  (annotations can fail with anything; then msgspec's own message is best)
-        return False
 
 
 def guarded(decode: Callable[[bytes], Any]) -> Decoder:
@@ -128,50 +116,6 @@ def _bare(kind: Any) -> Any:
     if isinstance(kind, NewType):
         return _bare(kind.__supertype__)
     return _bare(kind.__origin__) if get_origin(kind) is Annotated else kind
-
-
-def is_pydantic(kind: Any) -> bool:
-    """Tell whether a type or an annotation is pydantic's."""
-    if hasattr(kind, "__pydantic_validator__") or hasattr(kind, "__get_pydantic_core_schema__"):
-        return True
-    return any(
-        (getattr(each, "__module__", None) or "").partition(".")[0] in ("pydantic", "annotated_types")
-        for each in (kind, type(kind))
-    )
-
-
-def _parts(kind: Any) -> Iterator[Any]:
-    """Yield a type and, recursively, its arguments: four types for ``list[Order] | None``."""
-    yield kind
-    for part in get_args(kind):
-        yield from _parts(part)
-
-
-def _customs_of(kind: Any) -> set[Any]:
-    return {custom.cls for custom in _customs(msgspec.inspect.type_info(kind))}
-
-
-def _customs(info: Any, seen: set[int] | None = None) -> Iterator[msgspec.inspect.CustomType]:
-    """Yield the nested types that msgspec does not know, or would only half honour: pydantic's."""
-    seen = set() if seen is None else seen
-    if isinstance(info, msgspec.inspect.CustomType):
-        yield info
-    elif isinstance(info, list | tuple):
-        for each in info:
-            yield from _customs(each, seen)
-    elif isinstance(info, msgspec.inspect.Type | msgspec.inspect.Field):
-        if id(info) in seen:
-            return  # a type that holds itself
-        seen.add(id(info))
-        if isinstance(info, msgspec.inspect.DataclassType) and is_pydantic(info.cls):
-            yield msgspec.inspect.CustomType(info.cls)
-            return
-        fields = getattr(info, "cls", None)
-        for hint in get_type_hints(get_origin(fields) or fields or object, include_extras=True).values():
-            # Of what a field is annotated with, msgspec keeps only what is its own.
-            yield from map(msgspec.inspect.CustomType, filter(is_pydantic, _parts(hint)))
-        for field in info.__struct_fields__:
-            yield from _customs(getattr(info, field), seen)
 
 
 def _told(error: Exception) -> str:

@@ -11,31 +11,23 @@ import re
 from collections.abc import Mapping
 from hashlib import sha256
 from typing import Any, Literal
-from urllib.parse import quote, unquote_to_bytes
+from urllib.parse import unquote_to_bytes
 
 import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType
 
 from holdfast import Record
-from holdfast.headers import OWN, TRACEPARENT, TRACESTATE
+from holdfast.event_attributes import ATTRIBUTE, HEADER_OF, PLAIN_RECORD, REQUIRED, attributes_of
+from holdfast.headers import OWN
 from holdfast.web.api.bodies import JSON, decode, invalid, media_type, parse_time
 from holdfast.web.api.records import NewRecord
 
 STRUCTURED = "application/cloudevents+json"
 BATCH = "application/cloudevents-batch+json"
 
-_ATTRIBUTE = re.compile(r"(?!data$)[a-z0-9]+")
-_REQUIRED = ("specversion", "id", "source", "type")
-#: The attributes whose record headers are not ``ce_NAME``. Consumers continue a trace from the last two.
-_HEADER_OF = {"datacontenttype": "content-type", "traceparent": TRACEPARENT, "tracestate": TRACESTATE}
-_ATTRIBUTE_OF = {header: attribute for attribute, header in _HEADER_OF.items()}
-#: The HTTP binding escapes everything but printable ASCII, and also the space, `"` and `%`.
-_UNESCAPED = "".join(chr(code) for code in range(0x21, 0x7F) if chr(code) not in '"%')
-_CONTENT_TYPE = re.compile(r"[!-~]+( +[!-~]+)*")
 _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"')
 _LITERAL = re.compile(r"true|false|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 _FORM_HEADER = OWN + "event-form"
-_PLAIN_RECORD = "holdfast.record"
 _NULL = b"null"
 
 
@@ -68,7 +60,7 @@ class CloudEvent(Struct):
 
 def is_binary(headers: Mapping[str, str]) -> bool:
     """Tell whether the headers of a request are those of an event in binary mode."""
-    return any(f"ce-{name}" in headers for name in _REQUIRED)
+    return any(f"ce-{name}" in headers for name in REQUIRED)
 
 
 def from_binary(headers: Mapping[str, str], body: bytes) -> NewRecord:
@@ -118,7 +110,7 @@ def identity_of(event: NewRecord) -> str:
 def avoid_tombstone(event: NewRecord) -> None:
     """Give an event without data the value ``null``, unless ``to_structured`` made it from a tombstone."""
     assert isinstance(event.headers, dict)
-    if not event.value_base64 and event.headers["ce_type"] != _PLAIN_RECORD:
+    if not event.value_base64 and event.headers["ce_type"] != PLAIN_RECORD:
         form = _read_form(event.headers.get(_FORM_HEADER))
         event.value_base64, form.empty = _NULL, True
         event.headers[_FORM_HEADER] = msgspec.json.encode(form).decode()
@@ -131,7 +123,7 @@ def data_of(record: Record) -> bytes:
 
 def to_structured(record: Record) -> dict[str, Any]:
     """Return a record as an event in structured mode."""
-    attributes, form, data = _attributes_of(record), _read_form(record.header(_FORM_HEADER)), data_of(record)
+    attributes, form, data = attributes_of(record), _read_form(record.header(_FORM_HEADER)), data_of(record)
     content_type = attributes.get("datacontenttype", JSON)
     event: dict[str, Any] = {
         name: Raw(text) if name in form.unquoted and _LITERAL.fullmatch(text) else text
@@ -154,25 +146,16 @@ def to_structured(record: Record) -> dict[str, Any]:
     return event | {"data_base64": data}
 
 
-def to_binary_headers(record: Record) -> dict[str, str]:
-    """Return the HTTP headers with which a record's value is an event in binary mode."""
-    attributes = _attributes_of(record)
-    content_type = attributes.pop("datacontenttype", "")
-    headers = {f"ce-{name}": quote(text, safe=_UNESCAPED) for name, text in attributes.items()}
-    is_valid = _CONTENT_TYPE.fullmatch(content_type)
-    return headers | {"content-type": content_type if is_valid else "application/octet-stream"}
-
-
 def _to_record(attributes: dict[str, str], data: bytes, form: _Form) -> NewRecord:
-    for name in _REQUIRED:
+    for name in REQUIRED:
         if not attributes.get(name):
             raise invalid(name, "is missing, and every CloudEvent needs it")
     if attributes["specversion"] != "1.0":
         raise invalid("specversion", f"must be 1.0, not {attributes['specversion'][:20]!r}")
     for name in attributes:
-        if not _ATTRIBUTE.fullmatch(name):
+        if not ATTRIBUTE.fullmatch(name):
             raise invalid("attribute", f"{name[:60]!r} must be lower-case letters and digits, and not `data`")
-    headers = {_HEADER_OF.get(name, f"ce_{name}"): text for name, text in attributes.items()}
+    headers = {HEADER_OF.get(name, f"ce_{name}"): text for name, text in attributes.items()}
     if form != _Form():
         headers[_FORM_HEADER] = msgspec.json.encode(form).decode()
     return NewRecord(
@@ -181,27 +164,6 @@ def _to_record(attributes: dict[str, str], data: bytes, form: _Form) -> NewRecor
         headers=headers,
         timestamp=parse_time(attributes["time"], "time") if "time" in attributes else None,
     )
-
-
-def _attributes_of(record: Record) -> dict[str, str]:
-    """Return the attributes in a record's headers, with made-up ones if it was not published as an event."""
-    found = {}
-    for header, value in record.headers:
-        name = header[3:] if header.startswith("ce_") else _ATTRIBUTE_OF.get(header, "")
-        if _ATTRIBUTE.fullmatch(name):
-            found[name] = value.decode(errors="backslashreplace")
-    if all(found.get(name) for name in _REQUIRED):
-        return found | {"specversion": "1.0"}
-    made_up = {
-        # The append time tells records apart that have the same offset in two histories.
-        "id": f"{record.partition}-{record.offset}-{record.append_time_us}",
-        "source": f"/topics/{record.topic}",
-        "type": _PLAIN_RECORD,
-        "time": record.timestamp.isoformat(),
-    }
-    if record.key is not None:
-        made_up["partitionkey"] = record.key.decode(errors="backslashreplace")
-    return made_up | {name: text for name, text in found.items() if text} | {"specversion": "1.0"}
 
 
 def _read_form(header: bytes | str | None) -> _Form:
@@ -222,7 +184,7 @@ def _usual_writing(content_type: str) -> str:
 def _attribute_text(name: str, written: bytes) -> str:
     if written.startswith(b'"'):
         return decode(written, str)
-    if name in _REQUIRED or written.startswith((b"{", b"[")):
+    if name in REQUIRED or written.startswith((b"{", b"[")):
         raise invalid("attribute", f"{name[:60]!r} has the wrong type")
     return written.decode()
 

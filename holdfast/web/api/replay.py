@@ -16,6 +16,7 @@ from holdfast import Batch, Client, Condition, Record
 from holdfast.conditions.failures import Failures
 from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError
+from holdfast.event_attributes import to_binary_headers
 from holdfast.web.api import cloud_events
 from holdfast.web.api.bodies import JSON, Name, respond
 from holdfast.web.api.cloud_events import CloudEvent
@@ -191,7 +192,7 @@ def _present(request: Request, record: Record, format: str) -> Response | dict[s
     if format == "cloudevents":
         return respond(cloud_events.to_structured(record), cloud_events.STRUCTURED)
     # The publisher chose the content type, so a browser must neither show nor run the value on this origin.
-    headers = cloud_events.to_binary_headers(record) | {"content-disposition": "attachment"}
+    headers = to_binary_headers(record) | {"content-disposition": "attachment"}
     if request.headers.get("sec-fetch-dest", "empty") != "empty":
         headers["content-type"] = "application/octet-stream"
     return Response(cloud_events.data_of(record), headers=headers | {"content-security-policy": "sandbox"})

@@ -1,0 +1,49 @@
+"""Reads the CloudEvents attributes of a record, for the console's HTTP API and for webhooks."""
+
+from __future__ import annotations
+
+import re
+from urllib.parse import quote
+
+from holdfast import Record
+from holdfast.headers import TRACEPARENT, TRACESTATE
+
+ATTRIBUTE = re.compile(r"(?!data$)[a-z0-9]+")
+REQUIRED = ("specversion", "id", "source", "type")
+#: The attributes whose record headers are not ``ce_NAME``. Consumers continue a trace from the last two.
+HEADER_OF = {"datacontenttype": "content-type", "traceparent": TRACEPARENT, "tracestate": TRACESTATE}
+_ATTRIBUTE_OF = {header: attribute for attribute, header in HEADER_OF.items()}
+#: The HTTP binding escapes everything but printable ASCII, and also the space, `"` and `%`.
+_UNESCAPED = "".join(chr(code) for code in range(0x21, 0x7F) if chr(code) not in '"%')
+_CONTENT_TYPE = re.compile(r"[!-~]+( +[!-~]+)*")
+PLAIN_RECORD = "holdfast.record"
+
+
+def to_binary_headers(record: Record) -> dict[str, str]:
+    """Return the HTTP headers with which a record's value is an event in binary mode."""
+    attributes = attributes_of(record)
+    content_type = attributes.pop("datacontenttype", "")
+    headers = {f"ce-{name}": quote(text, safe=_UNESCAPED) for name, text in attributes.items()}
+    is_valid = _CONTENT_TYPE.fullmatch(content_type)
+    return headers | {"content-type": content_type if is_valid else "application/octet-stream"}
+
+
+def attributes_of(record: Record) -> dict[str, str]:
+    """Return the attributes in a record's headers, with made-up ones if it was not published as an event."""
+    found = {}
+    for header, value in record.headers:
+        name = header[3:] if header.startswith("ce_") else _ATTRIBUTE_OF.get(header, "")
+        if ATTRIBUTE.fullmatch(name):
+            found[name] = value.decode(errors="backslashreplace")
+    if all(found.get(name) for name in REQUIRED):
+        return found | {"specversion": "1.0"}
+    made_up = {
+        # The append time tells records apart that have the same offset in two histories.
+        "id": f"{record.partition}-{record.offset}-{record.append_time_us}",
+        "source": f"/topics/{record.topic}",
+        "type": PLAIN_RECORD,
+        "time": record.timestamp.isoformat(),
+    }
+    if record.key is not None:
+        made_up["partitionkey"] = record.key.decode(errors="backslashreplace")
+    return made_up | {name: text for name, text in found.items() if text} | {"specversion": "1.0"}

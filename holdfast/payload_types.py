@@ -1,0 +1,63 @@
+"""Decides whether msgspec or pydantic reads and writes a payload type."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, get_args, get_origin, get_type_hints
+
+import msgspec
+
+
+def needs_pydantic(kind: Any) -> bool:
+    """Tell whether values of this type are decoded by pydantic, and not by msgspec."""
+    if any(map(is_pydantic, _parts(kind))):
+        return True
+    try:
+        return any(map(is_pydantic, custom_types(kind)))
+    except Exception:  # noqa: BLE001  (annotations can fail with anything; then msgspec's own message is best)
+        return False
+
+
+def is_pydantic(kind: Any) -> bool:
+    """Tell whether a type or an annotation is pydantic's."""
+    if hasattr(kind, "__pydantic_validator__") or hasattr(kind, "__get_pydantic_core_schema__"):
+        return True
+    return any(
+        (getattr(each, "__module__", None) or "").partition(".")[0] in ("pydantic", "annotated_types")
+        for each in (kind, type(kind))
+    )
+
+
+def _parts(kind: Any) -> Iterator[Any]:
+    """Yield a type and, recursively, its arguments: four types for ``list[Order] | None``."""
+    yield kind
+    for part in get_args(kind):
+        yield from _parts(part)
+
+
+def custom_types(kind: Any) -> set[Any]:
+    """Return the classes within a type that msgspec cannot decode."""
+    return {custom.cls for custom in _customs(msgspec.inspect.type_info(kind))}
+
+
+def _customs(info: Any, seen: set[int] | None = None) -> Iterator[msgspec.inspect.CustomType]:
+    """Yield the nested types that msgspec does not know, or would only half honour: pydantic's."""
+    seen = set() if seen is None else seen
+    if isinstance(info, msgspec.inspect.CustomType):
+        yield info
+    elif isinstance(info, list | tuple):
+        for each in info:
+            yield from _customs(each, seen)
+    elif isinstance(info, msgspec.inspect.Type | msgspec.inspect.Field):
+        if id(info) in seen:
+            return  # a type that holds itself
+        seen.add(id(info))
+        if isinstance(info, msgspec.inspect.DataclassType) and is_pydantic(info.cls):
+            yield msgspec.inspect.CustomType(info.cls)
+            return
+        fields = getattr(info, "cls", None)
+        for hint in get_type_hints(get_origin(fields) or fields or object, include_extras=True).values():
+            # Of what a field is annotated with, msgspec keeps only what is its own.
+            yield from map(msgspec.inspect.CustomType, filter(is_pydantic, _parts(hint)))
+        for field in info.__struct_fields__:
+            yield from _customs(getattr(info, field), seen)
