@@ -22,7 +22,8 @@ from holdfast.cli.context_option import with_context
 from holdfast.cli.help_pages import use_help_pages
 from holdfast.cli.output import note
 from holdfast.cli.repeated_options import warn_of_repeats
-from holdfast.errors import HoldfastError, InternalError
+from holdfast.errors import FailedPreconditionError, HoldfastError, InternalError
+from holdfast.integrations.extras import MissingExtraError
 from holdfast.plain_text import plain
 
 FAILED, USAGE, INTERRUPTED = 1, 2, 130
@@ -64,6 +65,9 @@ def run(arguments: Sequence[str]) -> int:
         return _usage(error)
     except HoldfastError as error:
         report(error, as_json=as_json)
+        return FAILED
+    except MissingExtraError as error:
+        report(FailedPreconditionError(str(error)), as_json=as_json)
         return FAILED
     except SystemExit as stop:
         if isinstance(stop.__context__, BrokenPipeError):  # which Typer takes for a failure
