@@ -15,10 +15,12 @@ import holdfast
 from holdfast.cli.events import Event
 from holdfast.cli.output import to_json
 from holdfast.cli.progress import ProgressBar
-from holdfast.cli.reading import ReplayRequest, as_row, replay
+from holdfast.cli.reading import ReplayRequest, as_row, replay, replay_options
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.flushing import flush_file
+from holdfast.integrations.extras import needs_extra
 from holdfast.json_lines import parse_line
+from holdfast.redrives import is_copy
 from holdfast.text_input import utf8_lines
 
 
@@ -76,9 +78,9 @@ class Exported(NamedTuple):
 
 
 async def export_records(
-    bus: holdfast.Client, request: ReplayRequest, write: Callable[[bytes], object], bar: ProgressBar
+    bus: holdfast.Client, request: ReplayRequest, file: BinaryIO, bar: ProgressBar
 ) -> Exported:
-    """Write all records that the request names."""
+    """Write all records that the request names as lines of JSON."""
     assert isinstance(request.topic, str), "an export has one topic"
     count = copies = 0
     lacks_delayed = request.end is None and await _has_delayed(bus, request.topic)
@@ -86,9 +88,34 @@ async def export_records(
     about = {"partitions": (await bus.topic(request.topic)).partitions}
     async with aclosing(replay(bus, request, bar)) as records:
         async for record in records:
-            write((to_json(as_row(record) | about) + "\n").encode())
+            file.write((to_json(as_row(record) | about) + "\n").encode())
             count += 1
             copies += record.redriven
+    return Exported(count, copies, lacks_delayed)
+
+
+async def export_parquet(
+    bus: holdfast.Client, request: ReplayRequest, file: BinaryIO, bar: ProgressBar
+) -> Exported:
+    """Write all records that the request names as Parquet, one row group at a time."""
+    with needs_extra("arrow"):
+        from pyarrow.parquet import ParquetWriter
+
+        from holdfast.integrations.arrow.rows import Rows
+
+    assert isinstance(request.topic, str), "an export has one topic"
+    count = copies = 0
+    lacks_delayed = request.end is None and await _has_delayed(bus, request.topic)
+    rows = Rows(headers=True)
+    with ParquetWriter(file, rows.schema, compression="zstd") as writer:
+        async with aclosing(bus.replay_batches(request.topic, **replay_options(request, bar))) as batches:
+            async for batch in batches:
+                if rows.full:
+                    writer.write_batch(rows.take())
+                rows.add(batch)
+                count += len(batch)
+                copies += sum(map(is_copy, filter(None, batch.headers)))
+        writer.write_batch(rows.take())
     return Exported(count, copies, lacks_delayed)
 
 

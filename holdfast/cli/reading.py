@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Literal
+from typing import Any, Literal
 
 import holdfast
 from holdfast.cli.output import note, text_or_base64, to_json
@@ -69,18 +69,22 @@ def replay(
     bus: holdfast.Client, request: ReplayRequest, bar: ProgressBar
 ) -> AsyncGenerator[holdfast.Record, None]:
     """Return the records that the request names, and show how far the reading has come."""
-    return bus.replay(
-        request.topic,
-        start=to_place(request.start),
-        end=None if request.end is None else to_place(request.end),
-        where=request.where,
-        skip_redriven=request.skip_redriven,
-        partitions=request.partitions,
-        follow=request.follow,
-        linearizable=request.linearizable,
-        time_basis=request.basis,
-        on_progress=bar.update,
-    )
+    return bus.replay(request.topic, **replay_options(request, bar))
+
+
+def replay_options(request: ReplayRequest, bar: ProgressBar) -> dict[str, Any]:
+    """Return the request as keyword arguments of ``replay`` and ``replay_batches``."""
+    return {
+        "start": to_place(request.start),
+        "end": None if request.end is None else to_place(request.end),
+        "where": request.where,
+        "skip_redriven": request.skip_redriven,
+        "partitions": request.partitions,
+        "follow": request.follow,
+        "linearizable": request.linearizable,
+        "time_basis": request.basis,
+        "on_progress": bar.update,
+    }
 
 
 def to_place(at: At) -> datetime | int | holdfast.Cut | Literal["earliest", "latest"]:

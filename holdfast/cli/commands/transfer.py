@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
 
@@ -11,6 +12,11 @@ import typer
 from holdfast.cli.commands.publish import Patience, Skip
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, PartitionBy
 from holdfast.sizes import counted
+
+
+class ExportFormat(StrEnum):
+    NDJSON = "ndjson"
+    PARQUET = "parquet"
 
 
 def export_topic(
@@ -22,6 +28,14 @@ def export_topic(
             "-f",
             metavar="FILE",
             help="The file to create. A name that ends in .gz is compressed. Default: standard output.",
+        ),
+    ] = None,
+    file_format: Annotated[
+        ExportFormat | None,
+        typer.Option(
+            "--format",
+            case_sensitive=False,
+            help="Lines of JSON for `holdfast import` (the default), or Parquet for analysis.",
         ),
     ] = None,
     start: Annotated[
@@ -46,17 +60,25 @@ def export_topic(
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     as_json: Json = False,
 ) -> None:
-    """Write a topic's records to a file for `holdfast import`.
+    """Write a topic's records to a file.
 
-    Each record is one line of JSON. The file includes every record that was acknowledged before the export
-    started, except for delayed records that are not due yet.
+    The file includes every record that was acknowledged before the export started, except for delayed
+    records that are not due yet.
     """
-    from holdfast.cli.exports import export_records, whole_file
+    from holdfast.cli.exports import export_parquet, export_records, whole_file
     from holdfast.cli.output import note, print_json
     from holdfast.cli.reading import ReplayRequest, progress_bar
     from holdfast.cli.session import with_client
     from holdfast.cli.times import parse_position
 
+    export = export_records
+    if file_format is ExportFormat.PARQUET:
+        # On a pipe, a failed export would end with Parquet's footer and look complete.
+        if file is None or file.suffix == ".gz":
+            raise typer.BadParameter("Parquet needs --file, with a name that does not end in .gz.")
+        export = export_parquet
+    elif file_format is None and file is not None and file.suffix.lower() == ".parquet":
+        note(f"warning: {file} gets lines of JSON; pass --format parquet to write Parquet")
     request = ReplayRequest(
         topic=topic,
         start=parse_position(start, "--from"),
@@ -71,11 +93,11 @@ def export_topic(
     if file is None:
         out = sys.stdout.buffer
         with progress_bar(request) as bar:
-            done = with_client(endpoints, lambda bus: export_records(bus, request, out.write, bar))
+            done = with_client(endpoints, lambda bus: export(bus, request, out, bar))
         out.flush()
     else:
         with whole_file(file) as whole, progress_bar(request, to_stdout=False) as bar:
-            done = with_client(endpoints, lambda bus: export_records(bus, request, whole.write, bar))
+            done = with_client(endpoints, lambda bus: export(bus, request, whole, bar))
         if as_json:
             print_json({"topic": topic, "exported": done.records, "file": str(file)})
     if not as_json:

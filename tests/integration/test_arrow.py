@@ -1,0 +1,236 @@
+"""Scans and Parquet exports hold what a replay returns. The large libraries are imported only when needed."""
+
+import json
+import random
+import sys
+import uuid
+from dataclasses import dataclass, field, make_dataclass
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Any, Literal
+
+import msgspec
+import pydantic
+import pytest
+
+from holdfast import GroupDefinition, PayloadError, connect_sync
+from holdfast.cli.run import run
+from holdfast.errors import InvalidArgumentError, UnknownTopicError
+
+pytestmark = pytest.mark.slow
+
+
+@dataclass
+class Order:
+    cents: int
+    note: str | None = None
+
+
+class OrderModel(pydantic.BaseModel):
+    cents: int
+    note: str | None = None
+
+
+class Colour(Enum):
+    RED = "red"
+
+
+@dataclass
+class Everything:
+    at: datetime
+    day: date
+    took: timedelta
+    price: Decimal
+    id: uuid.UUID
+    colour: Colour
+    size: Literal[1, 2]
+    blob: bytes
+    lines: list[Order]
+    point: tuple[int, float]
+    counts: dict[int, bool]
+    tags: set[str] = field(default_factory=set)
+
+
+@dataclass
+class Tree:
+    children: "list[Tree]"
+
+
+@pytest.fixture(scope="module")
+def bus(endpoint):
+    with connect_sync(endpoint) as client:
+        yield client
+
+
+@pytest.fixture
+def topic(bus):
+    return bus.create_topic(uuid.uuid4().hex, partitions=1).name
+
+
+def scan(*arguments, **options):
+    from holdfast.integrations import arrow
+
+    return arrow.scan(*arguments, **options)
+
+
+def redrive_first(bus, topic):
+    """Append a redriven copy of the topic's first record."""
+    dead = bus.create_topic(f"dead.{topic}").name
+    bus.put_group(topic, GroupDefinition(topics=(topic,), dead_letter=dead))
+    with bus.join(topic) as member:
+        next(iter(member)).reject()
+    next(bus.replay(dead, follow=True))
+    bus.redrive_dead_letters(dead, force=True)
+    assert list(bus.replay(topic))[-1].redriven
+
+
+def values(table):
+    return table.to_reader().read_all()["value"].to_pylist()
+
+
+def test_three_engines_read_up_to_one_cut_without_copies(bus, topic):
+    import duckdb
+    import pandas
+    import polars
+
+    bus.publish_many(topic, [Order(1), Order(2)])
+    bus.publish(topic, Order(1000), timestamp=datetime.now(UTC) - timedelta(days=8))
+    redrive_first(bus, topic)
+    orders = scan(bus, topic, value=Order, start="-7d")
+    bus.publish(topic, Order(100))
+    assert duckdb.sql("select sum(value.cents) from orders").fetchall() == [(3,)]
+    assert duckdb.sql('select count(*) from orders a join orders b using ("offset")').fetchall() == [(2,)]
+    assert polars.DataFrame(orders).unnest("value")["cents"].to_list() == [1, 2]
+    assert list(pandas.DataFrame.from_arrow(orders)["offset"]) == [0, 1]
+    assert polars.DataFrame(scan(bus, topic, value=Order, start="latest")).shape == (0, 6)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "end"), [("", "latest"), ("", "-1h"), ("", 1), ("*", "-1h"), ("*", None)]
+)
+def test_late_records_do_not_enter_a_scan(bus, topic, pattern, end):
+    yesterday = datetime.now(UTC) - timedelta(days=1)
+    bus.publish(topic, "early", timestamp=yesterday)
+    table = scan(bus, topic + pattern, value=str, end=end)
+    bus.publish(topic, "late", timestamp=yesterday)
+    assert values(table) == ["early"]
+
+
+@pytest.mark.parametrize("start", ["-1h", timedelta(hours=1)])
+def test_a_relative_start_is_resolved_once(bus, topic, start, monkeypatch):
+    bus.publish(topic, "now")
+    table = scan(bus, topic, start=start)
+    effects = bus._client._effects
+    later = effects.wall_us() + 7_200_000_000
+    monkeypatch.setattr(type(effects), "wall_us", lambda _: later)
+    assert list(bus.replay(topic, start=start)) == []
+    assert values(table) == [b"now"]
+
+
+BAD = [
+    *(b" ", b'{"cents":1}{"cents":2}', b'{"cents":1}\n{"cents":2}', b'{"cents":', b"3}", b"[]", b"null"),
+    *(b'{"cents":"x"}', b'{"cents":1.5}', b'{"cents":%d}' % 2**63, b'{"cents":1,"note":"\xff"}'),
+    b'{"cents":1,"deep":' + b"[" * 100_000,
+]
+
+
+@pytest.mark.parametrize("kind", [Order, OrderModel, "schema"])
+def test_bad_values_are_named_and_shift_no_rows(bus, topic, kind, caplog, monkeypatch):
+    import pyarrow as pa
+
+    monkeypatch.setattr("holdfast.integrations.arrow.rows.MAX_ROWS", 300)
+    kind = pa.schema({"cents": pa.int64(), "note": pa.string()}) if kind == "schema" else kind
+    good = [{"cents": n, "note": "é\n"} for n in range(700)]
+    rows = [(json.dumps(each | {"other": 1}, indent=1).encode(), each) for each in good]
+    rows += [(value, None) for value in [*BAD, b"", b"", b""]]
+    random.Random(1).shuffle(rows)
+    for first in range(0, len(rows), 100):
+        bus.publish_many(topic, [value for value, _ in rows[first : first + 100]])
+    assert values(scan(bus, topic, value=kind, on_error="null")) == [expected for _, expected in rows]
+    bad = [offset for offset, (value, _) in enumerate(rows) if value in BAD]
+    assert f"null: {len(BAD)}; the first: {topic}[0]@{bad[0]}:" in caplog.text
+    with pytest.raises(PayloadError, match=rf"\[0\]@{bad[-1]}:"):
+        values(scan(bus, topic, value=kind, start=bad[-2] + 1))
+
+
+@pytest.mark.parametrize(
+    "wrap", [lambda kind: kind, pydantic.dataclasses.dataclass], ids=["msgspec", "pydantic"]
+)
+def test_fields_get_their_arrow_types(bus, topic, wrap):
+    kind, at = wrap(Everything), datetime.fromisoformat("2026-01-02T03:04:05.000006+02:00")
+    same = {"at": at, "day": at.date(), "took": timedelta(seconds=1.5), "size": 2, "blob": b"abc"}
+    other = {"price": Decimal("1.10"), "id": uuid.UUID(int=1), "colour": Colour.RED, "lines": [Order(1)]}
+    bus.publish(topic, kind(**same, **other, point=(1, 2.5), counts={7: True}, tags={"a"}))
+    texts = {"price": "1.10", "id": str(other["id"]), "colour": "red"}
+    nested = {
+        "lines": [{"cents": 1, "note": None}],
+        "point": [1, 2.5],
+        "counts": [("7", True)],
+        "tags": ["a"],
+    }
+    assert values(scan(bus, topic, value=kind)) == [same | texts | nested]
+
+
+def test_a_union_has_the_fields_and_defaults_of_all_members(bus, topic):
+    class Paid(msgspec.Struct, tag=True, rename="camel"):
+        in_cents: int = 5
+
+    class Lost(msgspec.Struct, tag=True):
+        why: str = "unknown"
+
+    bus.publish_many(topic, [{"type": "Paid"}, {"type": "Lost"}])
+    assert values(scan(bus, topic, value=Paid | Lost)) == [
+        {"type": "Paid", "inCents": 5, "why": None},
+        {"type": "Lost", "inCents": None, "why": "unknown"},
+    ]
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"value": make_dataclass("Loose", [("extra", Any)])}, "value.extra is untyped"),
+        ({"value": pydantic.create_model("Mixed", id=(int | str, ...))}, "value.id is untyped"),
+        ({"value": Tree}, "value.children is untyped, recursive"),
+        ({"value": msgspec.defstruct("Terse", [("n", int, 1)], omit_defaults=True)}, "omit_defaults"),
+        ({"follow": True}, "cannot follow"),
+        ({"on_error": "skip"}, "on_error"),
+        ({"start": "-7x"}, "start must be"),
+        ({"where": "key =="}, "key =="),
+    ],
+)
+def test_mistakes_are_reported_by_the_call(bus, topic, options, text):
+    with pytest.raises(InvalidArgumentError, match=text):
+        scan(bus, topic, **options)
+
+
+def test_a_missing_topic_is_reported_by_the_call(bus):
+    with pytest.raises(UnknownTopicError):
+        scan(bus, "missing")
+
+
+def test_parquet_holds_the_replay_in_bounded_row_groups(bus, topic, endpoint, tmp_path, monkeypatch, capsys):
+    from pyarrow.parquet import ParquetFile
+
+    monkeypatch.setattr("holdfast.integrations.arrow.rows.MAX_BYTES", 100)
+    bus.publish(topic, b"\xff" * 100, b"\x00", headers=[("a", b"1"), ("a", b"\xfe")])
+    bus.publish(topic, b"")
+    redrive_first(bus, topic)
+    export = ["export", topic, "--endpoint", endpoint]
+    assert run([*export, "--format", "Parquet", "-f", str(tmp_path / "a.parquet")]) == 0
+    assert "1 redriven record" in capsys.readouterr().err
+    with ParquetFile(tmp_path / "a.parquet") as file:
+        assert file.num_row_groups == 2
+        for row, record in zip(file.read().to_pylist(), bus.replay(topic), strict=True):
+            assert [tuple(each.values()) for each in row.pop("headers")] == list(record.headers)
+            assert row == {name: getattr(record, name) for name in row}
+
+    assert run([*export, "-f", str(tmp_path / "b.PARQUET")]) == 0
+    assert "pass --format parquet" in capsys.readouterr().err
+    assert (tmp_path / "b.PARQUET").read_text().startswith("{")
+    assert run([*export, "--format", "parquet"]) == 2
+
+    monkeypatch.setitem(sys.modules, "pyarrow.parquet", None)
+    assert run([*export, "--format", "parquet", "-f", str(tmp_path / "c.parquet")]) == 1
+    assert "pip install '.[arrow]' [FAILED_PRECONDITION]" in capsys.readouterr().err
+    assert not (tmp_path / "c.parquet").exists()
