@@ -21,6 +21,7 @@ from holdfast.cli.commands import (
     group,
     local,
     publish,
+    push,
     quota,
     recover,
     replay,
@@ -85,6 +86,7 @@ app.command("replay", rich_help_panel=_DATA)(replay.replay)
 app.command("cut", rich_help_panel=_DATA)(cut.cut)
 app.command("table", rich_help_panel=_DATA)(table.table)
 app.command("consume", rich_help_panel=_DATA)(consume.consume)
+app.command("push", rich_help_panel=_DATA)(push.push)
 app.add_typer(backup.app, name="backup", rich_help_panel=_SAFETY)
 app.command("restore", rich_help_panel=_SAFETY)(backup.restore)
 app.command("recover", rich_help_panel=_SAFETY)(recover.recover)

@@ -72,6 +72,7 @@ class ParsedError(BaseException):
 
 #: What a command needs besides its required arguments before it looks at its times.
 NEEDS = {
+    ("push",): ["--secret-file", __file__],
     ("publish",): ["value"],
     ("where",): ["--key", "k"],
     ("group", "create"): ["--topic", "t"],

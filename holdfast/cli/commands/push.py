@@ -1,0 +1,93 @@
+"""``holdfast push``: delivers a topic's records to a webhook."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+import holdfast
+from holdfast.cli.commands.group import Attempts
+from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.times import parse_seconds
+from holdfast.errors import FailedPreconditionError
+
+
+def push(
+    topic: Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic, or a pattern.")],
+    url: Annotated[str, typer.Argument(metavar="URL", help="The URL that receives the records.")],
+    group: Annotated[
+        str, typer.Option("--group", "-g", metavar="GROUP", help="The consumer group. Give each URL its own.")
+    ],
+    secret_file: Annotated[
+        Path,
+        typer.Option("--secret-file", metavar="FILE", help="A file with one signing secret on each line."),
+    ],
+    where: Annotated[
+        str | None, typer.Option("--where", metavar="CONDITION", help="Send only the records that match.")
+    ] = None,
+    start: Annotated[
+        str,
+        typer.Option(
+            "--from", metavar="POSITION", help="Where a new group starts: earliest, latest, a cut or a time."
+        ),
+    ] = "earliest",
+    concurrency: Annotated[
+        int, typer.Option("--concurrency", min=1, metavar="N", help="The most requests at a time.")
+    ] = 16,
+    timeout: Annotated[
+        float,
+        typer.Option(
+            "--timeout", parser=parse_seconds, metavar="DURATION", help="The time limit of one request."
+        ),
+    ] = 15.0,
+    attempts: Attempts = None,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    as_json: Json = False,
+) -> None:
+    """Send records to a URL as signed webhooks until Ctrl-C.
+
+    Records with the same key are sent in order. By default, a failed record is retried for three days, and
+    then becomes a dead letter in GROUP.dead.
+    """
+    from holdfast.cli.reading import to_place
+    from holdfast.cli.session import with_client
+    from holdfast.cli.times import parse_position
+    from holdfast.integrations.webhooks import RETRY, webhook
+    from holdfast.text_input import utf8_lines
+
+    with secret_file.open("rb") as file:
+        secrets = b"".join(utf8_lines(file, str(secret_file), text=False)).decode(errors="replace").split()
+    position = to_place(parse_position(start, "--from"))
+    gone = False
+
+    async def deliver(bus: holdfast.Client) -> None:
+        def stop() -> None:
+            nonlocal gone
+            gone = True
+            bus.stop()
+
+        handler = webhook(
+            topic,
+            url,
+            group=group,
+            secrets=secrets,
+            timeout=timeout,
+            on_gone=stop,
+            where=where,
+            start=position,
+            concurrency=concurrency,
+            retry=RETRY if attempts is None else replace(RETRY, attempts=attempts),
+        )
+        bus.include(handler)
+        await bus.run()
+
+    logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(levelname)s %(message)s")
+    with_client(endpoints, deliver)
+    if gone:
+        raise FailedPreconditionError(
+            f"the endpoint answered 410 Gone; group {group} keeps the unsent records"
+        )
