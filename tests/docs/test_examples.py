@@ -21,10 +21,12 @@ EXPECTED = {
 
 #: Run by ``test_servers.py``.
 SERVED = {"celery_tasks.py", "django_app.py", "fastapi_app.py", "gunicorn_app.py", "test_fastapi_app.py"}
+#: Run by ``test_kafka_bridge.py``.
+BRIDGES = {"kafka_bridge.py"}
 
 
 def test_every_example_is_run() -> None:
-    assert {path.name for path in EXAMPLES.glob("*.py")} == EXPECTED.keys() | SERVED
+    assert {path.name for path in EXAMPLES.glob("*.py")} == EXPECTED.keys() | SERVED | BRIDGES
 
 
 @pytest.mark.slow
