@@ -112,7 +112,7 @@ def test_three_engines_read_up_to_one_cut_without_copies(bus, topic):
 def test_late_records_do_not_enter_a_scan(bus, topic, pattern, end):
     yesterday = datetime.now(UTC) - timedelta(days=1)
     bus.publish(topic, "early", timestamp=yesterday)
-    table = scan(bus, topic + pattern, value=str, end=end)
+    table = scan(bus, topic + pattern, value=str | None, end=end)
     bus.publish(topic, "late", timestamp=yesterday)
     assert values(table) == ["early"]
 

@@ -44,9 +44,9 @@ def converter_for(kind: Any) -> Converter:
     Raises:
         InvalidArgumentError: JSON cannot be read into it.
     """
-    if kind is None or kind is bytes:
+    if kind in (None, bytes, bytes | None):
         return BINARY
-    if kind is str:
+    if kind in (str, str | None):
         return Converter(
             pa.string(), lambda values: pa.array([v.decode() or None for v in values], pa.string())
         )
@@ -107,4 +107,6 @@ def _for_schema(schema: pa.Schema) -> Converter:
             column = column.take([next(rows) if value else None for value in values])
         return column.combine_chunks()
 
+    # This fails at once if the parser does not support one of the types.
+    convert([b"{}"])
     return Converter(pa.struct(schema), convert)
