@@ -14,6 +14,8 @@ lint:
     RPC_REQUEST_STANDARD_NAME: &named
       - proto/holdfast/v1/bus.proto
       - proto/holdfast/v1/cluster.proto
+      # A preview takes and returns exactly what the erase does.
+      - proto/holdfast/v1/erasures.proto
       - proto/holdfast/v1/groups.proto
       - proto/holdfast/v1/timers.proto
       - proto/holdfast/v1/topics.proto
