@@ -4,31 +4,53 @@ from __future__ import annotations
 
 import logging
 import os
+import stat
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 
 logger = logging.getLogger(__name__)
 
 
-def inherit_owner(path: Path, *, sibling: str = ".") -> None:
+def inherit_owner(
+    path: Path, *, within: Path | None = None, sibling: str = ".", create: bool = False
+) -> None:
     """Give a file or folder that root has created to the user and group of the folder that holds it.
 
     Call this before the file is filled, so that an interrupted command leaves nothing that belongs to root.
 
     Args:
+        within: the directory that the operator has named; by default the one that holds `path`. Below it, no
+            symbolic or hard link is followed, because the directory's user can point a link anywhere.
         sibling: take the owner of this entry of the folder instead.
+        create: create the file if it is missing and would need another owner.
     """
     if sys.platform == "win32" or os.geteuid() != 0:
         return
+    top = within or path.parent
     try:
-        # With one descriptor and no links followed, the owner cannot redirect the change to another folder.
-        folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            owner, created = os.lstat(sibling, dir_fd=folder), os.lstat(path.name, dir_fd=folder)
-            if created.st_uid == 0 and owner.st_uid != 0:
-                os.chown(path.name, owner.st_uid, owner.st_gid, dir_fd=folder, follow_symlinks=False)
-        finally:
-            os.close(folder)
+        with ExitStack() as opened:
+
+            def enter(name: str | Path, flags: int, folder: int | None = None) -> int:
+                descriptor = os.open(name, os.O_RDONLY | os.O_NONBLOCK | flags, 0o640, dir_fd=folder)
+                opened.callback(os.close, descriptor)
+                return descriptor
+
+            folder = enter(top, os.O_DIRECTORY)
+            for name in path.parent.relative_to(top).parts:
+                folder = enter(name, os.O_DIRECTORY | os.O_NOFOLLOW, folder)
+            owner = os.lstat(sibling, dir_fd=folder)
+            if owner.st_uid == 0:
+                return
+            # The check and the change use one descriptor, so nobody can swap the file between them.
+            file = enter(path.name, os.O_NOFOLLOW | (os.O_CREAT if create else 0), folder)
+            found = os.fstat(file)
+            if found.st_uid != 0:
+                return
+            if stat.S_ISDIR(found.st_mode) or found.st_nlink == 1:
+                os.chown(file, owner.st_uid, owner.st_gid)
+            else:
+                logger.warning("%s keeps its owner, because it is a hard link", path)
     except OSError as error:
-        # In a container or on a network file system, root may lack the right to change owners.
-        logger.warning("%s belongs to root, because its owner cannot be changed: %s", path, error.strerror)
+        # Besides links, a container or a network file system can keep root from changing an owner.
+        logger.warning("%s keeps its owner, which cannot be changed: %s", path, error.strerror)

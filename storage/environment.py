@@ -43,6 +43,9 @@ class Environment:
         self._closed = False
         try:
             path.mkdir(parents=True, exist_ok=True)
+            # This comes first, because closing any descriptor of a file releases LMDB's locks on that file.
+            for name in ("data.mdb", "lock.mdb"):
+                inherit_owner(path / name, within=path.parent, create=True)
             self.env: lmdb.Environment = lmdb.open(
                 str(path),
                 map_size=map_size,
@@ -53,8 +56,6 @@ class Environment:
                 max_spare_txns=16,
                 mode=0o640,
             )
-            for name in ("data.mdb", "lock.mdb"):
-                inherit_owner(path / name)
             self.dbs: dict[Table, Database] = {
                 table: self.env.open_db(table.value.encode()) for table in Table
             }

@@ -115,10 +115,10 @@ class Directory(Target):
         try:
             make_directory(path.parent)
             for folder in reversed(Path(name).parents[:-1]):
-                inherit_owner(self._path / folder)
+                inherit_owner(self._path / folder, within=self._path)
             try:
                 with open(unfinished, "wb", opener=_private) as file:
-                    inherit_owner(unfinished)
+                    inherit_owner(unfinished, within=self._path)
                     file.write(data)
                     file.flush()
                     flush_file(file.fileno())

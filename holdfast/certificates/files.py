@@ -31,7 +31,7 @@ def make_folder(folder: Path, contents: Mapping[str, bytes]) -> Path:
     try:
         for name, content in contents.items():
             _write(staged / name, content)
-            inherit_owner(staged / name)
+            inherit_owner(staged / name, within=folder.parent)
         staged.chmod(0o755)
         move_folder(staged, folder)
     finally:
@@ -61,19 +61,21 @@ def replace(file: Path, content: bytes) -> None:
     staged = file.with_name(f".{file.name}.new")
     staged.unlink(missing_ok=True)
     try:
-        _write(staged, content)
-        if sys.platform != "win32":
-            with suppress(PermissionError):  # only root may give a file away
-                os.chown(staged, before.st_uid, before.st_gid)
-        staged.chmod(before.st_mode & 0o777)
+        _write(staged, content, like=before)
         staged.replace(file)
     finally:
         staged.unlink(missing_ok=True)
 
 
-def _write(file: Path, content: bytes) -> None:
+def _write(file: Path, content: bytes, like: os.stat_result | None = None) -> None:
+    """Create a file, with the owner and the mode of `like` if that is given."""
     mode = _SECRET if file.suffix == ".key" or b"PRIVATE KEY" in content else _PUBLIC
     with open(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as out:
+        if like is not None and sys.platform != "win32":
+            # The folder's user could replace the file's name with a link, but not its descriptor.
+            with suppress(PermissionError):  # Only root may give a file away.
+                os.chown(out.fileno(), like.st_uid, like.st_gid)
+            os.chmod(out.fileno(), like.st_mode & 0o777)
         out.write(content)
         out.flush()
         flush_file(out.fileno())

@@ -9,6 +9,8 @@ import lmdb
 import pytest
 
 import holdfast
+from holdfast.backup.targets import Directory
+from holdfast.certificates import files
 from holdfast.cli.run import run
 from holdfast.errors import StorageError
 from holdfast.ownership import inherit_owner
@@ -71,12 +73,40 @@ def test_certificates_and_contexts(tmp_path, monkeypatch):
         assert owners(tmp_path) == {USER}, line
 
 
-def test_the_target_of_a_link_keeps_its_owner(tmp_path):
+@pytest.mark.parametrize("make_link", [os.symlink, os.link])
+def test_the_target_of_a_link_keeps_its_owner(tmp_path, make_link, caplog):
     target, link = tmp_path / "target", users_folder(tmp_path / "data") / "link"
     target.touch()
-    link.symlink_to(target)
+    make_link(target, link)
     inherit_owner(link)
     assert target.stat().st_uid == 0
+    assert "link keeps its owner" in caplog.text
+
+
+def test_only_the_link_that_the_operator_names_is_followed(tmp_path):
+    backups, outside = users_folder(tmp_path / "backups"), users_folder(tmp_path / "outside")
+    (outside / "private").mkdir()
+    (backups / "link").symlink_to(outside)
+    (tmp_path / "named").symlink_to(backups)
+    for folder in ("link", "real"):
+        Directory(tmp_path / "named").write(f"{folder}/private/file", b"x")
+    assert (owners(outside), owners(backups / "real")) == ({(0, 0)}, {USER})
+
+
+def test_a_renewal_does_not_follow_a_link_that_replaces_its_new_file(tmp_path, monkeypatch):
+    target, cert = tmp_path / "target", users_folder(tmp_path / "n1") / "tls.crt"
+    target.touch(0o600)
+    cert.touch()
+    os.chown(cert, *USER)
+
+    def swap(_):
+        (staged,) = cert.parent.glob(".*")
+        staged.unlink()
+        staged.symlink_to(target)
+
+    monkeypatch.setattr(files, "flush_file", swap)
+    files.replace(cert, b"new")
+    assert (target.stat().st_uid, target.stat().st_mode & 0o777) == (0, 0o600)
 
 
 def test_a_root_that_may_not_change_owners_continues_with_a_warning(tmp_path, monkeypatch, caplog):
@@ -86,7 +116,7 @@ def test_a_root_that_may_not_change_owners_continues_with_a_warning(tmp_path, mo
     data = users_folder(tmp_path / "data")
     monkeypatch.setattr(os, "chown", refuse)
     open_store(data, "c", "n1", 1 << 26).close()
-    assert "LOCK belongs to root" in caplog.text
+    assert "LOCK keeps its owner" in caplog.text
 
 
 def test_a_broker_that_may_not_open_its_files_says_what_to_do(tmp_path, monkeypatch):
