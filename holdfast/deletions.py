@@ -19,12 +19,24 @@ ERASE_HEADERS = ((ERASED, b""),)
 #: Clients of all releases begin an error with this text if the handler's payload type does not fit the value.
 UNDECODABLE = "payload: "
 
+#: The type of the CloudEvent that stands for a record that was not published as an event.
+PLAIN_RECORD_TYPE = "holdfast.record"
+#: The value of a CloudEvent without data in a compacted topic.
+NO_DATA = b"null"
+
 KEY_ADVICE = "the target keeps the deleted key; compute new_key from the key alone"
 
 
 def is_deletion(key: bytes | None, value: bytes, *, compacted: bool) -> bool:
     """Tell whether a record deletes its key. In a topic that is not compacted, no record does."""
     return compacted and not value and bool(key)
+
+
+def is_event_without_data(value: bytes, headers: Iterable[tuple[str, bytes]]) -> bool:
+    """Tell whether a record is a CloudEvent that needs ``NO_DATA`` as its value so as not to delete a key."""
+    return not value and any(
+        name == "ce_type" and text != PLAIN_RECORD_TYPE.encode() for name, text in headers
+    )
 
 
 def is_from_erase(value: bytes, headers: Sequence[tuple[str, bytes]]) -> bool:

@@ -6,6 +6,7 @@ import re
 from urllib.parse import quote
 
 from holdfast import Record
+from holdfast.deletions import PLAIN_RECORD_TYPE
 from holdfast.headers import TRACEPARENT, TRACESTATE
 
 ATTRIBUTE = re.compile(r"(?!data$)[a-z0-9]+")
@@ -16,7 +17,6 @@ _ATTRIBUTE_OF = {header: attribute for attribute, header in HEADER_OF.items()}
 #: The HTTP binding escapes everything but printable ASCII, and also the space, `"` and `%`.
 _UNESCAPED = "".join(chr(code) for code in range(0x21, 0x7F) if chr(code) not in '"%')
 _CONTENT_TYPE = re.compile(r"[!-~]+( +[!-~]+)*")
-PLAIN_RECORD = "holdfast.record"
 
 
 def to_binary_headers(record: Record) -> dict[str, str]:
@@ -41,7 +41,7 @@ def attributes_of(record: Record) -> dict[str, str]:
         # The append time tells records apart that have the same offset in two histories.
         "id": f"{record.partition}-{record.offset}-{record.append_time_us}",
         "source": f"/topics/{record.topic}",
-        "type": PLAIN_RECORD,
+        "type": PLAIN_RECORD_TYPE,
         "time": record.timestamp.isoformat(),
     }
     if record.key is not None:

@@ -51,6 +51,10 @@ SCHEDULE = "holdfast-schedule"
 ROUTE = "holdfast-route"
 #: Of the tombstone that an erase appends, with an empty value.
 ERASED = "holdfast-erased"
+#: Of a CloudEvent: what its record does not show of its JSON form.
+EVENT_FORM = "holdfast-event-form"
+#: Of a CloudEvent in a compacted topic, with an empty value: the record's value `null` stands for no data.
+EVENT_EMPTY = "holdfast-event-empty"
 
 #: W3C trace context.
 TRACEPARENT = "traceparent"

@@ -11,7 +11,14 @@ from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.state.route_view import is_source
 from holdfast.conditions import Condition, EvaluationError, KeyExpression, Subject
 from holdfast.conditions.budget import Evaluator
-from holdfast.deletions import KEY_ADVICE, is_deletion, is_from_erase, judge_deletion
+from holdfast.deletions import (
+    KEY_ADVICE,
+    NO_DATA,
+    is_deletion,
+    is_event_without_data,
+    is_from_erase,
+    judge_deletion,
+)
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import routes_pb2
@@ -163,7 +170,15 @@ class Rule:
             for pair in record.headers
             if pair[0] != names.ROUTE and not pair[0].startswith(names.REDRIVE)
         ]
-        copy = Plain(key, record.value, record.timestamp_us, tuple(kept))
+        value = record.value
+        if (
+            self._has_compacted_target
+            and is_event_without_data(value, kept)
+            and not self._is_deletion(subject)
+        ):
+            value = NO_DATA
+            kept.append((names.EVENT_EMPTY, b""))
+        copy = Plain(key, value, record.timestamp_us, tuple(kept))
         size = copy.size_for_limits
         if size > self._max_record_bytes:
             raise EvaluationError(

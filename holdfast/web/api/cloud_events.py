@@ -17,8 +17,9 @@ import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType
 
 from holdfast import Record
-from holdfast.event_attributes import ATTRIBUTE, HEADER_OF, PLAIN_RECORD, REQUIRED, attributes_of
-from holdfast.headers import OWN
+from holdfast.deletions import NO_DATA, is_event_without_data
+from holdfast.event_attributes import ATTRIBUTE, HEADER_OF, REQUIRED, attributes_of
+from holdfast.headers import EVENT_EMPTY, EVENT_FORM
 from holdfast.web.api.bodies import JSON, decode, invalid, media_type, parse_time
 from holdfast.web.api.records import NewRecord
 
@@ -27,7 +28,6 @@ BATCH = "application/cloudevents-batch+json"
 
 _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"')
 _LITERAL = re.compile(r"true|false|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
-_FORM_HEADER = OWN + "event-form"
 _NULL = b"null"
 
 
@@ -38,13 +38,11 @@ class _Form(Struct, omit_defaults=True):
         data: how the data was written; None: as its content type suggests.
         unquoted: the attributes that were numbers or booleans.
         untyped: the event had no ``datacontenttype``, which implies JSON.
-        empty: the value ``null`` stands for no bytes.
     """
 
     data: Literal["json", "text", "base64"] | None = None
     unquoted: list[str] = []
     untyped: bool = False
-    empty: bool = False
 
 
 class CloudEvent(Struct):
@@ -110,20 +108,18 @@ def identity_of(event: NewRecord) -> str:
 def avoid_tombstone(event: NewRecord) -> None:
     """Give an event without data the value ``null``, unless ``to_structured`` made it from a tombstone."""
     assert isinstance(event.headers, dict)
-    if not event.value_base64 and event.headers["ce_type"] != PLAIN_RECORD:
-        form = _read_form(event.headers.get(_FORM_HEADER))
-        event.value_base64, form.empty = _NULL, True
-        event.headers[_FORM_HEADER] = msgspec.json.encode(form).decode()
+    if is_event_without_data(event.stored_value(), [("ce_type", event.headers["ce_type"].encode())]):
+        event.value_base64, event.headers[EVENT_EMPTY] = NO_DATA, ""
 
 
 def data_of(record: Record) -> bytes:
     """Return the bytes of the data of a record's event."""
-    return b"" if record.value == _NULL and _read_form(record.header(_FORM_HEADER)).empty else record.value
+    return b"" if record.value == NO_DATA and record.header(EVENT_EMPTY) is not None else record.value
 
 
 def to_structured(record: Record) -> dict[str, Any]:
     """Return a record as an event in structured mode."""
-    attributes, form, data = attributes_of(record), _read_form(record.header(_FORM_HEADER)), data_of(record)
+    attributes, form, data = attributes_of(record), _read_form(record.header(EVENT_FORM)), data_of(record)
     content_type = attributes.get("datacontenttype", JSON)
     event: dict[str, Any] = {
         name: Raw(text) if name in form.unquoted and _LITERAL.fullmatch(text) else text
@@ -157,7 +153,7 @@ def _to_record(attributes: dict[str, str], data: bytes, form: _Form) -> NewRecor
             raise invalid("attribute", f"{name[:60]!r} must be lower-case letters and digits, and not `data`")
     headers = {HEADER_OF.get(name, f"ce_{name}"): text for name, text in attributes.items()}
     if form != _Form():
-        headers[_FORM_HEADER] = msgspec.json.encode(form).decode()
+        headers[EVENT_FORM] = msgspec.json.encode(form).decode()
     return NewRecord(
         value_base64=data,
         key=attributes.get("partitionkey"),
@@ -166,7 +162,7 @@ def _to_record(attributes: dict[str, str], data: bytes, form: _Form) -> NewRecor
     )
 
 
-def _read_form(header: bytes | str | None) -> _Form:
+def _read_form(header: bytes | None) -> _Form:
     try:
         return msgspec.json.decode(header or "{}", type=_Form)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

@@ -9,7 +9,7 @@ from fastapi.responses import PlainTextResponse
 
 from holdfast import Client, Record
 from holdfast.errors import HoldfastError, InvalidArgumentError
-from holdfast.headers import OWN
+from holdfast.headers import EVENT_EMPTY, EVENT_FORM, OWN
 from holdfast.web.errors import status_of
 from holdfast.web.pages.actions import command, finish
 from holdfast.web.pages.forms import Fields, Form, invalid
@@ -47,7 +47,10 @@ class Draft:
     @classmethod
     def copied(cls, record: Record) -> Draft:
         """Copy a record without the headers that Holdfast wrote, which describe only the original."""
-        return cls(record.key, record.value, [each for each in record.headers if not each[0].startswith(OWN)])
+        # These two headers belong to the event itself, and not to its way through the cluster.
+        of_event = (EVENT_FORM, EVENT_EMPTY)
+        headers = [each for each in record.headers if each[0] in of_event or not each[0].startswith(OWN)]
+        return cls(record.key, record.value, headers)
 
     def fields(self) -> Fields | None:
         """Return the form for this record, or None if a browser's text fields would change its bytes."""
