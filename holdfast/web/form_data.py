@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from urllib.parse import parse_qsl
+import re
+from urllib.parse import unquote_to_bytes
 
 from fastapi import Request
 
 from holdfast.errors import InvalidArgumentError
 from holdfast.web.refusals import check_limit
 
-#: Decoding a form, and showing it again in a page, takes many times its size.
-MAX_FORM_BYTES = 1 << 20
+#: Showing a form again in a page takes many times its size. This is twice the default limit of a record.
+MAX_FORM_BYTES = 2 << 20
 _MAX_FIELDS = 100
+#: Unquoting takes many times the memory of its input, so it works on pieces that split no escape.
+_PIECE = re.compile(rb".{1,65536}[^%]{0,2}", re.DOTALL)
 
 
 async def read_form(request: Request) -> dict[str, str]:
@@ -21,11 +24,20 @@ async def read_form(request: Request) -> dict[str, str]:
         InvalidArgumentError: the form is too large, or has too many fields.
     """
     encoded = await request.body() if request.method == "POST" else request.scope["query_string"]
-    check_limit("bytes in a form", len(encoded), MAX_FORM_BYTES)
-    try:
-        pairs = parse_qsl(encoded.decode(errors="replace"), max_num_fields=_MAX_FIELDS)
-    except ValueError:
-        message = f"form: it has more than {_MAX_FIELDS} fields"
-        raise InvalidArgumentError(message, metadata={"field": "form"}) from None
-    # Browsers send every line break as CR LF.
-    return {name: value.replace("\r\n", "\n") for name, value in pairs}
+    if encoded.count(b"&") >= _MAX_FIELDS:
+        raise InvalidArgumentError(f"form: it has more than {_MAX_FIELDS} fields", metadata={"field": "form"})
+    limit = max(MAX_FORM_BYTES, request.app.state.settings.max_body_bytes // 8)
+    size = 0
+
+    def decode(text: bytes) -> str:
+        nonlocal size
+        pieces = []
+        for piece in _PIECE.finditer(text):
+            pieces.append(unquote_to_bytes(piece[0].replace(b"+", b" ")))
+            size += len(pieces[-1])
+            check_limit("bytes in a form", size, limit)
+        # Browsers send every line break as CR LF.
+        return b"".join(pieces).decode(errors="replace").replace("\r\n", "\n")
+
+    pairs = (field.partition(b"=") for field in encoded.split(b"&"))
+    return {decode(name): decode(value) for name, _, value in pairs if value}

@@ -112,7 +112,9 @@ def test_a_seek_moves_every_named_topic_or_the_whole_group(bus, command):
     assert floors() == [2, 1, 2]
     command("group seek g --topic a --topic b --to earliest --yes")
     assert floors() == [0, 0, 2]
-    assert "moved in a; still to move: b" in command("group seek g -t a -t b --to 2 --yes", status=1)
+    said = command("group seek g -t a -t b --to 2 --yes", status=1)
+    assert "moved in a; still to move: b" in said
+    assert "warning: the group moves in every --topic" in said
 
 
 @pytest.fixture

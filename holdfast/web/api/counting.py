@@ -16,6 +16,8 @@ from holdfast.web.refusals import check_limit
 
 MAX_RECORDS = 100_000
 MAX_HEADERS = 1_000_000
+#: A body may have more headers if it has so many bytes for each, so the limit grows with `--max-body`.
+_BYTES_PER_HEADER = 12
 #: Brokers accept 64 by default.
 MAX_HEADERS_OF_RECORD = 10_000
 #: The largest valid request to settle has about half as many.
@@ -24,6 +26,7 @@ MAX_STRINGS = 200_000
 
 @dataclass(slots=True)
 class _Tally:
+    body_bytes: int
     records: int = 0
     headers: int = 0
     headers_of_record: int = 0
@@ -36,7 +39,7 @@ class _Tally:
     def add_header(self) -> None:
         self.headers += 1
         self.headers_of_record += 1
-        check_limit("headers", self.headers, MAX_HEADERS)
+        check_limit("headers", self.headers, max(MAX_HEADERS, self.body_bytes // _BYTES_PER_HEADER))
         check_limit("headers in one record", self.headers_of_record, MAX_HEADERS_OF_RECORD)
 
 
@@ -75,16 +78,16 @@ def has_few_objects(body: bytes) -> bool:
 
 def check_batch(body: bytes) -> None:
     """Refuse a batch with too many records or headers."""
-    _count(body, _Batch, _Tally())
+    _count(body, _Batch, _Tally(len(body)))
 
 
 def split_events(body: bytes, *, is_batch: bool) -> list[bytes]:
     """Return the text of each CloudEvent in a body, unless it has too many events or attributes."""
     events = [body]
     if is_batch:
-        _count(body, list[_Event], _Tally())
+        _count(body, list[_Event], _Tally(len(body)))
         events = [bytes(event) for event in decode(body, list[Raw])]
-    tally = _Tally()
+    tally = _Tally(len(body))
     for event in events:
         _count(event, dict[_Name, Raw], tally)
         tally.add_record()

@@ -4,11 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import Annotated, Generic, Literal, TypeVar
+from typing import Annotated, Any, Generic, Literal, Self, TypeVar
 
 from fastapi import APIRouter, Query, Request, Response
 from msgspec import Meta, Raw, Struct, structs
-from pydantic import BaseModel, Field
+from pydantic import (
+    BaseModel,
+    Field,
+    ModelWrapValidatorHandler,
+    ValidationError,
+    WithJsonSchema,
+    model_validator,
+)
 
 import holdfast
 from holdfast import GroupDefinition, Received
@@ -29,6 +36,9 @@ _MAX_TOKENS = 10_000
 _MAX_RECORDS = 1000
 _MAX_WAIT = 60
 _MAX_REQUEST_ID = 64
+_ANY_VALUE = WithJsonSchema(
+    {"description": "As in the body. A value that is not valid is named in `ignored`."}
+)
 
 _S = TypeVar("_S", bound=Struct)
 _R = TypeVar("_R")
@@ -65,10 +75,20 @@ class Receive(Strict):
 class ReceiveQuery(BaseModel):
     """Holds the fields of ``Receive`` that the query may give instead of the body."""
 
-    max_records: int = Field(1, ge=1, le=_MAX_RECORDS)
-    wait: float = Field(0, ge=0, le=_MAX_WAIT)
-    request_id: str | None = Field(None, max_length=_MAX_REQUEST_ID)
-    format: Literal["json", "cloudevents"] = "json"
+    max_records: Annotated[int, Field(ge=1, le=_MAX_RECORDS), _ANY_VALUE] = 1
+    wait: Annotated[float, Field(ge=0, le=_MAX_WAIT), _ANY_VALUE] = 0
+    request_id: Annotated[str | None, Field(max_length=_MAX_REQUEST_ID), _ANY_VALUE] = None
+    format: Annotated[Literal["json", "cloudevents"], _ANY_VALUE] = "json"
+
+    @model_validator(mode="wrap")
+    @classmethod
+    def _drop_invalid(cls, given: dict[str, Any], validate: ModelWrapValidatorHandler[Self]) -> Self:
+        """Leave out the values that are not valid, because release 0.4 accepted any query."""
+        try:
+            return validate(given)
+        except ValidationError as error:
+            wrong = {each["loc"][0] for each in error.errors()}
+            return validate({name: value for name, value in given.items() if name not in wrong})
 
 
 class ReceivedRecord(StoredRecord, kw_only=True):
@@ -210,7 +230,7 @@ def _read_options(request: Request, body: bytes, kind: type[_S], query: BaseMode
     """Read a body, and take the fields that it lacks from the query. Also return the names of those."""
     counting.check_strings(body)
     asked = decode(body, kind)
-    used = type(query).model_fields.keys() & request.query_params.keys()
+    used = query.model_fields_set.intersection(request.query_params)
     if used:
         used -= decode(body, dict[str, Raw]).keys()
     return structs.replace(asked, **query.model_dump(include=used)), used

@@ -10,7 +10,12 @@ from fastapi import APIRouter, Depends, Header, Query, Request, Response
 from msgspec import Meta, Raw, Struct
 
 from holdfast import Ack, Client
-from holdfast.errors import InvalidArgumentError, UnknownTopicError
+from holdfast.errors import (
+    InvalidArgumentError,
+    PermissionDeniedError,
+    RecordTooLargeError,
+    UnknownTopicError,
+)
 from holdfast.headers import TRACEPARENT, TRACESTATE
 from holdfast.web.api import cloud_events, counting, lines
 from holdfast.web.api.bodies import (
@@ -126,14 +131,12 @@ async def publish(
         found, is_batch = [NewRecord(value_base64=value) for value in values], True
         apply_options(request, query, found)
     else:
-        found, is_batch = [NewRecord(value_base64=body)], False
-        apply_options(request, query, found, _TRACE if kind in _DEFAULT_TYPES else (*_TRACE, "content-type"))
+        return await _publish_body(request, bus, topic, query, _header_text(idempotency_key))
     if is_batch:
         return _answer(request, query, await _store_batch(bus, topic, found, idempotency_key, query.atomic))
     if idempotency_key is not None:
         found[0].idempotency_key = _header_text(idempotency_key)
-    stored = await store_one(bus, topic, found[0])
-    return _answer(request, query, Published(*stored) if isinstance(stored, Ack) else stored)
+    return _answer(request, query, await store_one(bus, topic, found[0]))
 
 
 @router.post(
@@ -171,7 +174,30 @@ async def cancel_delayed(
     return name_ignored(request, ["name"], {"cancelled": await bus.cancel_delayed(topic, name)})
 
 
-def _answer(request: Request, query: PublishQuery, stored: Struct) -> Response:
+async def _publish_body(
+    request: Request, bus: Client, topic: str, query: PublishQuery, idempotency_key: str | None
+) -> Response:
+    """Publish the body as one record, with its content type if the record has room for that header."""
+
+    async def store(*kept: str) -> Response:
+        record = NewRecord(value_base64=await request.body(), idempotency_key=idempotency_key)
+        apply_options(request, query, [record], (*_TRACE, *kept))
+        return _answer(request, query, await store_one(bus, topic, record))
+
+    if media_type(request.headers.get("content-type", "")) in _DEFAULT_TYPES:
+        return await store()
+    try:
+        return await store("content-type")
+    except RecordTooLargeError:
+        # Release 0.4 kept no content type, and stored every body that fits without it.
+        answer = await store()
+        answer.headers["Holdfast-Ignored"] = "Content-Type"
+        return answer
+
+
+def _answer(request: Request, query: PublishQuery, stored: Struct | Ack) -> Response:
+    if isinstance(stored, Ack):
+        stored = Published(*stored)
     return Response(status_code=202) if wants_empty_answer(request, query) else respond(stored)
 
 
@@ -201,8 +227,8 @@ async def _prepare_events(
     try:
         info = await bus.topic(topic)
         has_window, is_compacted = bool(info.idempotency_ttl_ms), bool(info.compact_after_ms)
-    except UnknownTopicError:
-        # The brokers may be set to create a topic at its first record.
+    except (UnknownTopicError, PermissionDeniedError):
+        # The publish decides: it may create the topic, and its refusal names the grant that a sender needs.
         has_window = is_compacted = False
     for event in events:
         if query.delay is not None or query.at is not None:
@@ -228,9 +254,9 @@ async def _store_batch(
     return await store_many(bus, topic, found, atomic=atomic, shares_key=shares_key)
 
 
-def _header_text(header: str) -> str:
+def _header_text(header: str | None) -> str | None:
     """Decode a header as UTF-8 where it is, so that it equals the same key given to the client library."""
     try:
-        return header.encode("latin-1").decode()
+        return header and header.encode("latin-1").decode()
     except UnicodeDecodeError:
         return header

@@ -19,6 +19,8 @@ from holdfast.web.refusals import check_limit
 
 #: The key and the headers of a request are copied into each record. This bounds all copies together.
 MAX_COPIED_BYTES = 64 << 20
+#: Brokers accept 64 headers in a record by default.
+MAX_COPIED_HEADERS = 64 * counting.MAX_RECORDS
 
 _CREDENTIALS = ("authorization", "proxy-authorization", "cookie")
 #: Knative sends `reply`, and takes an answer that is neither empty nor an event for a failure.
@@ -99,8 +101,7 @@ def _kept_headers(request: Request, asked: Sequence[str]) -> list[Header]:
 
 
 def _check_copies(keys: Sequence[bytes], headers: Sequence[Header], found: Sequence[NewRecord]) -> None:
-    own = sum(len(record.headers or ()) for record in found)
-    check_limit("headers", own + len(headers) * len(found), counting.MAX_HEADERS)
+    check_limit("copied headers", len(headers) * len(found), MAX_COPIED_HEADERS)
     size = sum(map(len, keys)) + sum(len(each.name) + len(each.value_base64 or b"") for each in headers)
     check_limit("bytes of copied keys and headers", size * len(found), MAX_COPIED_BYTES)
 

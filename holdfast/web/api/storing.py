@@ -10,7 +10,9 @@ from msgspec import Struct
 
 from holdfast import Ack, Client, Delayed
 from holdfast.web.api.bodies import invalid
+from holdfast.web.api.counting import MAX_HEADERS
 from holdfast.web.api.records import NewRecord
+from holdfast.web.refusals import check_limit
 
 #: So many records and headers of a request are in flight together, under one timeout.
 MAX_IN_FLIGHT = 20_000
@@ -89,6 +91,8 @@ async def _store_each(
         while len(acks) < len(records):
             acks += await _publish_some(bus, topic, unsent)
         return acks, []
+    # A transaction is built as a whole, so every copy of a header takes memory.
+    check_limit("headers in a transaction", sum(len(each.headers or ()) for each in records), MAX_HEADERS)
     async with bus.transaction(refuse_partial_repeat=atomic and shares_key) as transaction:
         for record, value, is_delayed in zip(records, values, delays, strict=True):
             key, headers = record.stored_key(), record.stored_headers()

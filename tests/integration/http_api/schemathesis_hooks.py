@@ -14,6 +14,8 @@ def before_call(context, case, kwargs):
             case.path_parameters[name] = "fuzzed"
     if isinstance(case.query, dict) and case.query.get("follow") in (True, "true"):
         case.query["follow"] = "false"
+    if isinstance(case.query, dict) and str(case.query.get("wait"))[:1].isdigit():
+        case.query["wait"] = "0"
     wait = case.body.get("wait") if isinstance(case.body, dict) else None
     if type(wait) in (int, float) and 0 < wait <= 60:
         case.body["wait"] = 0.01

@@ -38,7 +38,8 @@ def bodies():
     yield URL, LINES, gzip.compress(b"1" * (1 << 20)) * 1000, "unpacked bytes"
     yield URL, LINES, b"[NaN,%b" % filled(b"{},"), "line 1: not JSON"
     yield f"{URL}?key={'k' * 8000}", LINES, b"1\n" * 50_000, "copied keys"
-    yield f"{URL}?{'header=a=&' * 500}", LINES, b"1\n" * 50_000, "1,000,000 headers"
+    yield f"{URL}?{'header=a=&' * 500}", LINES, b"1\n" * 50_000, "copied headers"
+    yield f"{URL}?{'header=a=&' * 60}atomic=true", LINES, b"1\n" * 20_000, "headers in a transaction"
     names = b"".join(b'"%x":"",' % number for number in range(1_400_000))
     yield URL, EVENTS, b"[%b{}]" % filled(b"{},"), "100,000 records"
     yield URL, EVENTS, b"[%b1]" % filled(b"1,"), "Expected `object`"
@@ -48,7 +49,7 @@ def bodies():
         (filled(b'{"value":1},'), "100,000 records"),
         (b'{"value":1,"headers":{%b"z":""}},' % names, "headers in one record"),
         (b'{"value":1,"headers":[%b{}]},' % filled(b'{"name":""},'), "headers in one record"),
-        (filled(b'{"value":1,"headers":{%b"z":""}},' % names[:512]), "1,000,000 headers"),
+        (filled(b'{"value":1,"headers":{%b"z":""}},' % names[:512]), "headers, which is the limit"),
     ]:
         yield f"{URL}/batch", "json", b'{"records":[%b{"value":1}]}' % records, words
     yield "/v1/groups/g/settle", "json", b'{"acks":[%b""]}' % filled(rb'"a\\",'), "strings"

@@ -13,7 +13,7 @@ import holdfast
 from holdfast.cli.events import Fields
 from holdfast.cli.inputs import InputFormat, from_stream
 from holdfast.testing import TestBus
-from holdfast.web.api import storing
+from holdfast.web.api import counting, storing
 from holdfast.web.app import create_app
 from holdfast.web.settings import Settings
 from tests.integration.http_api.serving import ok, refusal
@@ -181,3 +181,43 @@ async def test_every_call_takes_options_from_the_query_and_names_the_others(http
             response = await http.request(method, f"{url}?name=n&colour=1&fla%0Avour=2", json={})
             assert all(name in response.text for name in ("colour", r"fla\nvour")), (method, path)
             assert response.status_code == 400 or "colour,fla%0Avour" in response.headers["holdfast-ignored"]
+
+
+async def test_an_event_without_data_deletes_no_key_through_a_route(http, bus):
+    await bus.create_topic("table", partitions=1, compact_after_ms=3_600_000)
+    await bus.set_route("copy", topics=["t"], to="table")
+    await post_events(http, [EVENT | {"attempt": 5}])
+    await bus.publish("t", b"", "deleted")
+    assert [each.value async for each in bus.replay("table", follow=True, end=2)] == [b"null", b""]
+    assert [each.value for each in await stored(bus)] == [b"", b""]
+    await http.post("/topics/table/publish-again", data={"partition": 0, "offset": 0})
+    copy, _, again = ok(await http.get("/v1/topics/table/records?format=cloudevents"))["records"]
+    assert copy == again == EVENT | {"attempt": 5}
+
+
+async def test_receive_names_a_query_value_that_is_not_valid_and_uses_the_others(http, bus):
+    await bus.publish_many("t", [b"1", b"2"])
+    body = {"definition": {"topics": ["t"]}, "wait": 5}
+    got = ok(await http.post("/v1/groups/g/receive?max_records=2&format=xml&wait=5s", json=body))
+    assert (len(got["records"]), got["ignored"]) == (2, ["format", "wait"])
+
+
+async def test_a_form_takes_a_record_that_the_browser_makes_three_times_as_large(http, bus):
+    value = "ë€ +%a€€" * 30_000
+    await http.post("/topics/t/publish", data={"step": "publish", "value": value})
+    assert [each.value.decode() == value for each in await stored(bus)] == [True]
+
+
+async def test_the_content_type_gives_way_to_a_body_of_the_largest_size(http, bus):
+    await bus.create_topic("small", max_record_bytes=2000)
+    url, headers = "/v1/topics/small/records", {"content-type": "image/png"}
+    answers = [await http.post(url, content=b"x" * size, headers=headers) for size in (2000, 2001)]
+    assert [each.status_code for each in answers] == [200, 413]
+    assert answers[0].headers["holdfast-ignored"] == "Content-Type"
+    assert [len(each.value) for each in await stored(bus, "small")] == [2000]
+
+
+async def test_ordinary_events_and_copied_headers_pass_the_limit_for_dense_bodies(http, monkeypatch):
+    monkeypatch.setattr(counting, "MAX_HEADERS", 2)
+    events = [EVENT | {"id": each} for each in "abc"]
+    assert (await post_events(http, events, f"{URL}?header=a=1"))["count"] == 3
