@@ -172,6 +172,14 @@ def test_fields_get_their_arrow_types(bus, topic, wrap):
     assert values(scan(bus, topic, value=kind)) == [same | texts | nested]
 
 
+@pytest.mark.parametrize("define", [make_dataclass, msgspec.defstruct])
+def test_flat_classes_with_one_field_or_an_unset_field(bus, topic, define):
+    bus.publish(topic, {"a": 1})
+    assert values(scan(bus, topic, value=define("One", [("a", int)]))) == [{"a": 1}]
+    unset = define("Two", [("a", int), ("b", int | msgspec.UnsetType, msgspec.UNSET)])
+    assert values(scan(bus, topic, value=unset)) == [{"a": 1, "b": None}]
+
+
 def test_a_union_has_the_fields_and_defaults_of_all_members(bus, topic):
     class Paid(msgspec.Struct, tag=True, rename="camel"):
         in_cents: int = 5

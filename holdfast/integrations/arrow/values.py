@@ -7,17 +7,27 @@ from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from functools import partial
 from importlib import import_module
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 import msgspec
 import pyarrow as pa
 import pyarrow.json
+from msgspec import inspect
 
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.arrow.schemas import from_json_schema, from_msgspec
 from holdfast.payload_types import needs_pydantic
 from holdfast.plain_text import plain
 
+_NATIVE = (
+    inspect.NoneType,
+    inspect.BoolType,
+    inspect.IntType,
+    inspect.FloatType,
+    inspect.StrType,
+    inspect.DateTimeType,
+)
 _check_json = msgspec.json.Decoder(msgspec.Raw).decode
 _to_builtins = partial(
     msgspec.to_builtins,
@@ -69,16 +79,32 @@ def describe(error: Exception) -> str:
 def _for_type(kind: Any) -> Converter:
     """Decode with the type's own library, so that defaults and validators apply as in a handler."""
     column, decode = _with_pydantic(kind) if needs_pydantic(kind) else _with_msgspec(kind)
+    to_tuple = None if needs_pydantic(kind) else _tuple_getter(inspect.type_info(kind))
 
     def convert(values: list[bytes]) -> pa.Array:
+        if to_tuple is not None:
+            return pa.array([to_tuple(decode(value)) if value else None for value in values], column)
         return pa.array(_to_builtins([decode(value) if value else None for value in values]), column)
 
     # In small steps, the decoded objects are freed before the garbage collector visits them.
     return Converter(column, convert, step=256)
 
 
+def _tuple_getter(kind: inspect.Type) -> Callable[[Any], Any] | None:
+    """Return a getter of all fields if Arrow takes them as they are. Tuples convert faster than dicts."""
+    if not isinstance(kind, inspect.DataclassType | inspect.StructType) or getattr(kind, "tag_field", None):
+        return None
+    for field in kind.fields:
+        members = field.type.types if isinstance(field.type, inspect.UnionType) else (field.type,)
+        may_be_unset = not field.required and field.default is msgspec.NODEFAULT
+        if may_be_unset or not all(isinstance(member, _NATIVE) for member in members):
+            return None
+    # With one name, attrgetter would return no tuple.
+    return attrgetter(*(field.name for field in kind.fields)) if len(kind.fields) > 1 else None
+
+
 def _with_msgspec(kind: Any) -> tuple[pa.DataType, Callable[[bytes], Any]]:
-    return from_msgspec(msgspec.inspect.type_info(kind)), msgspec.json.Decoder(kind).decode
+    return from_msgspec(inspect.type_info(kind)), msgspec.json.Decoder(kind).decode
 
 
 def _with_pydantic(kind: Any) -> tuple[pa.DataType, Callable[[bytes], Any]]:
