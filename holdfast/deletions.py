@@ -18,6 +18,8 @@ ERASE_HEADERS = ((ERASED, b""),)
 
 #: Clients of all releases begin an error with this text if the handler's payload type does not fit the value.
 UNDECODABLE = "payload: "
+#: A handler that parses the value itself fails like this with json, orjson, msgspec or pydantic.
+PARSER_ERRORS = ("JSONDecodeError: ", "DecodeError: ", "ValidationError: ")
 
 #: The type of the CloudEvent that stands for a record that was not published as an event.
 PLAIN_RECORD_TYPE = "holdfast.record"
@@ -44,19 +46,16 @@ def is_from_erase(value: bytes, headers: Sequence[tuple[str, bytes]]) -> bool:
     return not value and ERASE_HEADERS[0] in headers
 
 
-def judge_deletion(
-    conditions: Iterable[Condition], deletion: Subject, evaluator: Evaluator | None = None
-) -> bool | None:
+def judge_deletion(conditions: Iterable[Condition], deletion: Subject, evaluator: Evaluator) -> bool | None:
     """Tell whether all conditions are true for a deletion, or return None if that is unknown.
 
     Raises:
-        UnfinishedError: the evaluator needs more turns. Without an evaluator, the result comes at once.
+        UnfinishedError: the evaluator needs more turns.
     """
     result: bool | None = True
     for condition in conditions:
-        strict = condition.needing_headers
         try:
-            if not (strict.evaluate(deletion) if evaluator is None else evaluator.evaluate(strict, deletion)):
+            if not evaluator.evaluate(condition.needing_headers, deletion):
                 return False
         except EvaluationError:
             result = None

@@ -10,7 +10,7 @@ from holdfast.storage import journal
 from holdfast.storage.port import Reader, Table, Writer
 
 # The first byte of a key says what the row holds. The table is empty below feature level 4.
-# lineage.py uses the bytes "c" and "l".
+# lineage.py uses the bytes "a", "c" and "l".
 _DEFINITION = b"d"  # number -> serialised Erasure, which never changes
 _ID = b"i"  # the caller's id -> number
 _PROGRESS = b"p"  # number -> serialised ErasureProgress

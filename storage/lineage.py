@@ -16,6 +16,7 @@ from holdfast.storage.topics import TopicRow
 # The rows share the table of erasures, and have empty values.
 _SOURCE = b"c"  # the receiving topic's id, the source's name
 _LETTERS, _AFTER_LETTERS = b"l", b"m"  # the receiving topic's id
+_FULL, _AFTER_FULL = b"a", b"b"  # the id of a receiving topic that has the source ANY_TOPIC
 _KEY = struct.Struct(">cI")
 
 #: A topic with more sources gets the source ``ANY_TOPIC``, so an erase of any topic names it.
@@ -29,12 +30,19 @@ def add_sources(w: Writer, topic_id: int, names: Iterable[str]) -> None:
     if new and not _has_source(w, topic_id, ANY_TOPIC):
         for name in new if len(sources(w, topic_id)) + len(new) <= MAX_SOURCES else [ANY_TOPIC]:
             w.put(Table.ERASURES, _source_key(topic_id, name), b"")
+            if name == ANY_TOPIC:
+                w.put(Table.ERASURES, _KEY.pack(_FULL, topic_id), b"")
 
 
 def sources(r: Reader, topic_id: int) -> list[str]:
     """List the names of the topics from which a topic has received copies."""
     keys = r.scan_keys(Table.ERASURES, _source_key(topic_id, ""), _source_key(topic_id + 1, ""))
     return [key[_KEY.size :].decode() for key in keys]
+
+
+def count_full(r: Reader) -> int:
+    """Count the topics that have had more than ``MAX_SOURCES`` sources."""
+    return sum(1 for _ in r.scan_keys(Table.ERASURES, _FULL, _AFTER_FULL))
 
 
 def note_dead_letters(w: Writer, topic_id: int) -> None:
@@ -60,6 +68,7 @@ def remove(w: Writer, topic: TopicRow) -> None:
     for name in inherited:
         w.delete(Table.ERASURES, _source_key(topic.id, name))
     w.delete(Table.ERASURES, _KEY.pack(_LETTERS, topic.id))
+    w.delete(Table.ERASURES, _KEY.pack(_FULL, topic.id))
 
 
 def _has_source(r: Reader, topic_id: int, name: str) -> bool:

@@ -164,6 +164,6 @@ class Search:
         """Tell whether this pass removes a record that has an erased key."""
         record = column(batch, at)
         deletes = is_deletion(record.key, record.value, compacted=bool(topic.compact_after_ms))
-        if deletes and tuple(record.headers) in ((), ERASE_HEADERS):
-            return False  # An open table may not have read this tombstone yet.
+        if deletes and tuple(record.headers) == ERASE_HEADERS:
+            return False  # Any other tombstone is replaced by one like this, which no route copies.
         return self._progress.pass_number == MAIN_PASS or is_copy_of_removed(reader, record)

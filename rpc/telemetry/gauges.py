@@ -124,6 +124,7 @@ class BrokerGauges:
     topics: TopicsMoment = TopicsMoment()
     marks: int = 0
     running_erasures: int = 0
+    untracked_topics: int = 0
     needs_vacuum: bool = False
     timers: tuple[TopicTimers, ...] = ()
     open_files: int = 0
@@ -222,6 +223,12 @@ GAUGES = (
     ),
     _one("holdfast.raft.term", "{term}", "Current Raft term of this broker", lambda g: g.term),
     _one("holdfast.erase.running", "{erase}", "Erases that have not finished", lambda g: g.running_erasures),
+    _one(
+        "holdfast.erase.untracked_topics",
+        "{topic}",
+        "Topics with copies from too many sources to track, which every erase lists in other_topics",
+        lambda g: g.untracked_topics,
+    ),
     _one(
         "holdfast.erase.needs_vacuum",
         "{broker}",

@@ -30,7 +30,7 @@ from holdfast.rpc.telemetry.gauges import (
     TopicsMoment,
     TopicTimers,
 )
-from holdfast.storage import delayed, erasures, marks, partitions, topics
+from holdfast.storage import delayed, erasures, lineage, marks, partitions, topics
 from holdfast.storage import groups as group_rows
 from holdfast.storage.port import Reader, Store, Table
 from holdfast.v1 import replays_pb2, routes_pb2, topics_pb2
@@ -128,7 +128,7 @@ def read_gauges(
         known, of_topics = _of_topics(store, sizes or _read_sizes) if leading else (0, TopicsMoment())
     except HoldfastError:
         known, of_topics = 0, TopicsMoment()  # likewise
-    running_erasures, needs_vacuum = _erasures(store)
+    running_erasures, needs_vacuum, untracked_topics = _erasures(store)
     return BrokerGauges(
         is_leader=leading,
         term=now.term,
@@ -151,6 +151,7 @@ def read_gauges(
         topics=of_topics,
         marks=known,
         running_erasures=running_erasures,
+        untracked_topics=untracked_topics,
         needs_vacuum=needs_vacuum,
         timers=_timers(store) if leading else (),
         open_files=descriptors.in_use(),
@@ -202,12 +203,12 @@ def memory_bytes() -> int | None:
     return None
 
 
-def _erasures(store: Store) -> tuple[int, bool]:
+def _erasures(store: Store) -> tuple[int, bool, int]:
     try:
         with store.read() as reader:
-            return len(erasures.running(reader)), erasures.needs_vacuum(reader)
+            return len(erasures.running(reader)), erasures.needs_vacuum(reader), lineage.count_full(reader)
     except HoldfastError:
-        return 0, False  # The store is closing.
+        return 0, False, 0  # The store is closing.
 
 
 def _timers(store: Store) -> tuple[TopicTimers, ...]:

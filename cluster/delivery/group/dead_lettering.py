@@ -57,7 +57,7 @@ class DeadLettering:
         row = partition.flow.retrying.get(charge.offset)
         attempts = (0 if row is None else row.attempts) + (charge.cause in _CHARGING)
         dies = is_last(charge.cause, attempts, definition)
-        if self._deletions.is_skipped(reader, charge, dies=dies):
+        if self._deletions.is_skipped(reader, charge, attempts, now, dies=dies):
             self._skipping.skip_failed(partition.flow, charge.offset, now)
             self._deletions.report(partition.flow.topic, charge, now)
             self._notifications.wake(partition)

@@ -15,7 +15,8 @@ from holdfast.cluster.delivery.events import RecordsSkipped
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.conditions import Condition, Subject
-from holdfast.deletions import UNDECODABLE, is_deletion, is_from_erase, judge_deletion
+from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
+from holdfast.deletions import PARSER_ERRORS, UNDECODABLE, is_deletion, is_from_erase, judge_deletion
 from holdfast.places import format_place
 from holdfast.storage import partitions
 from holdfast.storage.port import Reader
@@ -25,6 +26,8 @@ logger = logging.getLogger(__name__)
 
 #: The seconds between two warnings of a group.
 _WARN_EVERY = 600.0
+#: A parser's error counts as a rejection from this attempt on, if the group would retry forever.
+_PARSER_ATTEMPTS = 3
 
 _compile = lru_cache(maxsize=64)(Condition)
 
@@ -35,8 +38,10 @@ class FailedDeletions:
     def __init__(self, state: GroupState) -> None:
         self._state = state
         self._warn_at = -math.inf
+        self._evaluator = Evaluator()
+        self._budget, self._budget_at = Budget(), -math.inf
 
-    def is_skipped(self, reader: Reader, charge: Charge, *, dies: bool) -> bool:
+    def is_skipped(self, reader: Reader, charge: Charge, attempts: int, now: float, *, dies: bool) -> bool:
         """Tell whether a failed record is a deletion that the group skips.
 
         Args:
@@ -44,9 +49,10 @@ class FailedDeletions:
 
         Raises:
             DamagedRowError: the record cannot be read on this node now.
+            UnfinishedError: the conditions need another turn.
         """
         state, topic = self._state, self._state.topics.get(charge.key[0])
-        is_rejected = _is_rejection(charge)
+        is_rejected = self._is_rejection(charge, attempts)
         if topic is None or not (dies or (is_rejected and topic.compact_after_ms)):
             return False
         row = partitions.index_at(reader, *charge.key, charge.offset)
@@ -61,7 +67,28 @@ class FailedDeletions:
         ):
             return False
         deletion = Subject(topic.name, record.key, b"", record.headers, record.timestamp_us)
-        return judge_deletion(map(_compile, state.wheres), deletion) is None
+        return bool(state.wheres) and self._is_unknown(deletion, charge, now)
+
+    def _is_rejection(self, charge: Charge, attempts: int) -> bool:
+        if charge.cause == log_pb2.RETRY_CAUSE_PARK:
+            # In a group without a dead-letter topic, a Python client parks what it cannot decode.
+            return charge.error.startswith((UNDECODABLE, *PARSER_ERRORS))
+        if charge.cause == log_pb2.RETRY_CAUSE_NACK and not self._state.definition.max_attempts:
+            return attempts >= _PARSER_ATTEMPTS and charge.error.startswith(PARSER_ERRORS)
+        return charge.cause == log_pb2.RETRY_CAUSE_REJECT
+
+    def _is_unknown(self, deletion: Subject, charge: Charge, now: float) -> bool:
+        # Settling cannot queue for the shared budget. It takes one turn per operation, and charges that.
+        if now != self._budget_at:
+            self._budget, self._budget_at = Budget(), now
+        evaluator, before = self._evaluator, self._budget.left
+        evaluator.partition, evaluator.offset = charge.key, charge.offset
+        try:
+            if not evaluator.resume(self._budget):
+                raise UnfinishedError
+            return judge_deletion(map(_compile, self._state.wheres), deletion, evaluator) is None
+        finally:
+            self._state.context.budget().spend(before - self._budget.left)
 
     def report(self, topic: str, charge: Charge, now: float) -> None:
         """Count a skipped deletion, and warn in the logs of the broker and of the members."""
@@ -76,10 +103,3 @@ class FailedDeletions:
         )
         logger.warning("group %r: %s", state.name, text, extra={"group": state.name, "topic": topic})
         state.warn_members(bus_pb2.Notice(reason="DELETION_SKIPPED", text=text))
-
-
-def _is_rejection(charge: Charge) -> bool:
-    if charge.cause == log_pb2.RETRY_CAUSE_PARK:
-        # In a group without a dead-letter topic, a Python client parks what it cannot decode.
-        return charge.error.startswith(UNDECODABLE)
-    return charge.cause == log_pb2.RETRY_CAUSE_REJECT

@@ -248,7 +248,10 @@ class Loading:
     def _take_flows(self, topics: dict[int, TopicRow], rows: GroupRows, now: float) -> None:
         """Load the position, retries and owner of each partition from the rows."""
         state = self.state
+        compacted = state.compacted_topics
         state.topics = topics
+        if state.compacted_topics != compacted:
+            state.reassign()
         state.holds_up_producers = any(topic.backlog for topic in topics.values())
         wanted = {(row.id, n) for row in topics.values() for n in range(row.partitions)}
         fenced: set[PartitionKey] = set()

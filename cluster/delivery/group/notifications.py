@@ -82,6 +82,7 @@ class Notifications:
         told = messages.assignment(
             state.generation, state.definition, mine, missing, fenced=state.unstored is None
         )
+        told.compacted_topics.extend(filter(session.hello.reads, state.compacted_topics))
         return bus_pb2.SubscribeResponse(assignment=told)
 
     def _loses_some(self, session: Session) -> bool:

@@ -79,6 +79,11 @@ class GroupState:
         return self.definition.ordering == Ordering.PARTITION
 
     @property
+    def compacted_topics(self) -> list[str]:
+        """Return the names of the group's compacted topics."""
+        return sorted(topic.name for topic in self.topics.values() if topic.compact_after_ms)
+
+    @property
     def wheres(self) -> tuple[str, ...]:
         """Return the conditions that a record must meet: the group's filter, and that of a named replay."""
         return tuple(

@@ -22,6 +22,7 @@ from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settling.pending import Charge, Portion, Receipt
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.conditions.budget import UnfinishedError
 from holdfast.errors import HoldfastError, UnknownTopicError
 from holdfast.storage import bits
 from holdfast.storage.damage import DamagedRowError
@@ -337,6 +338,9 @@ class Settling:
                 continue
             try:
                 letter = _letter(charge, make_letter)
+            except UnfinishedError:
+                kept += self._charges[at:]
+                break
             except DamagedRowError:
                 self._no_room_until = max(self._no_room_until, now + LONGEST_PAUSE)
                 charge.dead = True

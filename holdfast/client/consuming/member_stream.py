@@ -132,6 +132,7 @@ class MemberStream(GroupStream):
         #: Once welcomed: what the group is.
         self.definition: bus_pb2.GroupDefinition | None = None
         self.broker_selects_copies = False
+        self.compacted_topics: frozenset[str] = frozenset()
 
     @property
     def _handed(self) -> InFlightRecords:
@@ -369,6 +370,7 @@ class MemberStream(GroupStream):
     def _assign(self, assignment: bus_pb2.Assignment) -> None:
         if assignment.heartbeat_ms:  # brokers of before do not say it here
             self._heartbeat_s = assignment.heartbeat_ms / 1000
+        self.compacted_topics = frozenset(assignment.compacted_topics)
         self._handed.assign(assignment.partitions)
         self._tell_lost()
         missing = frozenset(assignment.missing_topics)

@@ -28,6 +28,10 @@ class GroupConnection(Protocol):
         """Tell whether the broker skips the redriven copies of other groups, as it does from 0.5 on."""
 
     @property
+    def compacted_topics(self) -> frozenset[str]:
+        """Return the compacted topics that the member reads. Brokers name them from 0.5 on."""
+
+    @property
     def committed(self) -> Mapping[tuple[str, int], int]:
         """Return the group's last known durable offsets, by (topic, partition)."""
 

@@ -16,6 +16,7 @@ from holdfast.client.handlers.signature import CONTEXT, Values
 from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.model.handler_errors import CommitFailed, PayloadError, RecordTaken, check_delay
 from holdfast.client.model.types import Record
+from holdfast.deletions import is_deletion
 from holdfast.errors import (
     AlreadySettledError,
     FencedError,
@@ -161,7 +162,7 @@ class Invoking:
         for each in job.batch:
             if not each.skip:
                 try:
-                    payloads.append(decode(each.record.value))
+                    payloads.append(decode(value) if (value := each.record.value) else self._empty(each))
                 except PayloadError as error:
                     apart[each] = error
                     if self._in_order:
@@ -173,7 +174,16 @@ class Invoking:
 
     def _values_of_one(self, job: Job) -> Values:
         record = job.record
-        return Values(self._handler.decode(record.value), record, self._context_of(job))
+        payload = self._handler.decode(record.value) if record.value else self._empty(job)
+        return Values(payload, record, self._context_of(job))
+
+    def _empty(self, job: Job) -> Any:
+        """Return the payload of a record with an empty value."""
+        compacted = job.record.topic in self._connection.compacted_topics
+        job.takes_deletion = self._handler.takes_none and is_deletion(
+            job.record.key, b"", compacted=compacted
+        )
+        return None if job.takes_deletion else self._handler.decode(b"")
 
     def _context_of(self, job: Job) -> Context | None:
         if not self._wants_context:

@@ -42,6 +42,7 @@ class Job:
         "record",
         "since",
         "skip",
+        "takes_deletion",
         "told",
         "why",
         "within",
@@ -66,6 +67,8 @@ class Job:
         self.told = False
         #: Another group's: to be settled without a call.
         self.skip = False
+        #: The record is a deletion, and the handler has got None for it.
+        self.takes_deletion = False
         #: The context of its call, with the span: what the log says of it belongs there.
         self.within: Context | None = None
 

@@ -21,7 +21,7 @@ from holdfast.client.handlers.pruning import Prune
 from holdfast.client.model.cut import Cut
 from holdfast.client.model.groups import OnFilterError, Start, add_filter
 from holdfast.client.model.inputs import check_name
-from holdfast.client.model.payloads import Decoder, decoder_for, guarded
+from holdfast.client.model.payloads import Decoder, allows_none, decoder_for, guarded
 from holdfast.client.model.positions import to_position
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.tenants import TenantRate, add_tenants
@@ -284,6 +284,7 @@ class Handler(Generic[P, R]):
             batch=options.batch is not None,
         )
         self.decode: Decoder = self._decoder()
+        self.takes_none = options.decode is None and allows_none(self._payload_type)
         self.name = f"{getattr(function, '__module__', '?')}.{getattr(function, '__qualname__', function)}"
         if options.semantics == "exactly_once":
             # A thread could not end its transaction on the loop that it belongs to.
@@ -328,10 +329,12 @@ class Handler(Generic[P, R]):
             if self.options.payload is not None:
                 _require(False, "payload", f"is given, but {self.function!r} takes none")
             return decoder_for(bytes)
-        kind = self.options.payload
-        if kind is None:
-            kind = self.signature.payload
-        return decoder_for(bytes if kind is None else kind)
+        return decoder_for(self._payload_type)
+
+    @property
+    def _payload_type(self) -> Any:
+        kind = self.signature.payload if self.options.payload is None else self.options.payload
+        return bytes if kind is None else kind
 
 
 @dataclass(frozen=True, slots=True)

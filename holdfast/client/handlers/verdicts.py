@@ -14,11 +14,12 @@ from __future__ import annotations
 
 import asyncio
 
-from holdfast.client.handlers.classify import DONE, LET_GO, Outcome, Verdict, classify, explicit
+from holdfast.client.handlers.classify import DONE, LET_GO, Outcome, Verdict, classify, cut, explicit
 from holdfast.client.handlers.job import Decision, Job, Partition, Warn, Why
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.model.handler_errors import GivenBack
 from holdfast.client.model.types import Record
+from holdfast.deletions import PARSER_ERRORS
 from holdfast.errors import HoldfastError
 from holdfast.places import format_place
 from holdfast.v1 import bus_pb2
@@ -72,7 +73,11 @@ class Verdicts:
             return self.timed_out()
         if isinstance(error, asyncio.CancelledError) and (job.lost or stopping):
             return LET_GO
-        return classify(error, self._options.fatal, self._options.classify)
+        verdict = classify(error, self._options.fatal, self._options.classify)
+        if job.takes_deletion and verdict.error.startswith(PARSER_ERRORS):
+            # The handler has parsed something else, so the broker must not skip the deletion.
+            return verdict._replace(error=cut(f"on a deletion: {verdict.error}"))
+        return verdict
 
     def timed_out(self) -> Verdict:
         """Return the verdict for a call that timed out."""

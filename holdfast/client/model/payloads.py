@@ -7,7 +7,9 @@ as they are.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
+from contextlib import suppress
 from types import NoneType, UnionType
 from typing import Annotated, Any, NewType, TypeAlias, Union, get_args, get_origin
 
@@ -24,25 +26,33 @@ Decoder: TypeAlias = Callable[[bytes], Any]
 _TOLD = 180
 #: Errors of pydantic's that are told.
 _TOLD_ERRORS = 3
+#: A type of only these parts declares no number, so it has no reason to refuse NaN.
+_UNTYPED = (dict, list, str, Any, NoneType, Union, UnionType)
 
 
 def decoder_for(kind: Any) -> Decoder:
     """Return a decoder of values into this type. One such as ``Price | None`` gets None for a tombstone.
 
+    Empty text and bytes stay as they are, because only their topic shows whether they are deletions.
+
     Raises:
         InvalidArgumentError: nothing can be decoded into it.
     """
     bare = _bare(kind)
-    decode: Decoder
     if bare in (bytes, bytes | None):
-        decode = _as_bytes
-    elif bare in (str, str | None):
-        decode = _as_text
-    else:
-        decode = _json_decoder(kind)
-    if get_origin(bare) in (Union, UnionType) and NoneType in get_args(bare):
+        return _as_bytes
+    if bare in (str, str | None):
+        return _as_text
+    decode = _json_decoder(kind)
+    if allows_none(kind):
         return lambda value: decode(value) if value else None
     return decode
+
+
+def allows_none(kind: Any) -> bool:
+    """Tell whether a type is a union with None."""
+    bare = _bare(kind)
+    return get_origin(bare) in (Union, UnionType) and NoneType in get_args(bare)
 
 
 def _json_decoder(kind: Any) -> Decoder:
@@ -58,7 +68,25 @@ def _json_decoder(kind: Any) -> Decoder:
             "a pydantic model, dict, list, str or bytes, or give decode=",
             metadata={"field": "payload"},
         ) from error
-    return guarded(decode)
+    return guarded(_with_python_json(decode, kind) if _is_untyped(kind) else decode)
+
+
+def _is_untyped(kind: Any) -> bool:
+    return (get_origin(kind) or kind) in _UNTYPED and all(map(_is_untyped, get_args(kind)))
+
+
+def _with_python_json(decode: Decoder, kind: Any) -> Decoder:
+    """Extend a decoder to what conditions read and msgspec refuses, such as NaN."""
+
+    def decoded(value: bytes) -> Any:
+        try:
+            return decode(value)
+        except (msgspec.DecodeError, ValueError):
+            with suppress(msgspec.DecodeError, ValueError):
+                return msgspec.convert(json.loads(value.decode("utf-8-sig")), kind)
+            raise
+
+    return decoded
 
 
 def guarded(decode: Callable[[bytes], Any]) -> Decoder:

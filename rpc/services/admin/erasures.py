@@ -84,6 +84,7 @@ class ErasureService(Service):
         """
         wanted, now = self._check(request), asyncio.get_running_loop().time
         until = now() + min(request.wait_ms / 1000 or math.inf, timeout / 2)
+        await self._bridge.barrier(timeout)  # A new or deposed leader may lack acknowledged records.
         with self._store.read() as reader:
             preview = Preview(reader, wanted, request.resume)
 

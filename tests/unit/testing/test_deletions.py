@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from holdfast import BacklogLimit, Condition, GroupDefinition, Nack
-from holdfast.client.model.payloads import decoder_for
+from holdfast.cluster.delivery.group import failed_deletions
 from holdfast.cluster.erasure import search
 from holdfast.conditions import Subject
+from holdfast.conditions.budget import TURN_WORK, Evaluator
 from holdfast.deletions import judge_deletion
 from holdfast.errors import UnknownTopicError
 from holdfast.rpc.access.policy import Policy
@@ -70,12 +73,59 @@ async def letter_counts(bus):
     ],
 )
 def test_a_condition_on_a_deletion_is_true_false_or_unknown(where, result):
-    assert judge_deletion([Condition(where)], Subject("users", b"ada", b"", [("kind", b"user")], 0)) is result
+    deletion = Subject("users", b"ada", b"", [("kind", b"user")], 0)
+    assert judge_deletion([Condition(where)], deletion, Evaluator()) is result
 
 
 @pytest.mark.parametrize("kind", [str, bytes])
-def test_optional_text_and_bytes_get_none(kind):
-    assert (decoder_for(kind | None)(b""), decoder_for(kind)(b"")) == (None, kind())
+async def test_optional_text_and_bytes_get_none_only_for_a_deletion(client, kind):
+    got = []
+
+    @client.subscriber("users", group="cache", payload=kind | None)
+    async def keep(user):
+        got.append(user)
+
+    async with TestBus(client) as test:
+        await client.publish("users", b"", key="ada")
+        await test.advance(1)
+        await client.update_topic("users", compact_after_ms=HOUR_MS)
+        await client.publish("users", b"", key="ada")
+        await test.advance(1)
+    assert got == [kind(), None]
+
+
+@pytest.mark.parametrize("semantics", ["at_least_once", "exactly_once"])
+@pytest.mark.parametrize(("kind", "handled"), [(bytes, 2), (bytes | None, 1)])
+async def test_a_parser_error_skips_a_deletion_unless_the_handler_takes_none(
+    client, semantics, kind, handled
+):
+    got = []
+
+    @client.subscriber("users", group="cache", where=EU, payload=kind, semantics=semantics)
+    async def keep(user):
+        got.append(json.loads("<html>Bad gateway" if user is None else user))
+
+    async with TestBus(client) as test:
+        await client.update_topic("users", compact_after_ms=HOUR_MS)
+        await client.publish_many("users", [VALUE, b"", VALUE], keys=["ada"] * 3)
+        await test.advance(60)
+    assert len(got) == handled
+
+
+async def test_a_costly_filter_judges_rejected_deletions_in_turns(client, monkeypatch):
+    where, turns = f"key != '{'x' * 900}' && {EU}", []
+    monkeypatch.setattr(failed_deletions.FailedDeletions, "report", lambda *args: turns.append(args[-1]))
+
+    @client.subscriber("users", group="cache", where=where, ordering="none", batch=50)
+    async def keep(users: list[dict]):
+        pass
+
+    async with TestBus(client) as test:
+        await client.update_topic("users", compact_after_ms=HOUR_MS)
+        await client.publish_many("users", [b""] * 50, keys=["ada"] * 50)
+        await test.advance(10)
+        assert (len(turns), (await client.summary()).groups[0].lag) == (50, 0)
+    assert max(map(turns.count, turns)) <= TURN_WORK // len(where) + 1
 
 
 @pytest.mark.parametrize("where", ["has(json.region)", "has(headers.region)"])
@@ -168,6 +218,13 @@ async def test_an_erase_spreads_its_key_to_no_topic(bus, test):
     assert (await bus.erase("users", "ada")).records == 0
 
 
+async def test_a_lagging_route_copies_no_earlier_tombstone_of_an_erased_key(bus):
+    await bus.publish("users", b"", key="ada")
+    await bus.erase("users", "ada")
+    await route(bus, "users", "history")
+    assert (await values(bus, "users"), await values(bus, "history")) == ([b""], [])
+
+
 async def test_an_erase_names_former_targets_also_behind_a_deleted_topic(bus, test):
     for source, target in ("users", "history"), ("history", "table"):
         await route(bus, source, target)
@@ -183,10 +240,12 @@ async def test_an_erase_names_former_targets_also_behind_a_deleted_topic(bus, te
     assert (await bus.erase("users", "ada")).other_topics == ("dead", "history", "table")
 
 
-async def test_a_topic_with_too_many_sources_is_always_named(bus, monkeypatch):
+async def test_a_topic_with_too_many_sources_is_always_named(bus, test, monkeypatch):
     monkeypatch.setattr(lineage, "MAX_SOURCES", 0)
     await route(bus, "users", "history")
     assert (await bus.erase("table", "ada")).other_topics == ("history",)
+    with test._broker.store.read() as reader:
+        assert lineage.count_full(reader) == 1
 
 
 async def test_topics_without_a_grant_are_only_counted(bus, monkeypatch):

@@ -178,3 +178,11 @@ def test_pydantic_is_only_imported_for_its_own_types() -> None:
         "assert decoder_for(list[int])(b'[1]') == [1]\n"
     )
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_only_untyped_payloads_take_the_numbers_that_python_adds_to_json():
+    for kind in dict, dict | None, dict[str, list]:
+        assert repr(decoder_for(kind)(b'{"a": [NaN, 1e999]}')) == "{'a': [nan, inf]}"
+    for kind in dict, list[float]:
+        with pytest.raises(PayloadError):
+            decoder_for(kind)(b"[NaN]")
