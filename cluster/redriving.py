@@ -150,7 +150,9 @@ class Redrive:
         reads = group is not None and group.definition.reads(target.name)
         addressed = bool(death.group) and (reads or target.name == death.topic)
         keeps_key = self._level >= REDRIVES_SINCE_LEVEL
-        copy = record_format.redriven(found.letter, for_group=addressed, keeps_key=keeps_key)
+        copy = record_format.redriven(
+            found.letter, for_group=addressed, target=target.name, keeps_key=keeps_key
+        )
         planned = Planned(found, target, copy)
         if addressed:
             _check_group_reads(reader, death.group, group, planned, evaluator)

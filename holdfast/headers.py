@@ -40,6 +40,8 @@ REDRIVE_PARTITION = REDRIVE + "partition"
 REDRIVE_OFFSET = REDRIVE + "offset"
 REDRIVE_APPEND_US = REDRIVE + "append-us"
 REDRIVE_COUNT = REDRIVE + "count"
+#: From release 0.5 on: the topic that the copy was appended to.
+REDRIVE_TARGET = REDRIVE + "target"
 #: From the second redrive on: the copy that failed, as TOPIC/PARTITION/OFFSET/APPEND-US.
 REDRIVE_PREVIOUS = REDRIVE + "previous"
 #: From feature level 5 on, with an empty value: no broker compacts a key in favour of this copy.

@@ -5,7 +5,7 @@ every other reader the original stands for the event, so that reader skips the c
 copy too, and therefore never removes a record because of it.
 
 A copy that was redriven into a topic that its group does not read has no addressee. It is an ordinary record
-of that topic.
+of that topic. So is a record that a handler publishes to another topic with the headers of a copy.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from holdfast.headers import (
     REDRIVE_KEEPS_KEY,
     REDRIVE_OFFSET,
     REDRIVE_PARTITION,
+    REDRIVE_TARGET,
     REDRIVE_TOPIC,
 )
 from holdfast.records import DecodedBatch, Headers
@@ -29,7 +30,9 @@ from holdfast.records import DecodedBatch, Headers
 MARK = REDRIVE.encode()
 
 
-def is_for(reader: str | None, headers: Headers, *, rereads: bool = False, compacted: bool = False) -> bool:
+def is_for(
+    reader: str | None, topic: str, headers: Headers, *, rereads: bool = False, compacted: bool = False
+) -> bool:
     """Tell whether a reader gets the record with these headers.
 
     Args:
@@ -37,7 +40,7 @@ def is_for(reader: str | None, headers: Headers, *, rereads: bool = False, compa
         rereads: the reader also gets the record that failed, because of a seek or a named replay.
         compacted: compaction may have removed the record that failed.
     """
-    group = addressee(headers)
+    group = addressee(topic, headers)
     if group is None:
         return True
     # Release 0.4 compacted a key in favour of its copy, so an old copy may be all that is left of the key.
@@ -46,26 +49,26 @@ def is_for(reader: str | None, headers: Headers, *, rereads: bool = False, compa
     return group == reader and not rereads
 
 
-def addressee(headers: Headers) -> str | None:
+def addressee(topic: str, headers: Headers) -> str | None:
     """Return the group that a copy is addressed to, or None for any other record."""
-    group = _of_copy(headers, REDRIVE_GROUP)
+    group = _of_copy(topic, headers, REDRIVE_GROUP)
     return None if group is None else group.decode(errors="replace")
 
 
-def is_copy(headers: Headers) -> bool:
+def is_copy(topic: str, headers: Headers) -> bool:
     """Tell whether a redrive published a record, with or without an addressee."""
-    return _of_copy(headers, REDRIVE_COUNT) is not None
+    return _of_copy(topic, headers, REDRIVE_COUNT) is not None
 
 
-def origin(headers: Headers) -> tuple[str, int, int, int] | None:
+def origin(topic: str, headers: Headers) -> tuple[str, int, int, int] | None:
     """Return the topic, partition, offset and append time of a copy's original; None for other records."""
-    topic = _of_copy(headers, REDRIVE_TOPIC)
-    if topic is None:
+    first_topic = _of_copy(topic, headers, REDRIVE_TOPIC)
+    if first_topic is None:
         return None
     found = dict(headers)
     try:
         return (
-            topic.decode(),
+            first_topic.decode(),
             int(found[REDRIVE_PARTITION]),
             int(found[REDRIVE_OFFSET]),
             int(found[REDRIVE_APPEND_US]),
@@ -80,12 +83,13 @@ def may_have_copies(batch: DecodedBatch) -> bool:
     return column is not None and MARK in b"".join(column.bodies)
 
 
-def superseding_keys(batch: DecodedBatch) -> list[bytes]:
+def superseding_keys(topic: str, batch: DecodedBatch) -> list[bytes]:
     """Return a batch's keys as compaction counts them: a copy with an addressee has none."""
     if not may_have_copies(batch):
         return batch.keys
     return [
-        key if is_for(None, headers) else b"" for key, headers in zip(batch.keys, batch.headers, strict=True)
+        key if is_for(None, topic, headers) else b""
+        for key, headers in zip(batch.keys, batch.headers, strict=True)
     ]
 
 
@@ -102,7 +106,15 @@ def is_repeated_as_letter(
     return origin is not None and reads(origin.decode(errors="replace"))
 
 
-def _of_copy(headers: Headers, name: str) -> bytes | None:
+def imported_into(topic: str, source: str, headers: Headers) -> tuple[tuple[str, bytes], ...]:
+    """Return the headers with which an exported copy stays a copy under another name of its topic."""
+    old, new = (REDRIVE_TARGET, source.encode()), (REDRIVE_TARGET, topic.encode())
+    return tuple([new if pair == old else pair for pair in headers])
+
+
+def _of_copy(topic: str, headers: Headers, name: str) -> bytes | None:
     found = dict(headers)
+    if REDRIVE_TARGET in found and found[REDRIVE_TARGET] != topic.encode():
+        return None
     # A dead letter keeps the headers of an earlier redrive, but it is a new record in its own topic.
     return None if DEAD_TOPIC in found else found.get(name)

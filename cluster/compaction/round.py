@@ -113,7 +113,7 @@ class Round:
         for row in rewrites.rows_between(reader, *self._key, self.reached, end):
             if not row.is_hole:
                 batch = decode_batch(partitions.read_batch(reader, row, verify=True))
-                self._latest.add(redrives.superseding_keys(batch), row.base_offset)
+                self._latest.add(redrives.superseding_keys(self.plan.topic.name, batch), row.base_offset)
                 self.keyless += batch.keys.count(b"") - row.removed_count
                 self._has_tombstones = self._has_tombstones or bool(_tombstones(row, batch))
             self.reached = row.next_offset

@@ -133,7 +133,7 @@ class Rule:
             return False
         if not redrives.is_repeated_as_letter(topic, record.headers, self._definition.topics, self.reads):
             # Release 0.4 addressed copies to routes too.
-            return not redrives.is_for(self.group, record.headers, compacted=compacted)
+            return not redrives.is_for(self.group, topic, record.headers, compacted=compacted)
         letter, partition = record_format.read(record), evaluator.partition
         evaluator.partition = partition, "original"  # The evaluator must not reuse the letter's result.
         try:

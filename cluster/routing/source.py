@@ -109,7 +109,9 @@ class Sources:
         if found is None:
             found = SourceBatch(topic, row, partitions.read_batch(reader, row, verify=True))
             if may_have_copies(found.columns):
-                copies = find_copies(reader, row, found.columns, range(row.base_offset, row.next_offset))
+                copies = find_copies(
+                    reader, topic, row, found.columns, range(row.base_offset, row.next_offset)
+                )
                 found.compacted = {copy.offset - row.base_offset for copy in copies if copy.compacted}
             self._bytes += found.size
             while self._batches and self._bytes > _CACHE_BYTES:

@@ -20,14 +20,17 @@ from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.flushing import flush_file
 from holdfast.integrations.extras import needs_extra
 from holdfast.json_lines import parse_line
-from holdfast.redrives import is_copy
+from holdfast.redrives import imported_into, is_copy
 from holdfast.text_input import utf8_lines
 
 
 def from_export(
-    stream: BinaryIO, name: str, advance: Callable[[int], None] = lambda _count: None
+    stream: BinaryIO, name: str, advance: Callable[[int], None] = lambda _count: None, *, topic: str = ""
 ) -> Iterator[Event]:
     """The records that ``holdfast export`` wrote, each as it was.
+
+    Args:
+        topic: the topic that gets the records, in which redriven copies must stay copies.
 
     Raises:
         InvalidArgumentError: a line that is none of them; the message names it.
@@ -38,13 +41,14 @@ def from_export(
         where = f"{name} line {number}"
         row = parse_line(line, where, number)
         try:
+            headers = tuple(
+                [(each["name"], _content(each, "value") or b"") for each in row.get("headers", ())]
+            )
             yield Event(
                 value=_content(row, "value") or b"",
                 key=_content(row, "key"),
                 timestamp_us=int(row["timestamp_us"]),
-                headers=tuple(
-                    [(each["name"], _content(each, "value") or b"") for each in row.get("headers", ())]
-                ),
+                headers=imported_into(topic, str(row.get("topic")), headers) if topic else headers,
                 partition=int(row["partition"]),
                 line=number,
                 exported_partitions=int(row.get("partitions", 0)),
@@ -114,7 +118,7 @@ async def export_parquet(
                     writer.write_batch(rows.take())
                 rows.add(batch)
                 count += len(batch)
-                copies += sum(map(is_copy, filter(None, batch.headers)))
+                copies += sum(is_copy(batch.topic, each) for each in batch.headers if each)
         writer.write_batch(rows.take())
     return Exported(count, copies, lacks_delayed)
 

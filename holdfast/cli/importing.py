@@ -38,7 +38,7 @@ def placed_events(
         start = stream.tell()
         placement.check(from_export(stream, source.name))
         stream.seek(start)
-    yield from map(placement.place, from_export(stream, source.name, source.advance))
+    yield from map(placement.place, from_export(stream, source.name, source.advance, topic=topic))
 
 
 class _Placement:

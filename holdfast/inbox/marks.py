@@ -184,4 +184,9 @@ def _checked(keep: float | timedelta) -> float:
 
 def _origin(record: Record) -> tuple[str, int, int, int]:
     """Place and time of append of a record, or of the one it is a repetition of."""
-    return origin(record.headers) or (record.topic, record.partition, record.offset, record.append_time_us)
+    return origin(record.topic, record.headers) or (
+        record.topic,
+        record.partition,
+        record.offset,
+        record.append_time_us,
+    )

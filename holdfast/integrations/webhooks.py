@@ -113,7 +113,7 @@ class _Endpoint:
 
     def _headers(self, record: Record) -> dict[str, str]:
         # A redriven copy takes the id of its original, so that the receiver can recognise a repeat.
-        place = origin(record.headers) or (
+        place = origin(record.topic, record.headers) or (
             record.topic,
             record.partition,
             record.offset,

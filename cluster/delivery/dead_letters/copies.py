@@ -27,7 +27,7 @@ class Copy(NamedTuple):
     compacted: bool
 
 
-def find_copies(reader: Reader, row: IndexRow, batch: DecodedBatch, offsets: range) -> list[Copy]:
+def find_copies(reader: Reader, topic: str, row: IndexRow, batch: DecodedBatch, offsets: range) -> list[Copy]:
     """Return the addressed copies among some records of a batch.
 
     Raises:
@@ -37,7 +37,7 @@ def find_copies(reader: Reader, row: IndexRow, batch: DecodedBatch, offsets: ran
     clean_below = compactions.read(reader, *key).clean_below
     for offset in offsets:
         headers = batch.headers[offset - row.base_offset]
-        if redrives.addressee(headers) is not None:
+        if redrives.addressee(topic, headers) is not None:
             failed = _failed_record(reader, headers)
             passed = offset < clean_below and bool(batch.keys[offset - row.base_offset])
             compacted = passed and not (failed and failed[0] == key and _is_stored(reader, *failed))

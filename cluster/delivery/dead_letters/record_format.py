@@ -15,6 +15,7 @@ import msgspec
 from holdfast import headers as names
 from holdfast.cluster.state.names import HIDDEN_PREFIX
 from holdfast.records import DecodedBatch, encode_batch, partition_for
+from holdfast.redrives import is_copy
 from holdfast.storage.retries import MAX_ERRORS, cut
 from holdfast.v1 import log_pb2
 
@@ -129,7 +130,7 @@ def redrives_of(headers: Iterable[Header]) -> int:
     return _number(_last(headers, names.REDRIVE_COUNT), (1 << 32) - 1)
 
 
-def redriven(letter: Letter, *, for_group: bool, keeps_key: bool = False) -> Plain:
+def redriven(letter: Letter, *, for_group: bool, target: str = "", keeps_key: bool = False) -> Plain:
     """Build the record that a redrive publishes.
 
     Its headers name the place where it was first published, however often it has failed since: consumers that
@@ -137,10 +138,13 @@ def redriven(letter: Letter, *, for_group: bool, keeps_key: bool = False) -> Pla
 
     Args:
         for_group: only that group is to handle it.
+        target: the topic that gets the copy; empty: the topic in which the record failed.
         keeps_key: no broker of the cluster compacts a key in favour of an addressed copy.
     """
     death, record = letter.death, letter.record
     known = {name: value for name, value in record.headers if name.startswith(names.REDRIVE)}
+    if death.topic and not is_copy(death.topic, record.headers):
+        known = {}  # A handler has passed on the headers of another event.
     first = {
         names.REDRIVE_TOPIC: death.topic,
         names.REDRIVE_PARTITION: str(death.partition),
@@ -152,6 +156,7 @@ def redriven(letter: Letter, *, for_group: bool, keeps_key: bool = False) -> Pla
     else:
         known.update({name: value.encode() for name, value in first.items()})
     known[names.REDRIVE_COUNT] = str(letter.redrives + 1).encode()
+    known[names.REDRIVE_TARGET] = (target or death.topic).encode()
     known.pop(names.REDRIVE_GROUP, None)
     if for_group:
         known[names.REDRIVE_GROUP] = death.group.encode()

@@ -17,7 +17,7 @@ from holdfast.cluster.state.group_view import definition_of, stored
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
 from holdfast.deletions import is_deletion, is_from_erase, judge_deletion
-from holdfast.headers import REDRIVE_KEEPS_KEY, REDRIVE_PREVIOUS
+from holdfast.headers import REDRIVE_KEEPS_KEY, REDRIVE_PREVIOUS, REDRIVE_TARGET
 from holdfast.records import decode_batch
 from holdfast.redrives import addressee
 from holdfast.storage import acks, flow_keys, flows, groups, partitions, retries, topics
@@ -134,7 +134,7 @@ def _caveats_before_filter(
     group: str, about: log_pb2.GroupRow, definition: Definition, flow: FlowRow, record: StoredRecord
 ) -> Iterator[groups_pb2.RecordCaveat]:
     """Yield the reasons for which the group's present filter may never have seen a settled record."""
-    addressed_to = addressee(record.record.headers)
+    addressed_to = addressee(record.place.topic.name, record.record.headers)
     if addressed_to not in (None, group):
         yield groups_pb2.RECORD_CAVEAT_FOR_ANOTHER_GROUP
     if _is_before_start(definition, about.created_at_us, record):
@@ -174,8 +174,9 @@ def copy_search(place: Place, dead: Found) -> Search:
     """Make the search for the copy that a redrive of a dead letter appends to the record's own topic."""
     copy = record_format.redriven(dead.letter, for_group=True, keeps_key=True)
     number = record_format.partition_of(copy, place.partition, place.topic.partitions)
-    # Release 0.4 wrote the same copy without the first of these headers, and earlier releases without both.
-    older = copy.without(REDRIVE_KEEPS_KEY), copy.without(REDRIVE_KEEPS_KEY, REDRIVE_PREVIOUS)
+    # Feature level 4, release 0.4 and earlier releases each wrote the copy with one header less.
+    newer = REDRIVE_KEEPS_KEY, REDRIVE_TARGET, REDRIVE_PREVIOUS
+    older = [copy.without(*newer[:count]) for count in (1, 2, 3)]
     return Search(
         place.topic.id,
         number,

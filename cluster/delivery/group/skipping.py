@@ -198,10 +198,12 @@ class Skipping:
             self._state.replay.filter.judge(columns, first, left)
         if columns.has_copies:
             group = live_group(self._state.name)
-            for copy in find_copies(reader, columns.row, columns.batch, range(first, end)):
+            for copy in find_copies(reader, flow.topic, columns.row, columns.batch, range(first, end)):
                 budget.spend(_COPY_COST)
                 rereads = self.rereads(copy, columns.row)
-                if not redrives.is_for(group, copy.headers, rereads=rereads, compacted=copy.compacted):
+                if not redrives.is_for(
+                    group, flow.topic, copy.headers, rereads=rereads, compacted=copy.compacted
+                ):
                     left[copy.offset - first] = Verdict.REDRIVEN
         for low, high in rewrites.removed_ranges(columns.row, first, end):
             left[low - first : high - first] = bytes([Verdict.REMOVED]) * (high - low)

@@ -69,6 +69,9 @@ def without_redriven(batch: Batch, topics: str | Sequence[str]) -> Batch:
     kept = [
         at
         for at, headers in enumerate(batch.headers)
-        if not (headers and (is_copy(headers) or is_repeated_as_letter(batch.topic, headers, named, reads)))
+        if not (
+            headers
+            and (is_copy(batch.topic, headers) or is_repeated_as_letter(batch.topic, headers, named, reads))
+        )
     ]
     return batch if len(kept) == len(batch) else batch.select(kept)

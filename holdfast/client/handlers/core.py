@@ -173,7 +173,11 @@ class RunnerCore:
             # What has failed before is handed over alone: it is nobody else's fault, nor risk.
             most = 1 if self._batch is None or record.attempt > 1 else self._batch
             job = Job(record, self._queue_id(record), most, now)
-            if not selected and record.headers and not is_for(self._options.group, record.headers):
+            if (
+                not selected
+                and record.headers
+                and not is_for(self._options.group, record.topic, record.headers)
+            ):
                 if not once:  # there, only a transaction settles
                     out.append(Settle(record, DONE))
                     continue

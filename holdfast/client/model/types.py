@@ -129,7 +129,7 @@ class Record(NamedTuple):
     @property
     def redriven(self) -> bool:
         """Tell whether this is a copy that a redrive published; the original may be in the topic too."""
-        return is_copy(self.headers)
+        return is_copy(self.topic, self.headers)
 
     @property
     def replay(self) -> str | None:

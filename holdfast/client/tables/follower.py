@@ -122,7 +122,7 @@ class Follower:
         )
         rows: Rows = {}
         compacted = bool(topic.compact_after_ms) or any(each.removed for each in topic.partition_info)
-        is_for_table = partial(is_for, None, compacted=compacted)
+        is_for_table = partial(is_for, None, topic.name, compacted=compacted)
         self._heard_us = self._connection.effects.wall_us()
         async with aclosing(self._replay.batches()) as items:
             async for item in items:

@@ -56,7 +56,7 @@ async def record(request: Request, bus: Bus, topic: str, partition: int, offset:
         record=found,
         value=values.show(found.value, form["as"]),
         origin=_origin(found),
-        addressee=addressee(found.headers),
+        addressee=addressee(found.topic, found.headers),
         may_publish=await may(bus, "publish", f"topic:{topic}"),
     )
 

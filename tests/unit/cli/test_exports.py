@@ -62,3 +62,10 @@ def test_a_file_that_appears_during_an_export_is_not_replaced(tmp_path: Path) ->
     with pytest.raises(FileExistsError, match="already exists"), whole_file(path):
         path.write_text("mine")
     assert [each.read_text() for each in tmp_path.iterdir()] == ["mine"]
+
+
+@pytest.mark.parametrize(("target", "imported"), [(b"orders", b"archive"), (b"other", b"other")])
+def test_a_redriven_copy_stays_one_under_another_name(target, imported):
+    record = Record("orders", 0, 7, None, b"x", 1, 1, (("holdfast-redrive-target", target),))
+    (event,) = from_export(io.BytesIO(to_json(as_row(record)).encode()), "input", topic="archive")
+    assert event.headers == (("holdfast-redrive-target", imported),)

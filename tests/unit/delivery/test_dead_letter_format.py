@@ -126,6 +126,7 @@ def test_a_redriven_record_says_where_it_was_first_and_for_whom_it_is() -> None:
     assert (once.key, once.value, once.timestamp_us) == (b"k", b"value", 7)
     assert once.headers[:3] == RECORD.headers
     assert dict(once.headers[3:]) == {
+        "holdfast-redrive-target": b"orders",
         "holdfast-redrive-group": b"billing",
         "holdfast-redrive-topic": b"orders",
         "holdfast-redrive-partition": b"3",

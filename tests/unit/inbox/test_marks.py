@@ -48,10 +48,10 @@ def test_a_redriven_one_by_those_it_had_at_first() -> None:
 def test_what_brokers_redrive() -> None:
     """A record that dies twice: as brokers write its headers, and as the inbox reads them."""
     stored = Stored(b"k", b"v", 0, (("mine", b"x"),))
-    for offset, append_us in ((17, 99), (40, 500)):
+    for topic, offset, append_us in (("payments", 17, 99), ("redone", 40, 500)):
         death = Death(
             group="ledger",
-            topic="payments",
+            topic=topic,
             partition=3,
             offset=offset,
             append_time_us=append_us,
@@ -60,7 +60,7 @@ def test_what_brokers_redrive() -> None:
         )
         letter = make(stored, death)
         assert place(dict(letter.headers)) == ("redone", 1, 5, 1_000), "a dead letter is a record of its own"
-        stored = redriven(read(letter), for_group=True)
+        stored = redriven(read(letter), for_group=True, target="redone")
         assert place(dict(stored.headers)) == ("payments", 3, 17, 99)
 
 

@@ -91,7 +91,7 @@ def test_a_copy_in_another_topic_is_new_to_routes_unless_it_has_an_addressee(add
     bus.publish("a", record(b"{}"))
     bus.drain()
     (letter,) = map(record_format.read, bus.records("failed"))
-    bus.publish("b", record_format.redriven(letter, for_group=addressed))
+    bus.publish("b", record_format.redriven(letter, for_group=addressed, target="b"))
     bus.drain()
     assert bus.values("other") == copied
 

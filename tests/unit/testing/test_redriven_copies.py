@@ -164,7 +164,7 @@ async def test_a_copy_for_which_release_0_4_compacted_a_key_reaches_every_reader
     await bus.change_topic("shop.orders", compact_after_ms=1)
     with monkeypatch.context() as release_0_4:
         release_0_4.setattr("holdfast.cluster.redriving.REDRIVES_SINCE_LEVEL", 99)
-        release_0_4.setattr("holdfast.redrives.superseding_keys", lambda batch: batch.keys)
+        release_0_4.setattr("holdfast.redrives.superseding_keys", lambda topic, batch: batch.keys)
         await bus.redrive_dead_letters("shop.dead", force=True)
         await test.advance(60)
     assert await read(bus, "shop.orders") == [b"old"]
@@ -263,3 +263,18 @@ async def test_exclude_lets_a_route_write_to_a_topic_that_fits_its_pattern(bus):
         await bus.set_route("all", "*", to="ledger")
     route = await bus.set_route("all", "*", to="ledger", exclude="ledger", start="earliest")
     assert (route.exclude, await routed(bus)) == (("ledger",), [b"old", b"new"])
+
+
+async def test_a_record_that_is_published_with_the_headers_of_a_copy_is_for_everyone(bus, test):
+    await bus.redrive_dead_letters("shop.dead")
+    (copy,) = await bus.receive("mail")
+    await bus.publish("failed", b"receipt", key="a", headers=copy.record.headers)
+    await bus.set_route("all", "failed", to="ledger", start="earliest")
+    assert await routed(bus) == await read(bus, "failed", skip_redriven=True) == [b"receipt"]
+    assert await handled(test, "failed") == [b"receipt"]
+    async with bus.table("failed") as table:
+        assert dict(table) == {"a": b"receipt"}
+    await take(bus, "next", replace(MAIL, topics=["failed"]), reject=[b"receipt"])
+    await bus.redrive_dead_letters("shop.dead", force=True)
+    (copy,) = await bus.receive("next")
+    assert copy.record.header("holdfast-redrive-topic") == b"failed"

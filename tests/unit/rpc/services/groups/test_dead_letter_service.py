@@ -294,6 +294,7 @@ async def test_redriven_records_go_where_they_came_from_and_off_the_list(node: N
     assert first.timestamp_us == 7
     assert first.headers[0] == ("h", b"x")
     assert dict(first.headers[1:]) == {
+        "holdfast-redrive-target": b"orders",
         names.REDRIVE_GROUP: b"billing",
         names.REDRIVE_TOPIC: b"orders",
         names.REDRIVE_PARTITION: b"1",
