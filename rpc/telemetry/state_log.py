@@ -37,6 +37,7 @@ PATIENCE_S = 5.0
 _SILENCE_S = 60.0
 #: Dead letters that one line names.
 _NAMED = 10
+_NO_MEMBER = "this broker is not a member of a cluster yet; add it there with `holdfast cluster add`"
 
 
 class StateLog:
@@ -135,41 +136,49 @@ class LeaderLog:
         self._said: tuple[str, int] | None = None
         #: Since when no leader has been known, in seconds of the clock.
         self._since: float | None = None
-        #: That was said.
-        self._missed = False
+        #: The cause that was logged last for the present lack of a leader; empty if none was logged.
+        self._cause = ""
 
     def look(self, progress: Progress, status: EngineStatus, now: float) -> None:
-        """Say who leads when that has changed, and once that nobody has led for a while."""
+        """Say who leads when that has changed, and why nobody leads whenever the cause has changed."""
         leader, term = progress.leader_id, progress.term
         if leader is None:
             if self._since is None:
                 self._since = now
-            elif not self._missed and now - self._since >= self._patience and self._log_limit.allows(now):
-                self._missed = True
-                _say_leaderless(status, now - self._since)
+            elif now - self._since >= self._patience:
+                self._say_leaderless(status, now - self._since, now)
             return
-        if self._missed or (self._said != (leader, term) and self._log_limit.allows(now)):
+        if self._cause or (self._said != (leader, term) and self._log_limit.allows(now)):
             self._said = leader, term
             fields: dict[str, object] = {"leader": leader, "term": term}
             after = ""
-            if self._missed and self._since is not None:
+            if self._cause and self._since is not None:
                 fields["seconds"] = seconds = round(now - self._since, 1)
                 after = f", after {seconds:.0f} s without a leader"
             logger.info("%s leads in term %d%s", leader, term, after, extra=fields)
-        self._missed, self._since = False, None
+        self._cause, self._since = "", None
+
+    def _say_leaderless(self, status: EngineStatus, seconds: float, now: float) -> None:
+        cause, away = _diagnose(status)
+        if cause == self._cause or not self._log_limit.allows(now):
+            return
+        self._cause = cause
+        fields: dict[str, object] = {"term": status.term, "seconds": round(seconds, 1)}
+        if cause == _NO_MEMBER:
+            logger.info(cause, extra=fields)
+        else:
+            text = "no leader has been known for %.0f s, so publishes and groups wait: %s"
+            logger.warning(text, seconds, cause, extra={**fields, "unreachable": away})
 
 
-def _say_leaderless(status: EngineStatus, seconds: float) -> None:
+def _diagnose(status: EngineStatus) -> tuple[str, list[str]]:
+    """Return why no leader is known, with advice, and the voters that cannot be reached."""
     configuration = status.configuration
-    fields: dict[str, object] = {"term": status.term, "seconds": round(seconds, 1)}
     if configuration is None or status.node_id not in configuration:
-        text = "this broker is not a member of a cluster yet; add it there with `holdfast cluster add`"
-        logger.info(text, extra=fields)
-        return
+        return _NO_MEMBER, []
     voters = configuration.voters
     there = {peer.node_id for peer in status.peers if peer.connected} | {status.node_id}
     away = sorted(voters - there)
-    fields["unreachable"] = away
     needed = quorum.majority(len(voters))
     emptied = {peer.node_id for peer in status.peers if peer.lost_data}
     if status.other_histories:
@@ -192,9 +201,9 @@ def _say_leaderless(status: EngineStatus, seconds: float) -> None:
             "Start them, or repair the network between the brokers"
         )
     elif status.joining:
+        start = f" before all others have answered. Start {_names(away)}" if away else " yet"
         what = (
-            "this broker has an empty or old data directory, and may not vote before all others have "
-            f"answered. Start {_names(away) if away else 'the others'}. If this broker's volume is not "
+            f"this broker has an empty or old data directory, and may not vote{start}. If its volume is not "
             "mounted, mount it and restart the broker. `holdfast cluster status` shows the next steps"
         )
     else:
@@ -203,8 +212,7 @@ def _say_leaderless(status: EngineStatus, seconds: float) -> None:
             f"enough brokers are connected{but}, but they elect no leader. Look for errors in the logs of "
             "all brokers"
         )
-    text = "no leader has been known for %.0f s, so publishes and groups wait: %s"
-    logger.warning(text, seconds, what, extra=fields)
+    return what, away
 
 
 class RoomLog:

@@ -74,6 +74,7 @@ def test_a_lost_majority_is_said_at_its_start_and_at_its_end(caplog: pytest.LogC
     [
         (status("n2", leader=None), "enough brokers are connected (not n3), but they elect no leader. Look"),
         (status("n2", leader=None, joining=True), "may not vote before all others have answered. Start n3"),
+        (status("n2", "n3", leader=None, joining=True), "may not vote yet. If its volume is not mounted"),
         (
             replace(
                 status(leader=None, configuration=THREE.without("n3")),
@@ -92,6 +93,20 @@ def test_without_a_leader_it_says_what_to_do(
         log.look(progress(None), seen, now)
     (message,) = caplog.messages
     assert text in message
+
+
+def test_the_advice_changes_when_an_unreachable_voter_returns_without_its_data(caplog):
+    log = LeaderLog(5.0)
+    down = status(leader=None, configuration=THREE.without("n3"))
+    empty = replace(down, peers=(PeerStatus("n2", True, 0, lost_data=True),))
+    for now in range(40):
+        log.look(progress(None), down if now < 20 else empty, now)
+    first, second = caplog.messages
+    assert "n2 cannot be reached" in first
+    assert "mount the volume of n2" in second
+    for now in range(40, 60):
+        log.look(progress(None), down if now % 2 else empty, now)
+    assert len(caplog.messages) == 10
 
 
 def test_leaders_that_change_all_the_time_do_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
