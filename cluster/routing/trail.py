@@ -94,6 +94,8 @@ class RouteTrail:
             return
         if copy is None:
             self.answer.stage = groups_pb2.ROUTE_STAGE_NO_MATCH
+            if self._rule.passes_over(self._place.topic.name, stored.record, evaluator):
+                self.answer.detail = "the route skips it, because it is a redriven copy or a dead letter"
         else:
             self.answer.detail = f"it matches; retention of {target.name} may have removed the copy"
             self._search(target, copy)

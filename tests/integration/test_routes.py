@@ -148,7 +148,13 @@ def test_commands_and_the_sync_client(holdfast, endpoint):
         assert "it is empty" in holdfast(*again, "", status=2).stderr
         assert "column 5" in holdfast(*again, "key = 'a'", status=1).stderr
         assert '"matches":true' in holdfast("route", "explain", "rc", "-5", "--json").stdout
-        assert "moved rc" in holdfast("route", "seek", "rc", "--to", "earliest", "--yes").stdout
+        bus.create_topic("rc.dead")
+        bus.set_route("rc", "rc", to="rc.all", where="json.n > 1", dead_letter="rc.dead")
+        bus.publish("rc", "text")
+        bus.wait_for_route("rc")
+        moved = holdfast("route", "seek", "rc", "--to", "earliest", "--yes")
+        assert "moved rc" in moved.stdout
+        assert "earlier dead letters stay in rc.dead" in moved.stderr
 
 
 @pytest.mark.slow

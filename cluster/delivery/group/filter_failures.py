@@ -86,6 +86,8 @@ class FilterFailures:
         self._warned_generation = state.generation
         fate = f"go to {state.definition.dead_letter_topic}" if self._makes_letter(last) else "are skipped"
         what = "the filter" if state.replay is None else "a condition of the replay"
-        text = f"{self._failures.in_words(what)}. Such records {fate}"
+        text = f"{self._failures.in_words(what)}. Such records {fate}. Not every failure is logged"
+        if state.replay is None:
+            text += f"; `holdfast group describe {state.name}` shows the current count"
         logger.warning("group %r: %s", state.name, text, extra={"group": state.name, "topic": topic})
         state.warn_members(bus_pb2.Notice(reason="FILTER_FAILS", text=text))

@@ -54,7 +54,7 @@ def recover(
         if found.learner:
             note(f"{node_id} did not vote: a voting broker may have more data")
         if others:
-            note(f"{', '.join(others)} must not be started again with the data they have")
+            note(f"do not start {', '.join(others)} again on the old data")
         if not yes and not _agrees():
             raise typer.Exit(1)
         writer = store.writer()

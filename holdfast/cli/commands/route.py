@@ -196,6 +196,11 @@ def seek(
         print_json(_as_dict(route))
     else:
         say(f"moved {name}; it has {route.lag:,} records to read")
+    if route.errors and route.dead_letter:
+        note(
+            f"earlier dead letters stay in {route.dead_letter}; discard those whose records the route reads "
+            "again, because a redrive would copy these records twice"
+        )
 
 
 @app.command("delete")

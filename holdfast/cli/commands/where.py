@@ -174,7 +174,9 @@ def _details(each: holdfast.RecordInGroup) -> str:
     if each.redriven_as is not None:
         parts.append(f"its copy is {format_place(*each.redriven_as)}")
     elif each.taken_off:
-        parts.append(f"which was redriven or discarded ({each.caveat or 'no copy found in this topic'})")
+        parts.append(
+            f"that letter was redriven or discarded ({each.caveat or 'no copy found in this topic'})"
+        )
     elif each.caveat is not None:
         parts.append(each.caveat_in_words)
     return "; ".join(parts)

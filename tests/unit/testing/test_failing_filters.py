@@ -61,6 +61,7 @@ async def test_count_error_and_advice_reach_the_log_the_description_and_where(bu
     for text in (logged, capsys.readouterr().out, summary.failing_filters["fraud"]):
         assert "failed on 1 record, last on payments[0]@0: '>=' does not take" in text
         assert "double()" in text
+    assert "Not every failure is logged; `holdfast group describe fraud`" in logged
     assert await outcomes(bus) == ["failed", "filtered", "done"]
     assert "double()" in (await find(bus, 0)).caveat_in_words
 
@@ -196,6 +197,18 @@ async def test_a_handler_warns_of_a_doubtful_filter(bus, test, caplog, where, sa
 
     await test.settle()
     assert caplog.text.count(says) == 1
+
+
+async def test_where_says_why_a_route_skips_a_matching_record(bus, test):
+    await bus.create_topic("large")
+    await bus.set_route("large", "payments", to="large", where=RIGHT, start="earliest")
+    await take(bus, test, replace(FRAUD, on_filter_error="dead_letter"))
+    await bus.put_group("fraud", replace(FRAUD, where=RIGHT))
+    await bus.redrive_dead_letters("dead")
+    await test.advance(1)
+    small, copy = [(await bus.find_record("payments", 0, offset)).routes[0] for offset in (1, 3)]
+    assert "redriven copy" in copy.detail
+    assert "redriven copy" not in small.detail
 
 
 async def test_a_route_with_an_error_can_be_printed_as_json(bus, test):
