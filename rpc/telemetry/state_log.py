@@ -37,7 +37,10 @@ PATIENCE_S = 5.0
 _SILENCE_S = 60.0
 #: Dead letters that one line names.
 _NAMED = 10
-_NO_MEMBER = "this broker is not a member of a cluster yet; add it there with `holdfast cluster add`"
+_NO_MEMBER = (
+    "this broker is not a member of a cluster yet; add it there with `holdfast cluster add`. If it was a "
+    "member before, check that its volume is mounted, and see `holdfast cluster status`"
+)
 
 
 class StateLog:

@@ -83,6 +83,7 @@ def test_a_lost_majority_is_said_at_its_start_and_at_its_end(caplog: pytest.LogC
             "First try to mount the volume of n2",
         ),
         (status(leader=None, configuration=Configuration(())), "add it there with `holdfast cluster add`"),
+        (status(leader=None, configuration=Configuration(())), "check that its volume is mounted"),
     ],
 )
 def test_without_a_leader_it_says_what_to_do(
