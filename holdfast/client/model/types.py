@@ -330,7 +330,7 @@ class Batch:
 
     def select(self, indexes: Sequence[int]) -> Batch:
         """Return a batch of the records at these indexes of this batch."""
-        base_offset = self.offsets[0] - self._pick[0]
+        base_offset = self.offsets[0] - self._pick[0] if self._pick else 0
         pick = [self._pick[index] for index in indexes]
         return Batch(self.topic, self.partition, base_offset, self.append_time_us, self._columns, pick)
 

@@ -56,6 +56,7 @@ class ReplayQuery(BaseModel, extra="forbid"):
     end: str | None = Field(None, description=f"Exclusive: {_PLACES}", examples=["latest"])
     partition: list[Annotated[int, Field(ge=0)]] = Field([], description="Default: all.")
     where: str | None = Field(None, description="A condition.", examples=["key == 'ada'"])
+    skip_redriven: bool = Field(False, description="Leave out the copies that redrives published.")
     limit: int = Field(100, ge=1, le=10_000, description="The maximum number of records in a page.")
     follow: bool = Field(False, description="Send server-sent events, also of new records.")
     format: Literal["json", "cloudevents"] = "json"
@@ -93,6 +94,7 @@ class _Reader:
         self._topic = topic
         self._end = None if query.end is None else parse_place(cursor.end or query.end, "end")
         self._condition = Condition(query.where) if query.where else None
+        self._skip_redriven = query.skip_redriven
         self._format = cloud_events.to_structured if query.format == "cloudevents" else fields_of
         self._pacer = loop_pacer()
         self.cursor = cursor
@@ -112,8 +114,10 @@ class _Reader:
                 await anext(batches, None)
 
     async def take(self, record: Record) -> bytes | None:
-        """Move the cursor past a record, and return the record as JSON if it matches the condition."""
+        """Move the cursor past a record, and return the record as JSON if the query selects it."""
         self.cursor.offsets[record.partition] = record.offset + 1
+        if self._skip_redriven and record.redriven:
+            return None
         if self._condition and not await self._pacer.matches(self._condition, record, self.failures):
             return None
         return msgspec.json.encode(self._format(record))
