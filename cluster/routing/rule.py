@@ -145,8 +145,10 @@ class Rule:
         return not self._selects(topic, record, evaluator) if original is None else original
 
     def _selects(self, topic: str, record: Plain, evaluator: Evaluator) -> bool | None:
-        """Tell whether a record matches, or return None if the condition fails."""
+        """Tell whether a record matches, or return None if the condition fails or is unknown."""
         subject = Subject(topic, record.key, record.value, record.headers, record.timestamp_us)
+        if self._is_deletion(subject) and not self._has_compacted_target:
+            return judge_deletion(filter(None, [self.condition]), subject, evaluator)
         try:
             return self.matches(subject, evaluator)
         except EvaluationError:

@@ -67,9 +67,8 @@ class RouteTrail:
                 self._search(topic, None)
         else:
             self._predict(record, target, dead, evaluator)
-        if self.answer.stage == groups_pb2.ROUTE_STAGE_NOT_FOUND and progress_of(reader, route.name).HasField(
-            "seek_id"
-        ):
+        was_moved = progress_of(reader, route.name).HasField("seek_id")
+        if was_moved and self.answer.stage != groups_pb2.ROUTE_STAGE_NO_MATCH:
             self.answer.detail += "; a seek may have moved the route past the record"
 
     def found(self, topic: TopicRow, hit: Hit) -> None:
