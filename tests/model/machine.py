@@ -1,0 +1,460 @@
+"""Applies each step to the real services and to the model, and compares what their readers get."""
+
+import asyncio
+from contextlib import AsyncExitStack
+from functools import partial, wraps
+
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
+
+import holdfast
+from holdfast.errors import OffsetOutOfRangeError
+from holdfast.rpc.jobs.compaction import Compaction
+from holdfast.rpc.jobs.erasing import Erasing
+from holdfast.rpc.jobs.retention import Retention
+from holdfast.rpc.jobs.routing import Routing
+
+from . import readers, status
+from .readers import Member, event_time, from_model
+from .reference import (
+    COMPACTED,
+    CONDITIONS,
+    GROUP_LETTERS,
+    ORDERS,
+    PRICES,
+    ROUTE_LETTERS,
+    SOURCES,
+    TARGETS,
+    TOPICS,
+    Group,
+    Model,
+    Record,
+    Route,
+    Window,
+)
+from .system import System, logged
+
+SMALL, LARGE, TEXT, NAN = '{"n": 1}', '{"n": 9}', '{"n": "9"}', '{"n": 9, "m": NaN}'
+#: Each route's sources as the user writes them, the topics that these stand for, and its possible targets.
+ROUTES = {
+    "gather": ("shop.*", (*SOURCES, GROUP_LETTERS), ("ledger", "archive")),
+    "replicate": (PRICES, (PRICES,), ("mirror", "mirror")),
+    "alert": (GROUP_LETTERS, (GROUP_LETTERS,), ("triage", "triage")),
+}
+#: A window is given by days, or by cuts, which are counted back from the latest.
+EVERYTHING = ("day", None, None)
+
+
+def one_of(*choices):
+    return st.sampled_from(choices)
+
+
+# There are few keys, topics and groups, so that steps meet each other.
+keys, sources, conditions = one_of("a", "b", "c"), one_of(*SOURCES), one_of(*CONDITIONS)
+records = st.lists(
+    st.tuples(keys, one_of(LARGE, SMALL, TEXT, NAN, ""), one_of(1, 2, 3)), min_size=1, max_size=4
+)
+groups = one_of("billing", "billing", "audit")
+answers = st.fixed_dictionaries(dict.fromkeys("abc", one_of("reject", "ack", "park", "fail", "fail once")))
+members = one_of("handler", "join", "receive", "http")
+windows = st.one_of(
+    st.just(EVERYTHING),
+    st.tuples(st.just("day"), one_of(2, 1, None), one_of(3, None)),
+    st.tuples(st.just("cut"), one_of(2, 1, 3, None), one_of(1, 0, None)),
+)
+
+
+def step(kind=rule, needs=None, **arguments):
+    """Make a rule of a coroutine. After each step, the readers that always run must be up to date."""
+
+    def decorate(action):
+        @wraps(action)
+        def run(self, *args, **options):
+            self.passing = False
+            self.system.run(action(self, *args, **options))
+            self.system.run(self._check_running_readers())
+            self.passing = True
+
+        made = kind(**arguments)(run)
+        return precondition(needs)(made) if needs else made
+
+    return decorate
+
+
+class Shop(RuleBasedStateMachine):
+    """Has two groups on the same topics: "audit" always has a worker, and "billing" only in ``consume``."""
+
+    def __init__(self):
+        super().__init__()
+        self.system, self.model = System(), Model()
+        self.bus = self.system.bus
+        self.passing = False
+        self._events = 0
+        #: Each cut, with the model's index and the virtual time at which it was taken.
+        self._cuts = []
+        self._expired = set()
+        self._worker, self._tables = AsyncExitStack(), AsyncExitStack()
+
+    @step(
+        initialize,
+        ordering=one_of("none", "key", "partition"),
+        where=conditions,
+        route_where=conditions,
+        orders=records,
+        prices=records,
+        answers=answers,
+        redriven=one_of("a", "", "bc"),
+    )
+    async def start(
+        self, ordering="none", where="", route_where="", orders=(), prices=(), answers=None, redriven=""
+    ):
+        """Create everything, and begin with some history, so that later steps have something to act on."""
+        for topic in TOPICS:
+            await self._create(topic)
+        for group in (Group("billing", where, ordering=ordering), Group("audit", ordering=ordering)):
+            self.model.groups[group.name] = group
+            await self._put_group(group)
+        for name in ROUTES:
+            await self._set_route(name, "" if name == "alert" else route_where)
+        self._auditor = Member(self.system, self.model.groups["audit"], {})
+        await self._worker.enter_async_context(self._auditor.worker())
+        await self._open_table()
+        await self._take_cut()
+        await self._publish(ORDERS, orders)
+        await self._publish(PRICES, prices)
+        if answers is not None:
+            await self._consume("join", answers)
+            await self._run_routes()
+            await self._redrive(redriven)
+
+    def teardown(self):
+        """Let every reader catch up, so that the effects of the last steps are checked too."""
+        try:
+            if self.passing:
+                self.check_status()
+                self.consume("handler", {})
+                self.run_routes()
+                self.check_status()
+                self.read_tables()
+        finally:
+            self.system.run(self._tables.aclose())
+            self.system.run(self._worker.aclose())
+            self.system.close()
+
+    # Steps that change topics
+
+    @step(topic=sources, records=records)
+    async def publish(self, topic, records):
+        await self._publish(topic, records)
+
+    @step(key=keys)
+    async def delete_key(self, key):
+        await self._publish(PRICES, [(key, "", 3)])
+
+    @step()
+    async def compact(self):
+        await self._compact()
+
+    @step(topics=one_of(TOPICS, SOURCES, (PRICES,), (GROUP_LETTERS,)), key=keys)
+    async def erase(self, topics, key):
+        listed = self.model.listed(*topics)
+        planned = await self.bus.erase(topics, [key], dry_run=True)
+        erasing = asyncio.create_task(self.bus.erase(topics, [key]))
+        while not erasing.done():
+            await asyncio.sleep(0.1)
+            await self.system.run_job(Erasing)
+        result = erasing.result()
+        assert result.records == self.model.erase(topics, key), "the count of an erase"
+        assert set(result.other_topics) >= self.model.holders_of_copies(topics), "the other topics"
+        assert (planned.records, planned.other_topics) == (result.records, result.other_topics), "a dry run"
+        if listed != self.model.listed(*topics):
+            await self._compact()  # The counts of dead letters follow an erase at the next run of this job.
+        if GROUP_LETTERS in topics:
+            for group in self.model.groups.values():
+                group.sure_from = self.model.index
+
+    @step(topic=sources, cut=one_of(1, 2, 3, 0))
+    async def expire(self, topic, cut):
+        _, index, time = self._cut(cut)
+        await self.bus.change_topic(topic, retention_ms=round(1000 * (self.system.clock.time() - time)))
+        await self.system.run_job(Retention)
+        await self.bus.change_topic(topic, retention_ms=0)
+        self.model.expire(topic, index)
+        if any(record.index < index for record in self.model.log(topic)):
+            self._expired.add(topic)
+
+    @step(topic=sources, records=records)
+    async def recreate(self, topic, records=()):
+        await self._tables.aclose()
+        await self.bus.delete_topic(topic)
+        await self._create(topic)
+        self.model.recreate(topic)
+        await self._open_table()
+        await self._publish(topic, records)
+
+    @step()
+    async def restart(self):
+        await self.system.restart()
+        await asyncio.sleep(3)
+
+    # Steps of groups
+
+    @step(member=members, answers=answers, topic=sources, records=records)
+    async def consume(self, member, answers, topic=ORDERS, records=()):
+        """Publish some records, and let a member acknowledge, fail, reject or park all that it gets."""
+        if records:
+            await self._publish(topic, records)
+        await self._consume(member, answers)
+
+    @step(needs=lambda self: "parked" in self.model.groups["billing"].states.values(), discard=st.booleans())
+    async def restore(self, discard):
+        group = self.model.groups["billing"]
+        await self.bus.restore(group.name, discard=discard)
+        for record in group.waiting():
+            if group.states[record] == "parked":
+                group.put(record, "discarded" if discard else "restored")
+        if discard:
+            group.sure_from = self.model.index
+
+    @step(name=groups, where=conditions, on_error=one_of("skip", "dead_letter"))
+    async def change_filter(self, name, where, on_error="skip"):
+        group = self.model.groups[name]
+        if where != group.where:
+            group.filter_errors = 0
+        group.where, group.on_filter_error, group.sure_from = where, on_error, self.model.index
+        await self._put_group(group)
+
+    @step(name=groups, topic=sources, window=windows)
+    async def seek(self, name, topic, window=EVERYTHING):
+        group = self.model.groups[name]
+        await self._seek(group, [topic], window, partial(self.bus.seek_group, name, topic))
+        group.sure_from = self.model.index
+
+    @step(name=groups, window=windows, where=st.just("") | conditions)
+    async def start_replay(self, name, window=EVERYTHING, where=""):
+        group, (window, start, end) = self.model.groups[name], self._window(*window)
+        if group.replay:
+            await status.check_replay(self.bus, group.replay)
+            await self.bus.cancel_replay(name)
+            group.replay = None
+        starting = self.bus.start_replay(name, name, start=start, end=end, where=where or None)
+        if await self._move(starting, SOURCES, window):
+            self.model.start_replay(group, window, where)
+
+    # Steps of routes and dead letters
+
+    @step()
+    async def run_routes(self):
+        await self._run_routes()
+
+    @step(name=one_of("gather", "replicate"), where=conditions, to=one_of(0, 1), keeps_letters=st.booleans())
+    async def change_route(self, name, where, to=0, keeps_letters=True):
+        await self._set_route(name, where, to, keeps_letters)
+
+    @step(name=one_of("gather", "replicate"))
+    async def delete_route(self, name):
+        if self.model.routes.pop(name, None):
+            await self.bus.delete_route(name)
+
+    @step(name=one_of("gather", "replicate"), window=windows)
+    async def seek_route(self, name, window=EVERYTHING):
+        if route := self.model.routes.get(name):
+            await self._seek(route, route.sources, window, partial(self.bus.seek_route, name))
+
+    @step(needs=lambda self: self.model.listed(*TOPICS), keys=one_of("abc", "a", "bc"))
+    async def redrive(self, keys="abc"):
+        await self._redrive(keys)
+
+    @step(needs=lambda self: self.model.listed(*TOPICS), key=keys)
+    async def discard(self, key):
+        async for letter, topic, chosen in self._letters(key):
+            assert (await self.bus.discard_dead_letters(topic, chosen)).discarded == 1
+            letter.listed = False
+
+    # Steps that only look
+
+    @step(topic=sources, window=windows, where=st.just("") | conditions, skip_redriven=st.booleans())
+    async def read(self, topic, window=EVERYTHING, where="", skip_redriven=False):
+        """Read one window by a replay, an export, HTTP and a merged replay."""
+        window, start, end = self._window(*window)
+        options = {"start": start, "end": end, "where": where or None, "skip_redriven": skip_redriven}
+        ways = [(reader, topic, [topic]) for reader in (readers.replay, readers.export, readers.http)]
+        for reader, asked, topics in [
+            *ways,
+            (readers.replay, "shop.*" if skip_redriven else SOURCES, SOURCES),
+        ]:
+            try:
+                found, reported = await reader(self.system, asked, **options)
+            except OffsetOutOfRangeError:
+                assert window.by == "index", "a start time is refused"
+                reported = True
+            else:
+                expected = from_model(self.model.read(topics, window, where, skip_redriven))
+                assert found == expected, f"the window of {reader.__name__}"
+            self._check_report(reported, topics, window)
+
+    @step()
+    async def read_tables(self):
+        for topic in (*SOURCES, "mirror"):
+            async with self.bus.table(topic, payload=str) as table:
+                assert dict(table) == Model.table(self.model.stored(topic)), f"the table of {topic}"
+
+    @step()
+    async def check_status(self):
+        bus, model = self.bus, self.model
+        await status.check_letters(bus, model)
+        for group in model.groups.values():
+            await status.check_group(bus, model, group)
+            if group.replay:
+                await status.check_replay(bus, group.replay)
+        for route in model.routes.values():
+            await status.check_route(bus, model, route)
+        for record in model.log(*SOURCES):
+            if not (record.removed and record.topic in self._expired):
+                await status.check_where(bus, model, record)
+
+    # What the steps share
+
+    async def _create(self, topic):
+        await self.bus.create_topic(topic, partitions=1, compact_after_ms=int(topic in COMPACTED))
+
+    async def _publish(self, topic, records):
+        """Publish records as one batch, and take a cut behind them."""
+        async with self.bus.transaction() as transaction:
+            for key, value, day in records:
+                self._events += 1
+                transaction.publish(topic, value, key, timestamp=event_time(day, self._events))
+                self.model.append(topic, Record(self._events, key, value, day))
+        await self._take_cut()
+
+    async def _compact(self):
+        for topic in COMPACTED:
+            await self.bus.compact_topic(topic)
+            self.model.compact(topic)
+        await self.system.run_job(Compaction)
+
+    async def _take_cut(self):
+        await self._check_running_readers()
+        self._cuts.insert(0, (await self.bus.cut(), self.model.index, self.system.clock.time()))
+        await asyncio.sleep(0.5)  # Retention by this time must not reach the next record.
+
+    def _cut(self, back):
+        return self._cuts[min(back, len(self._cuts) - 1)]
+
+    def _window(self, kind, start, end=None):
+        """Return a window of the model, and its start and end as the client takes them."""
+
+        def edge(number):
+            if number is None:
+                return None, None
+            return (event_time(number), number) if kind == "day" else self._cut(number)[:2]
+
+        (start, low), (end, high) = edge(start), edge(end)
+        return Window("day" if kind == "day" else "index", low, high), start or "earliest", end
+
+    async def _seek(self, reader, topics, window, seek_to):
+        window, start, _ = self._window(*window[:2])
+        if not self.model.has_exact_position(topics, window):
+            window, start = Window(), "earliest"
+        if await self._move(seek_to(start), topics, window):
+            self.model.seek(reader, topics, window)
+
+    async def _move(self, call, topics, window):
+        """Await a call that sets a reader's position, and tell whether the brokers accepted it."""
+        try:
+            with logged() as warnings:
+                await call
+        except OffsetOutOfRangeError:
+            self._check_report(True, topics, window)
+            return False
+        self._check_report(readers.mentions_retention(warnings), topics, window)
+        return True
+
+    def _check_report(self, reported, topics, window):
+        if reported:
+            assert window.start is not None, "a loss is reported without a start"
+            assert self._expired.intersection(topics), "a loss is reported, but nothing has expired"
+        else:
+            assert not self.model.lacks(topics, window), "a loss is not reported"
+
+    async def _put_group(self, group):
+        definition = holdfast.GroupDefinition(
+            topics=SOURCES,
+            ordering=group.ordering,
+            retry=readers.RETRY,
+            dead_letter=GROUP_LETTERS,
+            where=group.where,
+            on_filter_error=group.on_filter_error,
+        )
+        await self.bus.put_group(group.name, definition)
+
+    async def _consume(self, kind, answers):
+        group = self.model.groups["billing"]
+        if group.ordering == "partition":
+            # No rule says how far a filter looks behind a record that blocks its partition.
+            answers = {key: answer for key, answer in answers.items() if answer != "park"}
+        member = Member(self.system, group, answers)
+        await getattr(member, kind)()
+        await self._check_member(member, group, answers, takes_replays=kind == "handler")
+
+    async def _check_member(self, member, group, answers, takes_replays):
+        # A stable sort by these fields leaves just the order that the group promises.
+        fields = {"partition": 1, "key": 2, "none": 3}[group.ordering]
+        replay = group.replay if takes_replays else None
+        for kind, reader, found in (("live", group, member.live), ("replayed", replay, member.replayed)):
+            expected = from_model(self.model.deliver(group, reader, answers)) if reader else []
+            for each in (found, expected):
+                each.sort(key=lambda seen: seen[:fields])
+            assert found == expected, f"the {kind} records of {group.name}"
+            found.clear()
+        if replay and not replay.waiting():
+            assert (await self.bus.replay_info(group.name)).state == "done", "a replay does not end"
+
+    async def _open_table(self):
+        self._table = await self._tables.enter_async_context(self.bus.table(PRICES, payload=str))
+        self._never_in_table = [record for record in self.model.log(PRICES) if record.removed]
+
+    async def _check_running_readers(self):
+        await asyncio.sleep(readers.QUIET)
+        await self._check_member(self._auditor, self.model.groups["audit"], {}, takes_replays=True)
+        applied = [record for record in self.model.log(PRICES) if record not in self._never_in_table]
+        assert dict(self._table) == Model.table(applied), "the open table"
+
+    async def _set_route(self, name, where, to=0, keeps_letters=True):
+        asked, topics, targets = ROUTES[name]
+        if name not in self.model.routes:
+            self.model.routes[name] = Route(name, sources=topics)
+            self.model.seek(self.model.routes[name], topics, Window())
+        route = self.model.routes[name]
+        route.where, route.to, route.keeps_letters = where, targets[to], keeps_letters
+        letters = ROUTE_LETTERS if keeps_letters else None
+        await self.bus.set_route(
+            name, asked, to=route.to, where=where or None, dead_letter=letters, start="earliest"
+        )
+
+    async def _run_routes(self):
+        await self.system.run_job(Routing)
+        self.model.run_routes()
+        copies, _ = await readers.replay(self.system, TARGETS)
+        for topic in TARGETS:
+            found = [(each.event, each.key, each.value) for each in copies if each.topic == topic]
+            expected = [(each.event, each.key, each.value) for each in self.model.stored(topic)]
+            # Records of different keys die in any order.
+            arrange = sorted if topic == "triage" else list
+            assert arrange(found) == arrange(expected), f"the copies in {topic}"
+
+    async def _redrive(self, keys):
+        async for letter, topic, chosen in self._letters(keys):
+            result = await self.bus.redrive_dead_letters(topic, chosen, force=True)
+            taken = self.model.redrive(letter)
+            assert (result.redriven, result.refused) == (taken, not taken), "the result of a redrive"
+            assert taken or result.last_error, "a refusal without a reason"
+
+    async def _letters(self, keys):
+        """Yield each listed letter with one of these keys, its topic, and a filter that selects just it."""
+        for topic in (GROUP_LETTERS, ROUTE_LETTERS):
+            for listed in [each async for each in self.bus.dead_letters(topic) if each.key.decode() in keys]:
+                name = status.name_of_listed(listed)
+                same = [each for each in self.model.listed(topic) if status.name_of(each) == name]
+                assert same, f"the list of {topic}"
+                yield same[0], topic, holdfast.DeadLetterFilter(partition=0, offsets=[listed.offset])

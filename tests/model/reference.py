@@ -1,0 +1,318 @@
+"""States what every reader gets, on lists and dictionaries. It imports nothing of the product.
+
+docs/understand/readers.md has the same rules in words. Every topic has one partition.
+"""
+
+import json
+import math
+from collections import Counter
+from dataclasses import dataclass, field
+
+ORDERS, PRICES, GROUP_LETTERS, ROUTE_LETTERS = "shop.orders", "shop.prices", "shop.dead", "routes.dead"
+SOURCES = (ORDERS, PRICES)
+TARGETS = ("ledger", "archive", "mirror", "triage")
+TOPICS = (*SOURCES, GROUP_LETTERS, ROUTE_LETTERS, *TARGETS)
+COMPACTED = (PRICES, "mirror")
+
+#: Each condition of the product's language, with the same test in Python.
+CONDITIONS = {
+    "": lambda key, value: True,
+    "json.n > 5": lambda key, value: json.loads(value)["n"] > 5,
+    "double(json.n) > 0.0": lambda key, value: float(json.loads(value)["n"]) > 0,
+    "key != 'a'": lambda key, value: key != "a",
+    "key != 'b' && json.n > 5": lambda key, value: key != "b" and json.loads(value)["n"] > 5,
+}
+#: The three ways in which a record waits. A restored record was parked, and is due again.
+WAITING = ("waiting", "parked", "restored")
+
+
+@dataclass(eq=False)
+class Record:
+    event: int  # All copies of a published record have its number. The tombstone of an erase has 0.
+    key: str
+    value: str
+    day: float  # This is the event time.
+    topic: str = ""
+    offset: int = 0
+    index: int = 0  # This is the position in the log of all topics.
+    removed: str = ""  # The cause is "compacted", "erased" or "expired".
+    original: "Record | None" = None  # A dead letter or a copy was made of this record.
+    addressee: str = ""  # A redriven copy is for this group.
+
+    @property
+    def is_deletion(self):
+        return self.topic in COMPACTED and not self.value
+
+    def copy(self, addressee=""):
+        return Record(self.event, self.key, self.value, self.day, original=self, addressee=addressee)
+
+
+@dataclass
+class Letter:
+    record: Record
+    owner: str
+    from_replay: bool
+    listed: bool = True
+
+
+@dataclass(frozen=True)
+class Window:
+    """Selects the records whose ``day`` or ``index`` lies from ``start`` up to ``end``."""
+
+    by: str = "index"
+    start: float | None = None
+    end: float | None = None
+
+    def __contains__(self, record):
+        place = getattr(record, self.by)
+        return (self.start is None or place >= self.start) and (self.end is None or place < self.end)
+
+
+def judge(where, record):
+    """Return "match", "filtered" or "failed"; for a deletion whose value would be needed, "unknown"."""
+    try:
+        return "match" if CONDITIONS[where](record.key, record.value) else "filtered"
+    except (ValueError, KeyError, TypeError):
+        return "unknown" if record.is_deletion else "failed"
+
+
+@dataclass
+class Reader:
+    """Gives each record one state: handled, filtered, failed, dead, discarded, missed, or one of WAITING."""
+
+    name: str
+    where: str = ""
+    states: dict = field(default_factory=dict)
+    #: How often a record has entered each state. After a seek, a record counts again.
+    counts: Counter = field(default_factory=Counter)
+    #: Redriven copies that this reader skips, because it reads the records that they were made of.
+    superseded: set = field(default_factory=set)
+
+    def waiting(self):
+        return [record for record, state in self.states.items() if state in WAITING]
+
+    def put(self, record, state):
+        self.states[record] = state
+        self.counts[state] += 1
+
+    def skips(self, record):
+        return record.removed or record.addressee not in ("", self.name) or record in self.superseded
+
+
+@dataclass
+class Group(Reader):
+    ordering: str = "none"
+    on_filter_error: str = "skip"
+    filter_errors: int = 0
+    replay: Reader | None = None
+    #: From this index on, no seek, discard or new filter can make the brokers unsure about a record.
+    sure_from: int = 0
+
+
+@dataclass
+class Route(Reader):
+    sources: tuple = ()
+    to: str = ""
+    keeps_letters: bool = True
+
+    def verdict(self, record):
+        """Return "match", "filtered" or "failed" for a record that the route does not skip."""
+        repeats_event = record.topic == GROUP_LETTERS and record.original.topic in self.sources
+        if repeats_event or not record.event:
+            return "filtered"
+        verdict = judge(self.where, record)
+        if verdict == "unknown":
+            return "match" if self.to in COMPACTED else "filtered"
+        return verdict
+
+
+class Model:
+    def __init__(self):
+        self.topics = {name: [] for name in TOPICS}
+        self.groups, self.routes, self.letters = {}, {}, []
+        self.index = 0
+
+    # Topics
+
+    def append(self, topic, record):
+        record.topic, record.offset, record.index = topic, len(self.topics[topic]), self.index
+        self.topics[topic].append(record)
+        self.index += 1
+        routes = [route for route in self.routes.values() if topic in route.sources]
+        for reader in [*routes, *(self.groups.values() if topic in SOURCES else ())]:
+            reader.states[record] = "waiting"
+        return record
+
+    def log(self, *topics):
+        """Return the records of some topics in the order of the log, with those that were removed."""
+        return sorted((each for topic in topics for each in self.topics[topic]), key=lambda each: each.index)
+
+    def stored(self, *topics):
+        return [record for record in self.log(*topics) if not record.removed]
+
+    def compact(self, topic):
+        latest = {record.key: record.offset for record in self.stored(topic) if not record.addressee}
+        for record in self.stored(topic):
+            if record.offset < latest.get(record.key, 0):
+                record.removed = "compacted"
+
+    def erase(self, topics, key):
+        """Remove a key from some topics, and return the number of removed records."""
+        # The tombstone of an earlier erase stays, because an open table may still need it.
+        found = [each for each in self.stored(*topics) if each.key == key and each.event]
+        for record in found:
+            record.removed = "erased"
+        for topic in COMPACTED:
+            if any(record.topic == topic for record in found):
+                self.append(topic, Record(0, key, "", math.inf))
+        return len(found)
+
+    def holders_of_copies(self, topics):
+        """Return the other topics that hold copies of records of these topics."""
+        ours = set(self.log(*topics))
+        for record in self.log(*TOPICS):
+            if record.original in ours:
+                ours.add(record)
+        return {record.topic for record in ours if not record.removed} - set(topics)
+
+    def expire(self, topic, before):
+        replays = [group.replay for group in self.groups.values() if group.replay]
+        for record in self.log(topic):
+            if record.index < before:
+                for reader in (*self.groups.values(), *self.routes.values(), *replays):
+                    if reader.states.get(record) in WAITING:
+                        # The brokers count offsets, so they may count a record that nobody needed.
+                        reader.counts["needed"] += not reader.skips(record)
+                        reader.put(record, "missed")
+                record.removed = record.removed or "expired"
+
+    def recreate(self, topic):
+        self.expire(topic, math.inf)
+        self.topics[topic] = []
+
+    # Readers without a position
+
+    def read(self, topics, window, where, skip_redriven):
+        found = [each for each in self.stored(*topics) if each in window and judge(where, each) == "match"]
+        return [each for each in found if not (skip_redriven and each.addressee)]
+
+    def lacks(self, topics, window):
+        """Tell whether retention has removed a record that a window asks for."""
+        expired = [each for each in self.log(*topics) if each.removed == "expired"]
+        return window.start is not None and any(each in window for each in expired)
+
+    @staticmethod
+    def table(records):
+        latest = {record.key: record.value for record in records if not record.addressee}
+        return {key: value for key, value in latest.items() if value}
+
+    # Groups and named replays
+
+    def seek(self, reader, topics, window):
+        """Move a group or a route to the first record of a window."""
+        for topic in topics:
+            log = self.log(topic)
+            first = next((each.offset for each in self.stored(topic) if each in window), len(log))
+            for record in log[:first]:
+                if reader.states.get(record, "waiting") in WAITING:
+                    reader.put(record, "discarded")
+            reader.counts["gaps"] += sum(bool(record.removed) for record in log[:first])
+            reader.states.update(dict.fromkeys(log[first:], "waiting"))
+            reader.superseded -= set(log)
+            reader.superseded |= {each for each in log if each.addressee and each.original in log[first:]}
+
+    def has_exact_position(self, topics, window):
+        """Tell whether the rules fix a position. A time whose first record is gone may lie earlier."""
+        firsts = [next((each for each in self.log(topic) if each in window), None) for topic in topics]
+        return (
+            window.by == "index" or window.start is None or not any(each and each.removed for each in firsts)
+        )
+
+    def start_replay(self, group, window, where):
+        inside = [record for record in self.stored(*SOURCES) if record in window]
+        settled = [record for record in inside if group.states[record] not in WAITING]
+        group.replay = Reader(group.name, where, dict.fromkeys(settled, "waiting"))
+        group.replay.superseded = {record for record in settled if record.original in inside}
+        group.replay.counts["unsettled"] = len(inside) - len(settled)
+
+    def deliver(self, group, reader, answers):
+        """Return what a group or its replay delivers to a member that gives an answer for each key."""
+        delivered, blocked = [], set()
+        for record in reader.waiting():
+            state, answer = reader.states[record], answers.get(record.key, "ack")
+            if record.removed:
+                reader.put(record, "filtered")
+            elif state == "waiting" and not self._passes(group, reader, record):
+                continue
+            elif state != "parked" and (record.topic, record.key) not in blocked:
+                delivered += [record] * (2 if answer in ("fail", "fail once") else 1)
+                self._settle(group, reader, record, answer)
+            if reader.states[record] == "parked" and group.ordering == "key":
+                blocked.add((record.topic, record.key))
+        return delivered
+
+    def _passes(self, group, reader, record):
+        """Tell whether a record is to be delivered, and settle it otherwise."""
+        verdict = "filtered" if reader.skips(record) else judge(group.where, record)
+        if verdict == "failed":
+            group.filter_errors += reader is group
+            if group.on_filter_error == "dead_letter":
+                self._give_up(reader, record, GROUP_LETTERS, from_replay=reader is not group)
+                return False
+        elif verdict != "filtered":
+            verdict = judge(reader.where, record)
+        if verdict in ("filtered", "failed"):
+            reader.put(record, verdict)
+        return verdict in ("match", "unknown")
+
+    def _settle(self, group, reader, record, answer):
+        unasked = "unknown" in (judge(group.where, record), judge(reader.where, record))
+        if answer in ("ack", "fail once"):
+            reader.put(record, "handled")
+        elif answer == "park":
+            reader.put(record, "parked")
+        elif not record.event or (answer == "reject" and unasked):
+            reader.put(record, "discarded")
+        else:
+            self._give_up(reader, record, GROUP_LETTERS, from_replay=reader is not group)
+
+    # Routes and dead letters
+
+    def run_routes(self):
+        for route in self.routes.values():
+            for record in sorted(route.waiting(), key=lambda each: each.index):
+                verdict = "filtered" if route.skips(record) else route.verdict(record)
+                if verdict == "match":
+                    self._copy(route, record)
+                elif verdict == "failed" and route.keeps_letters:
+                    self._give_up(route, record, ROUTE_LETTERS)
+                else:
+                    route.put(record, verdict)
+
+    def listed(self, *topics):
+        stored = self.stored(*topics)
+        return [letter for letter in self.letters if letter.listed and letter.record in stored]
+
+    def redrive(self, letter):
+        """Redrive a letter by force, and tell whether its owner takes it."""
+        record = letter.record.original
+        group, route = self.groups.get(letter.owner), self.routes.get(letter.owner)
+        if group and judge(group.where, record) in ("match", "unknown"):
+            self.append(record.topic, record.copy(addressee=group.name))
+        elif route and route.verdict(record) == "match":
+            state = route.states.get(record)
+            self._copy(route, record)
+            if state == "waiting":  # The route was moved back, and will come to the record again.
+                route.states[record] = state
+        else:
+            return False
+        letter.listed = False
+        return True
+
+    def _copy(self, route, record):
+        route.put(record, "handled")
+        self.append(route.to, record.copy())
+
+    def _give_up(self, reader, record, topic, *, from_replay=False):
+        reader.put(record, "dead")
+        self.letters.append(Letter(self.append(topic, record.copy()), reader.name, from_replay))

@@ -1,0 +1,108 @@
+"""Repeats the shortest steps with which the state machine has found a fault.
+
+Each step compares the services with the model. At the end, all readers catch up and all statuses are checked.
+"""
+
+from contextlib import contextmanager
+
+from .machine import LARGE, NAN, SMALL, TEXT, Shop
+from .reference import ORDERS, PRICES
+
+ABOVE_FIVE = "json.n > 5"
+
+
+@contextmanager
+def started(**options):
+    shop = Shop()
+    try:
+        shop.start(**options)
+        yield shop
+    finally:
+        shop.teardown()
+
+
+def test_a_pattern_route_does_not_copy_an_event_again_as_its_dead_letter():
+    with started(orders=[("a", LARGE, 1)]) as shop:
+        shop.consume("join", {"a": "fail"})
+
+
+def test_a_letter_that_its_route_would_not_copy_stays_listed():
+    with started(route_where=ABOVE_FIVE, prices=[("a", TEXT, 1)]) as shop:
+        shop.run_routes()
+        shop.redrive()
+
+
+def test_a_deletion_reaches_a_filtered_group():
+    with started(where=ABOVE_FIVE) as shop:
+        shop.delete_key("a")
+
+
+def test_a_deletion_reaches_a_compacted_target():
+    with started(route_where=ABOVE_FIVE) as shop:
+        shop.delete_key("a")
+        shop.run_routes()
+
+
+def test_a_deletion_reaches_a_named_replay_with_a_condition():
+    with started(prices=[("a", "", 1)]) as shop:
+        shop.start_replay("audit", where=ABOVE_FIVE)
+
+
+def test_a_start_time_that_has_expired_is_reported():
+    with started(orders=[("a", LARGE, 2)]) as shop:
+        shop.expire(ORDERS, cut=0)
+        shop.read(ORDERS, ("day", 2, 3))
+
+
+def test_http_leaves_out_a_late_record_from_before_the_start():
+    with started(prices=[("a", SMALL, 3), ("a", SMALL, 1)]) as shop:
+        shop.read(PRICES, ("day", 2, None))
+
+
+def test_a_route_counts_the_records_of_a_deleted_source_as_missed():
+    with started(prices=[("a", LARGE, 1)]) as shop:
+        shop.recreate(PRICES)
+
+
+def test_a_condition_reads_a_value_with_nan():
+    with started(orders=[("a", NAN, 1)]) as shop:
+        shop.read(ORDERS, where=ABOVE_FIVE)
+
+
+def test_where_tells_a_failed_filter_from_a_mismatch():
+    with started(where=ABOVE_FIVE) as shop:
+        shop.publish(PRICES, [("a", TEXT, 1)])
+
+
+def test_where_does_not_judge_a_handled_record_by_a_later_filter():
+    with started(prices=[("a", SMALL, 1)]) as shop:
+        shop.change_filter("audit", ABOVE_FIVE)
+
+
+def test_where_does_not_call_a_skipped_copy_done():
+    with started(prices=[("a", LARGE, 1)]) as shop:
+        shop.delete_route("gather")
+        shop.consume("receive", {"a": "reject"})
+        shop.redrive()
+        shop.seek("billing", PRICES)
+
+
+def test_the_summary_counts_the_dead_letters_of_a_route():
+    with started(route_where=ABOVE_FIVE, orders=[("a", TEXT, 1)]) as shop:
+        shop.run_routes()
+
+
+def test_a_replay_with_a_condition_skips_a_batch_of_nothing_but_copies():
+    with started(orders=[("a", LARGE, 1)], answers={"a": "reject"}) as shop:
+        shop.redrive()
+        shop.read(ORDERS, where=ABOVE_FIVE, skip_redriven=True)
+
+
+def test_a_pattern_route_does_not_fail_on_the_dead_letter_of_a_deletion():
+    with started(route_where=ABOVE_FIVE, prices=[("a", "", 1)]) as shop:
+        shop.consume("http", {"a": "fail"})
+
+
+def test_where_does_not_claim_that_a_route_failed_on_a_record_that_it_jumped_over():
+    with started(route_where=ABOVE_FIVE, prices=[("a", TEXT, 1)]) as shop:
+        shop.seek_route("replicate", ("cut", 0))
