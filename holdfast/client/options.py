@@ -24,6 +24,10 @@ _MAX_MESSAGE_BYTES = 64 << 20
 CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_send_message_length", _MAX_MESSAGE_BYTES),
     ("grpc.max_receive_message_length", _MAX_MESSAGE_BYTES),
+    # gRPC's probes keep doubling the receive window, which a slow replay then fills with hundreds of MB.
+    # This fixed window for each call is the size at which the probes would begin.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", 4 << 20),
     # Brokers allow pings at this pace. They find a peer that is gone without
     # a word: a frozen process, a network that swallows packets. The last is
     # of pings that gRPC sends by itself, and waits for before it sends these.
