@@ -6,70 +6,77 @@
 Both topics must exist. The program needs confluent-kafka, and reads Kafka's addresses from KAFKA_BROKERS.
 """
 
+import json
 import os
 import sys
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from datetime import timedelta
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Message, Producer, TopicPartition
 
 import holdfast
+from holdfast.errors import HistoryChangedError, TransactionRefusedError
 
 BROKERS = os.environ.get("HOLDFAST_ENDPOINTS", "127.0.0.1:7450")
 KAFKA = {"bootstrap.servers": os.environ.get("KAFKA_BROKERS", "127.0.0.1:9092")}
-OFFSETS = "kafka-bridge.offsets"
 
 
 def from_kafka(bus: holdfast.SyncClient, source: str, target: str) -> None:
-    """Copy each message exactly once: one transaction stores messages together with Kafka's next offsets."""
+    """Copy each message exactly once.
+
+    A checkpoint is a record with Kafka's next offsets. Each transaction consumes one checkpoint and publishes
+    the next, so the transaction fails if a restore or a second bridge has outdated the offsets.
+    """
+    name, minute = f"from-kafka.{source}.{target}", timedelta(minutes=1)
     bus.create_topic(
-        OFFSETS,
-        partitions=1,
-        compact_after_ms=60_000,
-        idempotency_ttl_ms=timedelta(minutes=10),
-        if_not_exists=True,
+        name, partitions=1, compact_after_ms=minute, idempotency_ttl_ms=minute, if_not_exists=True
     )
-    name = f"{source}/{target}"
-    with bus.table(OFFSETS, payload=dict[int, int]) as stored:
-        offsets = dict(stored.get(name, {}))
+    if not bus.topic(name).partition_info[0].end_offset:
+        bus.publish(name, {}, "offsets", idempotency_key="first")
     # With "error", the bridge stops if Kafka's retention has removed messages that were not copied yet.
     settings = {"group.id": "holdfast-bridge", "enable.auto.commit": False, "auto.offset.reset": "error"}
-    with closing(Consumer(KAFKA | settings)) as consumer:
+    with (
+        closing(Consumer(KAFKA | settings)) as consumer,
+        bus.join(name, holdfast.GroupDefinition(topics=[name]), give_up_after=None) as checkpoints,
+    ):
         topic = consumer.list_topics(source, timeout=30).topics[source]
         if topic.error:
             raise KafkaException(topic.error)
-        consumer.assign(
-            [TopicPartition(source, p, offsets.get(p, OFFSET_BEGINNING)) for p in topic.partitions]
-        )
-        while True:
-            if messages := consumer.consume(500, timeout=0.2):
-                store(bus, target, name, messages, offsets)
+        offsets: dict[int, int] = {}
+        for checkpoint in checkpoints:
+            if checkpoint.offset + 1 < bus.topic(name).partition_info[0].end_offset:
+                checkpoint.ack()  # Someone has rewound the group, and only the last checkpoint counts.
+                continue
+            stored = dict.fromkeys(topic.partitions, OFFSET_BEGINNING)
+            stored |= {int(partition): offset for partition, offset in json.loads(checkpoint.value).items()}
+            if stored != offsets:
+                offsets = stored
+                consumer.assign([TopicPartition(source, *place) for place in offsets.items()])
+            # After these errors, the brokers deliver the valid checkpoint again.
+            with suppress(HistoryChangedError, TransactionRefusedError), bus.transaction() as transaction:
+                for message in next_messages(consumer):
+                    _, time_ms = message.timestamp()
+                    transaction.publish(
+                        target,
+                        message.value() or b"",
+                        message.key() or None,
+                        headers=[(header, value or b"") for header, value in message.headers() or ()],
+                        timestamp=time_ms * 1000 if time_ms > 0 else None,
+                    )
+                    offsets[message.partition()] = message.offset() + 1
+                transaction.consume(checkpoint)
+                transaction.publish(name, offsets, "offsets")
 
 
-def store(
-    bus: holdfast.SyncClient, target: str, name: str, messages: list[Message], offsets: dict[int, int]
-) -> None:
-    """Store messages, and advance the offsets past them."""
-    if len(messages) > 1 and sum(map(len, messages)) > 8 << 20:  # A transaction holds at most 16 MiB.
-        store(bus, target, name, messages[: len(messages) // 2], offsets)
-        store(bus, target, name, messages[len(messages) // 2 :], offsets)
-        return
-    # A second bridge that continues from the same offsets repeats this key, and its transaction fails.
-    step = f"{name}/{sum(offsets.values())}"
-    with bus.transaction(refuse_partial_repeat=True) as transaction:
-        for message in messages:
-            if message.error():
-                raise KafkaException(message.error())
-            _, time_ms = message.timestamp()
-            transaction.publish(
-                target,
-                message.value() or b"",
-                message.key() or None,
-                headers=[(header, value or b"") for header, value in message.headers() or ()],
-                timestamp=time_ms * 1000 if time_ms > 0 else None,
-            )
-            offsets[message.partition()] = message.offset() + 1
-        transaction.publish(OFFSETS, offsets, name, idempotency_key=step)
+def next_messages(consumer: Consumer) -> Iterator[Message]:
+    """Yield the messages for one transaction, which holds at most 16 MiB. Wait only for the first one."""
+    count = size = 0
+    while count < 500 and size < 8 << 20 and (message := consumer.poll(0 if count else 2)) is not None:
+        if message.error():
+            raise KafkaException(message.error())
+        count, size = count + 1, size + len(message)
+        yield message
 
 
 def to_kafka(bus: holdfast.SyncClient, source: str, target: str) -> None:
@@ -78,7 +85,7 @@ def to_kafka(bus: holdfast.SyncClient, source: str, target: str) -> None:
     producer = Producer(KAFKA | {"enable.idempotence": True, "partitioner": "murmur2_random"})
     compacted = bus.topic(source).compact_after_ms > 0
 
-    @bus.subscriber(source, group=f"kafka-bridge.{source}.{target}", batch=500)
+    @bus.subscriber(source, group=f"to-kafka.{source}.{target}", batch=500)
     def forward(records: list[holdfast.Record]) -> None:
         reports = []
         for record in records:

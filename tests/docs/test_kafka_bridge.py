@@ -1,19 +1,20 @@
 """The Kafka bridge copies both ways. KAFKA_BROKERS names a real Kafka instead of librdkafka's mock."""
 
 import os
-import runpy
+import shutil
 import subprocess
 import sys
 import uuid
 from contextlib import closing, contextmanager
-from itertools import islice
+from itertools import islice, takewhile
 from pathlib import Path
 
 import pytest
 
 import holdfast
 from holdfast.chaos.processes import LocalCluster
-from holdfast.errors import DuplicateKeysError
+from holdfast.cli.run import run
+from tests.integration.tasks.conftest import until
 
 BRIDGE = str(Path(__file__).resolve().parents[2] / "examples" / "kafka_bridge.py")
 COUNT = 3000
@@ -22,9 +23,14 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def broker(tmp_path):
-    with LocalCluster(tmp_path, size=1) as cluster:
-        yield cluster.endpoints[0]
+def cluster(tmp_path):
+    with LocalCluster(tmp_path, size=1) as started:
+        yield started
+
+
+@pytest.fixture
+def broker(cluster):
+    return cluster.endpoints[0]
 
 
 @pytest.fixture
@@ -84,8 +90,41 @@ def test_messages_go_there_and_back_through_a_killed_bridge(kafka, broker, envir
         got = [(each.key(), each.value(), each.headers(), each.timestamp()[1]) for each in back]
         # The sort is stable, so this also compares the order within each key.
         assert sorted(got, key=lambda row: row[0]) == sorted(sent, key=lambda row: row[0])
-
-        # A second bridge that started with the first one still has no offsets.
-        with pytest.raises(DuplicateKeysError):
-            runpy.run_path(BRIDGE)["store"](bus, "copy", f"{source}/copy", back[:3], {})
         assert len(list(bus.replay("copy"))) == COUNT
+
+
+def test_two_bridges_copy_each_message_once_through_a_restore_and_a_seek(
+    kafka, cluster, broker, environment, tmp_path
+):
+    from confluent_kafka import Producer
+
+    address, source, _ = kafka
+    environment["KAFKA_BROKERS"] = address
+    producer, (node,) = Producer({"bootstrap.servers": address}), cluster.brokers.values()
+
+    def send(value):
+        """Send a message to Kafka, and return the copies that are stored before it."""
+        producer.produce(source, value, "key")
+        assert producer.flush(60) == 0
+        copies = (record.value for record in bus.replay("copy", follow=True))
+        return list(takewhile(lambda copy: copy != value, copies))
+
+    with holdfast.connect_sync(broker) as bus:
+        bus.create_topic("copy", partitions=1)
+        arguments = environment, "from-kafka", source, "copy"
+        with killed_at_exit(*arguments):
+            send(b"1")
+            bus.backup(tmp_path / "backup")
+            send(b"2")
+            node.kill()
+            shutil.rmtree(node.data_dir)
+            assert run(["restore", str(tmp_path / "backup"), "--data-dir", str(node.data_dir)]) == 0
+            cluster.start()
+            assert send(b"3") == [b"1", b"2"]
+
+            with killed_at_exit(*arguments):
+                name = f"from-kafka.{source}.copy"
+                until(lambda: len(bus.group(name).members) == 2)
+                bus.seek_group(name, name, "earliest")
+                send(b"4")
+                assert send(b"5") == [b"1", b"2", b"3", b"4"]
