@@ -1,4 +1,4 @@
-"""Reads the CloudEvents attributes of a record, for the console's HTTP API and for webhooks."""
+"""Reads the CloudEvents attributes and data of a record, for the console's HTTP API and for webhooks."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import re
 from urllib.parse import quote
 
 from holdfast import Record
-from holdfast.deletions import PLAIN_RECORD_TYPE
-from holdfast.headers import TRACEPARENT, TRACESTATE
+from holdfast.deletions import NO_DATA, PLAIN_RECORD_TYPE
+from holdfast.headers import EVENT_EMPTY, TRACEPARENT, TRACESTATE
 
 ATTRIBUTE = re.compile(r"(?!data$)[a-z0-9]+")
 REQUIRED = ("specversion", "id", "source", "type")
@@ -17,6 +17,11 @@ _ATTRIBUTE_OF = {header: attribute for attribute, header in HEADER_OF.items()}
 #: The HTTP binding escapes everything but printable ASCII, and also the space, `"` and `%`.
 _UNESCAPED = "".join(chr(code) for code in range(0x21, 0x7F) if chr(code) not in '"%')
 _CONTENT_TYPE = re.compile(r"[!-~]+( +[!-~]+)*")
+
+
+def data_of(record: Record) -> bytes:
+    """Return the bytes of the data of a record's event."""
+    return b"" if record.value == NO_DATA and record.header(EVENT_EMPTY) is not None else record.value
 
 
 def to_binary_headers(record: Record) -> dict[str, str]:

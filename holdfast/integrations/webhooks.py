@@ -15,7 +15,7 @@ import msgspec
 
 from holdfast import Breaker, Handler, ParkRecord, Record, Retry, RetryLater, subscriber
 from holdfast.errors import InvalidArgumentError
-from holdfast.event_attributes import to_binary_headers
+from holdfast.event_attributes import data_of, to_binary_headers
 from holdfast.integrations.extras import needs_extra
 from holdfast.places import format_place
 from holdfast.redrives import origin
@@ -95,11 +95,16 @@ class _Endpoint:
         if self._session is None or self._session.closed:
             self._sessions = _open_session()
             self._session = await anext(self._sessions)
+        body = data_of(record)
         try:
             async with self._session.post(
-                self._url, data=record.value, headers=self._headers(record), allow_redirects=False
+                self._url, data=body, headers=self._headers(record, body), allow_redirects=False
             ) as response:
                 status, retry_after = response.status, response.headers.get("Retry-After", "")
+        except aiohttp.ClientConnectorCertificateError as error:
+            # After a comma, the message about a wrong name quotes the host.
+            cause = getattr(error.certificate_error, "verify_message", "").partition(",")[0]
+            raise self._failure(record, f"the endpoint's certificate is invalid: {cause}") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise self._failure(record, f"the request failed with {type(error).__name__}") from None
         if status == 410:
@@ -111,7 +116,7 @@ class _Endpoint:
                 record, f"the endpoint answered {status}{note}", _parse_retry_after(retry_after)
             )
 
-    def _headers(self, record: Record) -> dict[str, str]:
+    def _headers(self, record: Record, body: bytes) -> dict[str, str]:
         # A redriven copy takes the id of its original, so that the receiver can recognise a repeat.
         place = origin(record.topic, record.headers) or (
             record.topic,
@@ -126,11 +131,11 @@ class _Endpoint:
         headers = to_binary_headers(original) | {
             "webhook-id": message_id,
             "webhook-timestamp": str(int(now.timestamp())),
-            "webhook-signature": " ".join(each.sign(message_id, now, record.value) for each in self._signers),
+            "webhook-signature": " ".join(each.sign(message_id, now, body) for each in self._signers),
         }
         if record.header("content-type") is None:
             with suppress(ValueError, RecursionError):
-                msgspec.json.decode(record.value, type=msgspec.Raw)
+                msgspec.json.decode(body, type=msgspec.Raw)
                 headers["content-type"] = "application/json"
         return headers
 

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import random
+import ssl
 from base64 import b64encode
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
@@ -12,7 +13,9 @@ import pytest
 from standardwebhooks import Webhook
 
 from holdfast import Retry, connect
+from holdfast.chaos.security import Security
 from holdfast.errors import InvalidArgumentError
+from holdfast.headers import EVENT_EMPTY
 from holdfast.testing import TestBus
 
 SECRETS = ["whsec_" + b64encode(letter * 32).decode() for letter in (b"a", b"b")]
@@ -25,7 +28,7 @@ def webhook(url, secrets=SECRETS, **options):
 
 
 @pytest.fixture
-async def receiver():
+async def receiver(request, tmp_path):
     """Yield a server that gives its ``answers`` in turn, and then 204. All requests must have been signed."""
     from aiohttp import test_utils, web
 
@@ -43,15 +46,20 @@ async def receiver():
             await asyncio.Event().wait()
         return web.Response(status=status, text="hidden", headers={"Location": "/other"} | state.headers)
 
+    context = None
+    if getattr(request, "param", "http") == "https":
+        files = Security(tmp_path / "certificates").broker_files("receiver")
+        context, state.authority = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), files["ca"]
+        context.load_cert_chain(files["cert"], files["key"])
     server = test_utils.RawTestServer(receive)
-    await server.start_server(access_log=None)
+    await server.start_server(access_log=None, ssl=context)
     state.url, state.close = str(server.make_url("/hidden?token=hidden")), server.close
     yield state
     await server.close()
-    for request in state.requests:
-        assert request.path == "/hidden"
+    for each in state.requests:
+        assert each.path == "/hidden"
         for secret in SECRETS:
-            Webhook(secret).verify(request.body, dict(request.headers), json_parse=False)
+            Webhook(secret).verify(each.body, dict(each.headers), json_parse=False)
 
 
 @pytest.fixture
@@ -144,6 +152,24 @@ async def test_errors_quote_no_url_secret_or_response(bus, receiver, caplog, ans
         assert not any(word in told for word in ("hidden", receiver.url.split("/")[2], SECRETS[0][6:20]))
 
 
+@pytest.mark.parametrize("receiver", ["https"], indirect=True)
+async def test_an_endpoint_with_an_unknown_authority_gets_nothing(bus, receiver, caplog):
+    bus.include(webhook(receiver.url))
+    await bus.publish("orders", "x")
+    await bus.settle()
+    assert receiver.requests == []
+    assert "certificate is invalid: unable to get local issuer certificate" in caplog.text
+
+
+async def test_an_event_without_data_has_no_body(bus, receiver):
+    bus.include(webhook(receiver.url))
+    for headers in ({EVENT_EMPTY: ""}, {}):
+        await bus.publish("orders", b"null", key="k", headers={"ce_type": "ping"} | headers)
+    await bus.settle()
+    sent = [(each.body, each.headers["content-type"]) for each in receiver.requests]
+    assert sent == [(b"", "application/octet-stream"), (b"null", "application/json")]
+
+
 async def test_gone_stops_the_sending_and_keeps_the_records(bus, receiver, caplog):
     receiver.answers = [410]
     member = bus.include(webhook(receiver.url, retry=Retry(attempts=1)))
@@ -175,7 +201,11 @@ def test_mistakes_are_named_but_not_quoted(wrong):
 
 
 @pytest.mark.slow
-async def test_the_command_pushes_until_the_endpoint_is_gone(holdfast, endpoint, receiver, tmp_path):
+@pytest.mark.parametrize("receiver", ["https"], indirect=True)
+async def test_the_command_pushes_until_the_endpoint_is_gone(
+    holdfast, endpoint, receiver, tmp_path, monkeypatch
+):
+    monkeypatch.setenv("SSL_CERT_FILE", receiver.authority)
     (tmp_path / "secrets").write_text("\r\n\r\n".join(SECRETS), encoding="utf-16")
     receiver.answers = ["silence", 200, 410]
     async with connect(endpoint) as bus:

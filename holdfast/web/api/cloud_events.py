@@ -18,7 +18,7 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 
 from holdfast import Record
 from holdfast.deletions import NO_DATA, is_event_without_data
-from holdfast.event_attributes import ATTRIBUTE, HEADER_OF, REQUIRED, attributes_of
+from holdfast.event_attributes import ATTRIBUTE, HEADER_OF, REQUIRED, attributes_of, data_of
 from holdfast.headers import EVENT_EMPTY, EVENT_FORM
 from holdfast.web.api.bodies import JSON, decode, invalid, media_type, parse_time
 from holdfast.web.api.records import NewRecord
@@ -110,11 +110,6 @@ def avoid_tombstone(event: NewRecord) -> None:
     assert isinstance(event.headers, dict)
     if is_event_without_data(event.stored_value(), [("ce_type", event.headers["ce_type"].encode())]):
         event.value_base64, event.headers[EVENT_EMPTY] = NO_DATA, ""
-
-
-def data_of(record: Record) -> bytes:
-    """Return the bytes of the data of a record's event."""
-    return b"" if record.value == NO_DATA and record.header(EVENT_EMPTY) is not None else record.value
 
 
 def to_structured(record: Record) -> dict[str, Any]:

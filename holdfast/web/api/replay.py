@@ -16,7 +16,7 @@ from holdfast import Batch, Client, Condition, Record
 from holdfast.conditions.failures import Failures
 from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError
-from holdfast.event_attributes import to_binary_headers
+from holdfast.event_attributes import data_of, to_binary_headers
 from holdfast.web.api import cloud_events
 from holdfast.web.api.bodies import JSON, Name, respond
 from holdfast.web.api.cloud_events import CloudEvent
@@ -199,7 +199,7 @@ def _present(request: Request, record: Record, format: str) -> Response | dict[s
     headers = to_binary_headers(record) | {"content-disposition": "attachment"}
     if request.headers.get("sec-fetch-dest", "empty") != "empty":
         headers["content-type"] = "application/octet-stream"
-    return Response(cloud_events.data_of(record), headers=headers | {"content-security-policy": "sandbox"})
+    return Response(data_of(record), headers=headers | {"content-security-policy": "sandbox"})
 
 
 async def _read_page(reader: _Reader, limit: int) -> dict[str, Any]:
