@@ -8,15 +8,18 @@ from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Any, Literal
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import Annotated, Any, Literal
 
 import msgspec
 import pydantic
 import pytest
 
-from holdfast import GroupDefinition, PayloadError, connect_sync
+from holdfast import Cut, GroupDefinition, PayloadError, connect_sync
 from holdfast.cli.run import run
 from holdfast.errors import InvalidArgumentError, UnknownTopicError
+from holdfast.headers import EVENT_EMPTY
 
 pytestmark = pytest.mark.slow
 
@@ -126,6 +129,48 @@ def test_a_relative_start_is_resolved_once(bus, topic, start, monkeypatch):
     monkeypatch.setattr(type(effects), "wall_us", lambda _: later)
     assert list(bus.replay(topic, start=start)) == []
     assert values(table) == [b"now"]
+
+
+@pytest.mark.parametrize("end", [None, 1])
+def test_a_topic_that_was_created_again_does_not_enter_a_scan(bus, topic, end):
+    bus.publish(topic, "old")
+    table = scan(bus, topic, end=end)
+    bus.delete_topic(topic)
+    bus.create_topic(topic, partitions=1)
+    bus.publish(topic, "new")
+    assert values(table) == []
+
+
+def test_a_scan_with_an_end_refuses_another_history(bus, topic, monkeypatch):
+    bus.publish(topic, "old")
+    table = scan(bus, topic, end=1)
+    monkeypatch.setattr(type(bus), "cut", lambda _: Cut("ab" * 16, 1))
+    with pytest.raises(InvalidArgumentError, match="before a restore"):
+        values(table)
+
+
+def test_an_event_without_data_is_null_in_a_typed_column(bus, topic):
+    bus.publish(topic, b"null", headers={EVENT_EMPTY: ""})
+    assert values(scan(bus, topic, value=Order)) == [None]
+    assert values(scan(bus, topic)) == [b"null"]
+
+
+def test_serializers_for_json_do_not_change_a_column(bus, topic):
+    class Visit(pydantic.BaseModel):
+        at: Annotated[datetime, pydantic.PlainSerializer(datetime.timestamp, float, when_used="json")]
+        page: pydantic.HttpUrl
+        host: IPv4Address
+        file: Path
+        password: pydantic.SecretStr
+
+    row = {
+        "at": datetime(2026, 1, 2, tzinfo=UTC),
+        "page": "http://a.example/",
+        "host": "127.0.0.1",
+        "file": "a",
+    }
+    bus.publish(topic, Visit(**row, password="x"))
+    assert values(scan(bus, topic, value=Visit)) == [row | {"password": "*" * 10}]
 
 
 BAD = [

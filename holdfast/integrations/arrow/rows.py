@@ -9,6 +9,8 @@ from typing import Any, Literal
 import pyarrow as pa
 
 from holdfast import Batch, PayloadError
+from holdfast.deletions import NO_DATA
+from holdfast.event_attributes import data_of
 from holdfast.integrations.arrow.values import BINARY, Converter, describe
 from holdfast.places import format_place
 
@@ -56,6 +58,8 @@ class Rows:
     def add(self, batch: Batch) -> None:
         """Append one row for each record."""
         columns, keys, values = self._columns, batch.keys, batch.values
+        if self._values is not BINARY and NO_DATA in values:
+            values = [data_of(record) for record in batch]
         columns["topic"] += [batch.topic] * len(values)
         columns["partition"] += [batch.partition] * len(values)
         columns["offset"] += batch.offsets

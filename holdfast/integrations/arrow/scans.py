@@ -12,7 +12,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from holdfast import Batch, Condition, SyncClient
+from holdfast import Batch, Condition, Cut, SyncClient, TopicInfo
 from holdfast.durations import parse_duration_us
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.arrow.rows import OnError, Rows
@@ -104,9 +104,7 @@ def scan(
     next(replay(where=None, on_progress=None, on_caught_up=None), None)
     if end is cut:
         return Scan(replay, new_rows)
-    # A replay has only one end, and records that are published later may lie before an end time.
-    stops = {(each.name, p.partition): p.end_offset for each in bus.topics() for p in each.partition_info}
-    return Scan(lambda: _before(stops, replay()), new_rows)
+    return Scan(partial(_up_to_cut, bus, cut, bus.topics(), replay), new_rows)
 
 
 def _absolute(position: Any, now: datetime) -> Any:
@@ -119,7 +117,20 @@ def _absolute(position: Any, now: datetime) -> Any:
     return position
 
 
-def _before(stops: dict[tuple[str, int], int], batches: Iterable[Batch]) -> Iterator[Batch]:
-    for batch in batches:
+def _up_to_cut(
+    bus: SyncClient, cut: Cut, topics: list[TopicInfo], replay: Callable[[], Iterable[Batch]]
+) -> Iterator[Batch]:
+    """Leave out the records that are newer than ``topics``, because a replay cannot have two ends."""
+    # After a restore, and in a topic that was created again, the old offsets name new records.
+    if bus.cut().history != cut.history:
+        raise InvalidArgumentError("the scan is from before a restore or recovery; call scan again")
+    created = {topic.name: topic.created_at for topic in bus.topics()}
+    stops = {
+        (topic.name, each.partition): each.end_offset
+        for topic in topics
+        if created.get(topic.name) == topic.created_at
+        for each in topic.partition_info
+    }
+    for batch in replay():
         count = bisect_left(batch.offsets, stops.get((batch.topic, batch.partition), 0))
         yield batch if count == len(batch) else batch.select(range(count))

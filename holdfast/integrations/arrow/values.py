@@ -6,7 +6,6 @@ import sys
 from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from functools import partial
-from importlib import import_module
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -108,9 +107,17 @@ def _with_msgspec(kind: Any) -> tuple[pa.DataType, Callable[[bytes], Any]]:
 
 
 def _with_pydantic(kind: Any) -> tuple[pa.DataType, Callable[[bytes], Any]]:
-    adapter = import_module("pydantic").TypeAdapter(kind)
+    from pydantic import TypeAdapter, json_schema  # noqa: PLC0415  (pydantic is optional.)
+
+    class PythonSchema(json_schema.GenerateJsonSchema):
+        """Ignores serializers that apply only to JSON, because the values are dumped as Python objects."""
+
+        def ser_schema(self, schema: Any) -> Any:
+            return None if schema.get("when_used", "").startswith("json") else super().ser_schema(schema)
+
+    adapter = TypeAdapter(kind)
     validate, dump = adapter.validator.validate_json, adapter.serializer.to_python
-    column = from_json_schema(adapter.json_schema(mode="serialization"))
+    column = from_json_schema(adapter.json_schema(mode="serialization", schema_generator=PythonSchema))
     return column, lambda value: dump(validate(value), by_alias=True)
 
 
