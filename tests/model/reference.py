@@ -36,6 +36,7 @@ class Record:
     offset: int = 0
     index: int = 0  # This is the position in the log of all topics.
     removed: str = ""  # The cause is "compacted", "erased" or "expired".
+    trimmed: bool = False  # Retention has passed the offset, whatever removed the record.
     original: "Record | None" = None  # A dead letter or a copy was made of this record.
     addressee: str = ""  # A redriven copy is for this group.
 
@@ -184,7 +185,7 @@ class Model:
                         # The brokers count offsets, so they may count a record that nobody needed.
                         reader.counts["needed"] += not reader.skips(record)
                         reader.put(record, "missed")
-                record.removed = record.removed or "expired"
+                record.removed, record.trimmed = record.removed or "expired", True
 
     def recreate(self, topic):
         self.expire(topic, math.inf)
@@ -211,28 +212,33 @@ class Model:
     def seek(self, reader, topics, window):
         """Move a group or a route to the first record of a window."""
         for topic in topics:
-            log = self.log(topic)
-            first = next((each.offset for each in self.stored(topic) if each in window), len(log))
+            log, first = self.log(topic), self.position(topic, window)
             for record in log[:first]:
                 if reader.states.get(record, "waiting") in WAITING:
                     reader.put(record, "discarded")
-            reader.counts["gaps"] += sum(bool(record.removed) for record in log[:first])
+            reader.counts["gaps"] += sum(bool(record.removed) for record in log)
             reader.states.update(dict.fromkeys(log[first:], "waiting"))
             reader.superseded -= set(log)
             reader.superseded |= {each for each in log if each.addressee and each.original in log[first:]}
 
+    def position(self, topic, window):
+        log = self.log(topic)
+        first = next((each.offset for each in log if each in window), len(log))
+        return max(first, sum(record.trimmed for record in log))
+
     def has_exact_position(self, topics, window):
-        """Tell whether the rules fix a position. A time whose first record is gone may lie earlier."""
-        firsts = [next((each for each in self.log(topic) if each in window), None) for topic in topics]
-        return (
-            window.by == "index" or window.start is None or not any(each and each.removed for each in firsts)
-        )
+        """Tell whether the rules fix a position. They may not for a time whose first record was removed."""
+        if window.by == "index" or window.start is None:
+            return True
+        firsts = [each for topic in topics for each in self.log(topic)[self.position(topic, window) :][:1]]
+        return all(each in window and not each.removed for each in firsts)
 
     def start_replay(self, group, window, where):
         inside = [record for record in self.stored(*SOURCES) if record in window]
         settled = [record for record in inside if group.states[record] not in WAITING]
         group.replay = Reader(group.name, where, dict.fromkeys(settled, "waiting"))
-        group.replay.superseded = {record for record in settled if record.original in inside}
+        covered = [record for record in self.log(*SOURCES) if record in window and not record.trimmed]
+        group.replay.superseded = {record for record in settled if record.original in covered}
         group.replay.counts["unsettled"] = len(inside) - len(settled)
 
     def deliver(self, group, reader, answers):

@@ -1,4 +1,4 @@
-"""Repeats the shortest steps with which the state machine has found a fault.
+"""Repeats short sequences of steps: those with which the state machine found a fault, and some rare ones.
 
 Each step compares the services with the model. At the end, all readers catch up and all statuses are checked.
 """
@@ -106,3 +106,21 @@ def test_a_pattern_route_does_not_fail_on_the_dead_letter_of_a_deletion():
 def test_where_does_not_claim_that_a_route_failed_on_a_record_that_it_jumped_over():
     with started(route_where=ABOVE_FIVE, prices=[("a", TEXT, 1)]) as shop:
         shop.seek_route("replicate", ("cut", 0))
+
+
+def test_after_a_seek_a_copy_does_not_bring_back_a_compacted_value():
+    with started(prices=[("a", SMALL, 1)], answers={"a": "reject"}) as shop:
+        shop.publish(PRICES, [("a", LARGE, 1)])
+        shop.compact()
+        shop.redrive()
+        shop.seek("billing", PRICES)
+        shop.consume("join", {})
+        shop.start_replay("billing")
+
+
+def test_a_seek_to_a_time_that_has_expired_is_reported():
+    with started(prices=[("a", SMALL, 3)]) as shop:
+        shop.publish(PRICES, [("b", SMALL, 3), ("c", SMALL, 1)])
+        shop.expire(PRICES, cut=1)
+        shop.seek("audit", PRICES, ("day", 2))
+        shop.seek_route("replicate", ("day", 2))
