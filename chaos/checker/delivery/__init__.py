@@ -35,7 +35,7 @@ def check(view: View, findings: Findings) -> None:
     landed = pauses.landings(view)
     for group in found:
         for flow in group.flows:
-            flow.find_filtered(view)
+            flow.find_skipped(view)
         handed.check(view, group, findings)
         order.check(view, group, findings)
         tenants.check(view, group, findings)

@@ -7,7 +7,7 @@ from bisect import bisect_right
 from collections.abc import Iterator
 
 from holdfast.chaos.checker.delivery.timeline import Flow, Group, Timeline
-from holdfast.chaos.checker.delivery_events import Conditions, FlowAtRest, Redriven, RetryAtRest
+from holdfast.chaos.checker.delivery_events import Conditions, FlowAtRest, RetryAtRest
 from holdfast.chaos.checker.promises import Findings
 from holdfast.chaos.checker.view import View
 
@@ -91,12 +91,11 @@ def _unasked(
         reasons.update(range(acked.first, acked.last + 1))
     for discard in flow.discards:
         reasons.update(flow.stories if discard.offset is None else (discard.offset,))
-    if flow.sought and flow.base is not None:
-        reasons.update(_superseded(view, flow, flow.base))
+    reasons.update(flow.superseded(view))
     for offset in settled.within(start, int(min(end, _top(rest)))):
         if offset in reasons or (flow.log.known and flow.log.at(offset) is None):
             continue
-        if offset in flow.filtered:
+        if offset in flow.skipped:
             continue
         story = flow.stories.get(offset)
         if story is None:
@@ -120,18 +119,6 @@ def _unasked(
                 f"{flow.where}: offset {offset} failed {failures} times and is settled; nobody has"
                 " acknowledged it, and it is no dead letter",
             )
-
-
-def _superseded(view: View, flow: Flow, base: int) -> Iterator[int]:
-    """Yield the redriven copies that a seek to ``base`` may skip: an earlier life of theirs comes again."""
-    place = flow.group.name, flow.topic, flow.partition
-    lives: dict[int, list[int]] = {}
-    for copy in sorted(view.of(Redriven), key=lambda copy: copy.offset):
-        if (copy.group, copy.topic, copy.partition) == place:
-            earlier = lives.setdefault(copy.origin_offset, [copy.origin_offset])
-            if earlier[-1] >= base:
-                yield copy.offset
-            earlier.append(copy.offset)
 
 
 def _acknowledged(flow: Flow, story: Timeline) -> bool:

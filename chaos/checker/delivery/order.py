@@ -128,7 +128,7 @@ class _KeyOrder:
         self._flow = flow
         self._findings = findings
         self._queues: dict[str, _KeyQueue] = defaultdict(_KeyQueue)
-        self._settled: set[int] = set()
+        self._settled = set(flow.skipped)
         for offset in range(flow.start, flow.log.end):
             key = flow.key(view, offset)
             if key is not None:

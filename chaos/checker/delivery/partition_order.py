@@ -123,7 +123,7 @@ class _PartitionQueue:
         return (
             offset not in self._places
             and offset not in self._claimed
-            and offset not in self._flow.filtered
+            and offset not in self._flow.skipped
             and not self._died(offset)
             and offset >= self._flow.log.start
             and (not self._flow.log.known or self._flow.log.at(offset) is not None)

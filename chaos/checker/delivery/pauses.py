@@ -89,7 +89,7 @@ def _full(flow: Flow, landed: Landed, ended: float) -> Iterator[tuple[float, flo
         since = possibly_settled(flow, story)
         if since is not None:
             turns.append((since, _SETTLED, story.offset))
-    turns += [(-math.inf, _SETTLED, offset) for offset in flow.filtered]
+    turns += [(-math.inf, _SETTLED, offset) for offset in flow.skipped]
     # A record that was handed out during a seek has no story here, so nothing says when it was settled.
     turns += [(at, _SETTLED, offset) for offset, at in flow.unsure.items()]
     turns.sort()

@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 from typing import Protocol, TypeVar
 
@@ -115,7 +115,7 @@ class Flow:
         self.pauses: list[PauseTold] = []
         self.discards: list[Restored] = []
         self.unsure: dict[int, float] = {}
-        self.filtered: set[int] = set()
+        self.skipped: set[int] = set()
         self.rest: list[FlowAtRest] = []
         # Ranges that members of the protocol without leases have acknowledged.
         self.acked: list[Acked] = []
@@ -148,14 +148,23 @@ class Flow:
         publish = view.by_value.get(value) if value is not None else None
         return publish.key if publish is not None else None
 
-    def find_filtered(self, view: View) -> None:
-        """Note which records of the log at rest the group's filter rejects, or are other groups' copies."""
+    def find_skipped(self, view: View) -> None:
+        """Note the records that the brokers may settle without a delivery: by a filter, or after a seek."""
+        self.skipped = set(self.superseded(view)) - {handed.offset for handed in self.handed}
         if rejected := self.group.rejected_keys:
             offsets = range(self.log.start, self.log.end)
-            self.filtered = {offset for offset in offsets if (self.key(view, offset) or "") in rejected}
-        for copy in view.of(Redriven):
-            if (copy.topic, copy.partition) == (self.topic, self.partition) and copy.group != self.group.name:
-                self.filtered.add(copy.offset)
+            self.skipped |= {offset for offset in offsets if (self.key(view, offset) or "") in rejected}
+
+    def superseded(self, view: View) -> Iterator[int]:
+        """Yield the redriven copies whose original, or an earlier copy, comes again after a seek."""
+        if not self.sought or self.base is None:
+            return
+        previous: dict[int, int] = {}
+        for copy in sorted(view.of(Redriven), key=lambda copy: copy.offset):
+            if (copy.group, copy.topic, copy.partition) == (self.group.name, self.topic, self.partition):
+                if previous.get(copy.origin_offset, copy.origin_offset) >= self.base:
+                    yield copy.offset
+                previous[copy.origin_offset] = copy.offset
 
 
 class Group:

@@ -381,3 +381,16 @@ def test_one_transaction_does_not_publish_now_this_now_that() -> None:
     calls: list[Transacted] = [transacted("x", [], 3, "A", UNKNOWN), transacted("x", [], 4, "B")]
     with pytest.raises(HistoryError, match="'x' publishes now this, now that"):
         check(History(calls))
+
+
+@pytest.mark.parametrize("ordering", ["key", "partition"])
+@pytest.mark.parametrize("to", [0, 1])
+def test_records_pass_a_copy_only_after_a_seek_to_its_original(ordering, to):
+    events = [
+        group(ordering, max_attempts=1, dead_letter="dead"),
+        *(ok("a", 0, key="k"), ok("c", 2, key="k"), *rest("aac")),
+        *(A, *FAILED, *died("a", letter(0, 0, 1)), redriven(0, 1), sought(8, to)),
+        *([handed(0, 10), told(0, 11)] if to == 0 else []),
+        *(handed(2, 12), told(2, 13)),
+    ]
+    assert [each.promise for each in found(events)] == ([] if to == 0 else [f"{ordering}-order"])
