@@ -54,4 +54,4 @@ def test_no_message_has_another_spelling():
     other = re.compile(r"\{[\w.]*partition\}[:@ ]\{[\w.]*offset\}")
     files = [file for folder in ("holdfast", "rpc", "cluster") for file in (ROOT / folder).rglob("*.py")]
     # The cursors of the HTTP API and of the console's search are tokens for programs.
-    assert {file.name for file in files if other.search(file.read_text())} == {"cursors.py", "searching.py"}
+    assert {file.name for file in files if other.search(file.read_text())} == {"offsets.py"}
