@@ -149,11 +149,14 @@ class Flow:
         return publish.key if publish is not None else None
 
     def find_skipped(self, view: View) -> None:
-        """Note the records that the brokers may settle without a delivery: by a filter, or after a seek."""
+        """Note the records that the brokers may settle undelivered: filtered ones, and redriven copies."""
         self.skipped = set(self.superseded(view)) - {handed.offset for handed in self.handed}
         if rejected := self.group.rejected_keys:
             offsets = range(self.log.start, self.log.end)
             self.skipped |= {offset for offset in offsets if (self.key(view, offset) or "") in rejected}
+        for copy in view.of(Redriven):
+            if (copy.topic, copy.partition) == (self.topic, self.partition) and copy.group != self.group.name:
+                self.skipped.add(copy.offset)
 
     def superseded(self, view: View) -> Iterator[int]:
         """Yield the redriven copies whose original, or an earlier copy, comes again after a seek."""
