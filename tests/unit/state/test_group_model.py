@@ -36,10 +36,11 @@ class Flow:
     fence: int = 0
     settled: set[int] = field(default_factory=set)
     waiting: set[int] = field(default_factory=set)
+    restarted: bool = False
 
     @property
     def empty(self) -> bool:
-        return not (self.owner or self.fence or self.settled or self.waiting)
+        return not (self.owner or self.fence or self.settled or self.waiting or self.restarted)
 
 
 @dataclass
@@ -194,6 +195,10 @@ class Comparison(RuleBasedStateMachine):
                 flow = group.flows.setdefault(partition, Flow())
                 flow.owner, flow.fence = owner, generation
             group.floors.update(opened)
+            for partition, offset in opened.items():
+                # A first position before stored records is noted, so that redriven copies can be skipped.
+                if offset < END and self.count_flows() < LIMITS.max_flows:
+                    group.flows.setdefault(partition, Flow()).restarted = True
 
     # -- positions ----------------------------------------------------------------
 
@@ -230,6 +235,7 @@ class Comparison(RuleBasedStateMachine):
         floor = group.floors[partition]
         flow.settled = {offset for offset in settled if offset > floor}
         flow.waiting = {offset for offset in waiting if offset >= floor} - flow.settled
+        flow.restarted = False
         group.flows[partition] = flow
 
         def write(replica: Replica) -> None:
