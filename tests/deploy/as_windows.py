@@ -16,7 +16,7 @@ from unittest import mock
 import lmdb  # noqa: F401  (it must see the real platform)
 
 import holdfast.cli
-from holdfast import flushing, portability
+from holdfast import flushing, ownership, portability
 from holdfast.certificates import files
 from holdfast.client.blocking import loop_thread
 
@@ -55,7 +55,7 @@ class WindowsSys:
 
 
 # Only Holdfast is told the platform: the standard library would look for modules of the real Windows.
-for module in (holdfast.cli, flushing, portability, files, loop_thread):
+for module in (holdfast.cli, flushing, ownership, portability, files, loop_thread):
     module.sys = WindowsSys()
 sys.modules.update(dict.fromkeys(("fcntl", "resource", "uvloop", "pwd", "grp", "termios")))
 sys.modules["msvcrt"] = SimpleNamespace(locking=locking, **MSVCRT_MODES)
