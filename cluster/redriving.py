@@ -1,6 +1,6 @@
 """Decides what a redrive appends for a dead letter, or why the letter stays listed. It only reads the store.
 
-A group's letter becomes a copy that is addressed to the group (``holdfast.redrives``). To bring the record
+A group's letter becomes a copy that is addressed to the group (``common.redrives``). To bring the record
 back at its old offset would need rows below the group's floor. A route's letter goes through the route's
 present definition into the route's target, so the source gets no copy.
 """
@@ -21,9 +21,9 @@ from holdfast.cluster.routing.rule import GROUP_PREFIX, Rule
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.route_view import find_route
 from holdfast.cluster.state.seek import REDRIVES_SINCE_LEVEL
+from holdfast.common.deletions import is_deletion, judge_deletion
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
-from holdfast.deletions import is_deletion, judge_deletion
 from holdfast.errors import FailedPreconditionError, RecordTooLargeError, RedriveLoopError, UnknownTopicError
 from holdfast.records import BatchLimits
 from holdfast.storage import groups, topics

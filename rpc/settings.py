@@ -19,9 +19,9 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from holdfast.common.identities import ANONYMOUS, fault_of
 from holdfast.errors import ConfigurationError
-from holdfast.identities import ANONYMOUS, fault_of
-from holdfast.sizes import parse_size
+from holdfast.text.sizes import parse_size
 
 ENV_PREFIX = "HOLDFAST_"
 #: These variables belong to the client, the command line and the tests, so a broker ignores them.

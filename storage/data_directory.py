@@ -22,9 +22,9 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
+from holdfast.common.flushing import flush_directory, flush_file, make_directory
+from holdfast.common.ownership import inherit_owner
 from holdfast.errors import DataDirectoryError, StorageError
-from holdfast.flushing import flush_directory, flush_file, make_directory
-from holdfast.ownership import inherit_owner
 from holdfast.storage.directory_lock import LOCK_NAME, DirectoryLock
 from holdfast.storage.lmdb_store import Housing
 from holdfast.storage.write_ahead import AHEAD_NAME

@@ -23,9 +23,9 @@ from pathlib import Path
 
 import lmdb
 
+from holdfast.common.flushing import flush_file
+from holdfast.common.ownership import inherit_owner
 from holdfast.errors import DataDirectoryError
-from holdfast.flushing import flush_file
-from holdfast.ownership import inherit_owner
 
 # TestBus imports this module on Windows too, where it opens no data directory.
 if sys.platform != "win32":

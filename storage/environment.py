@@ -15,8 +15,8 @@ from typing import Any
 
 import lmdb
 
+from holdfast.common.ownership import inherit_owner
 from holdfast.errors import ClosedError, StorageError
-from holdfast.ownership import inherit_owner
 from holdfast.storage.port import Table
 
 #: Enough for every event-loop read and export of a broker at once.

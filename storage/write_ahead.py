@@ -36,9 +36,9 @@ from typing import Final
 
 import google_crc32c
 
+from holdfast.common.flushing import flush_data, flush_directory, flush_file
+from holdfast.common.ownership import inherit_owner
 from holdfast.errors import StorageError, StorageFullError
-from holdfast.flushing import flush_data, flush_directory, flush_file
-from holdfast.ownership import inherit_owner
 from holdfast.storage.damage import START_OVER
 from holdfast.storage.port import Table
 from holdfast.storage.seal import SEAL_BYTES

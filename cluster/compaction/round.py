@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from holdfast import redrives
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.compaction.latest import LatestOffsets
 from holdfast.cluster.compaction.planning import Plan
 from holdfast.cluster.compaction.work import STEP_WORK, work_of
+from holdfast.common import redrives
 from holdfast.records import DecodedBatch, decode_batch
 from holdfast.storage import partitions, rewrites, topics
 from holdfast.storage.partitions import IndexRow

@@ -11,7 +11,7 @@ from holdfast.cluster.delivery.dead_letters.record_format import Plain, append_o
 from holdfast.cluster.erasure.copies import is_copy_of_removed
 from holdfast.cluster.state.erase import DELAYED_PASS, MAIN_PASS, definition_of_erasure, progress_of_erasure
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.deletions import ERASE_HEADERS, is_deletion
+from holdfast.common.deletions import ERASE_HEADERS, is_deletion
 from holdfast.records import DecodedBatch, decode_batch
 from holdfast.storage import delayed, partitions, topics
 from holdfast.storage.partitions import IndexRow

@@ -7,12 +7,12 @@ from holdfast.cluster.delivery.dead_letters.record_format import Death, Plain
 from holdfast.cluster.routing.events import TracedCopy
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.routing.source import Key, SourceBatch
+from holdfast.common.trace_context import sampled_context
 from holdfast.conditions import EvaluationError
 from holdfast.conditions.budget import Evaluator
-from holdfast.places import format_place
 from holdfast.storage.retries import cut
 from holdfast.storage.topics import TopicRow
-from holdfast.trace_context import sampled_context
+from holdfast.text.places import format_place
 from holdfast.v1 import log_pb2, routes_pb2
 
 #: An upper estimate of the bytes that a record's framing and the route's header add to it.

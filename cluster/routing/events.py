@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from holdfast.trace_context import TraceContext
+from holdfast.common.trace_context import TraceContext
 
 
 class TracedCopy(NamedTuple):

@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from holdfast import headers as names
-from holdfast import redrives
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.state.route_view import is_source
-from holdfast.conditions import Condition, EvaluationError, KeyExpression, Subject
-from holdfast.conditions.budget import Evaluator
-from holdfast.deletions import (
+from holdfast.common import redrives
+from holdfast.common.deletions import (
     KEY_ADVICE,
     NO_DATA,
     is_deletion,
@@ -19,6 +17,8 @@ from holdfast.deletions import (
     is_from_erase,
     judge_deletion,
 )
+from holdfast.conditions import Condition, EvaluationError, KeyExpression, Subject
+from holdfast.conditions.budget import Evaluator
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import routes_pb2

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 
 from holdfast.cluster.delivery.dead_letters.copies import find_copies
+from holdfast.common.redrives import may_have_copies
 from holdfast.conditions import Subject
 from holdfast.records import decode_batch
-from holdfast.redrives import may_have_copies
 from holdfast.storage import partitions
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader

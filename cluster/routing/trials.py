@@ -12,12 +12,12 @@ from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.state.route_view import StoredRoute
 from holdfast.conditions import EvaluationError
 from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
-from holdfast.places import format_place
 from holdfast.records import BatchLimits, DecodedBatch, decode_batch
 from holdfast.storage import partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import cut
 from holdfast.storage.topics import TopicRow
+from holdfast.text.places import format_place
 from holdfast.v1 import routes_pb2
 
 _MAX_VERDICTS = 1_000

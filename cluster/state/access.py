@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import islice
 
-from holdfast import tokens
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.names import check_pattern
+from holdfast.common import tokens
+from holdfast.common.identities import ANONYMOUS, check_identity
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
     LimitExceededError,
     UnavailableError,
 )
-from holdfast.identities import ANONYMOUS, check_identity
 from holdfast.storage import access, cursors
 from holdfast.storage.access import GrantRow
 from holdfast.storage.port import Reader

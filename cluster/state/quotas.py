@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.names import check_name
+from holdfast.common.identities import check_identity
 from holdfast.errors import InvalidArgumentError, LimitExceededError
-from holdfast.identities import check_identity
 from holdfast.storage import quotas
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2, quotas_pb2

@@ -18,7 +18,7 @@ from holdfast.storage.port import Writer
 from holdfast.v1 import groups_pb2, log_pb2
 
 _RESTARTS_SINCE_LEVEL = 4
-#: From this level on, every broker follows ``holdfast.redrives``.
+#: From this level on, every broker follows ``holdfast.common.redrives``.
 REDRIVES_SINCE_LEVEL = 5
 
 

@@ -19,8 +19,8 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from holdfast.common.portability import require_broker_system
 from holdfast.errors import InvalidArgumentError
-from holdfast.portability import require_broker_system
 
 if TYPE_CHECKING:
     from holdfast.backup.catalog import Point

@@ -16,6 +16,9 @@ from pathlib import Path
 from typing import Protocol
 
 from holdfast.backup.layout import MARKER, holds_other_files, is_backup_file
+from holdfast.common.flushing import flush_directory, flush_file, make_directory
+from holdfast.common.ownership import inherit_owner
+from holdfast.common.portability import exclusive_lock
 from holdfast.errors import (
     ConfigurationError,
     FailedPreconditionError,
@@ -23,9 +26,6 @@ from holdfast.errors import (
     StorageError,
     StorageFullError,
 )
-from holdfast.flushing import flush_directory, flush_file, make_directory
-from holdfast.ownership import inherit_owner
-from holdfast.portability import exclusive_lock
 
 _URL = re.compile(r"([a-z][a-z0-9+.-]+)://", re.IGNORECASE)
 _LOCK = ".lock"

@@ -15,8 +15,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from holdfast.certificates import files
 from holdfast.certificates.hosts import to_name
+from holdfast.common.identities import ANONYMOUS, check_identity
 from holdfast.errors import ConfigurationError, InvalidArgumentError
-from holdfast.identities import ANONYMOUS, check_identity
 
 AUTHORITY_DAYS = 3650
 DAYS = 365

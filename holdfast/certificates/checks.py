@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID, PublicKeyAlgorithmOID
 
 from holdfast.certificates.chains import has_signed, is_authority, trusted_until
-from holdfast.portability import mode_allows
+from holdfast.common.portability import mode_allows
 
 #: So long before its end a certificate is to be renewed.
 SOON = timedelta(days=30)

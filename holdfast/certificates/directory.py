@@ -22,8 +22,8 @@ from typing import Literal, Self
 from holdfast.certificates import files
 from holdfast.certificates.authority import DAYS, Authority, Issued
 from holdfast.certificates.checks import ends_soon
+from holdfast.common.ownership import inherit_owner
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
-from holdfast.ownership import inherit_owner
 
 Kind = Literal["broker", "client"]
 

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from holdfast.common.flushing import flush_file
+from holdfast.common.ownership import inherit_owner
 from holdfast.errors import FailedPreconditionError
-from holdfast.flushing import flush_file
-from holdfast.ownership import inherit_owner
 
 #: As in the secrets of cert-manager and Kubernetes.
 CA, CERT, KEY = "ca.crt", "tls.crt", "tls.key"

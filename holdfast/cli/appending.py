@@ -21,6 +21,7 @@ from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_TOPIC, PUBLISH, Endpoint
 from holdfast.client.transport.failures import from_rpc, is_uncertain, said_by_broker
 from holdfast.client.transport.tasks import settle
+from holdfast.common.priorities import parse_priority
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,
@@ -31,7 +32,6 @@ from holdfast.errors import (
     OutcomeUnknownError,
     UnknownPartitionError,
 )
-from holdfast.priorities import parse_priority
 from holdfast.records import Headers, encode_batch, partition_for
 from holdfast.v1 import bus_pb2, topics_pb2
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import typer
 
-from holdfast.durations import human_duration, parse_duration_us
+from holdfast.text.durations import human_duration, parse_duration_us
 
 if TYPE_CHECKING:
     from holdfast.client.model.backlog import BacklogLimit, GroupBacklog

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from holdfast.client.model.cluster_health import Node, StatusView, health_fault
 from holdfast.cluster.configuration import short_id
-from holdfast.plain_text import readable
-from holdfast.sizes import human_bytes
+from holdfast.text.plain_text import readable
+from holdfast.text.sizes import human_bytes
 
 _COLUMNS = [
     "NODE",

@@ -7,7 +7,7 @@ import sys
 import typer
 
 from holdfast.cli.output import note
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 
 
 def confirm(yes: bool, what: str, question: str, otherwise: str) -> None:

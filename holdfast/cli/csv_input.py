@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from holdfast.errors import InvalidArgumentError
-from holdfast.sizes import counted
+from holdfast.text.sizes import counted
 
 #: Longer than any record that a broker takes: only a quote that is never closed makes such a cell.
 _LONGEST_CELL = 64 << 20

@@ -16,8 +16,8 @@ from holdfast.client.calls.dead_letter_requests import (
     RedriveResult,
 )
 from holdfast.client.model.times import to_us
-from holdfast.places import format_place
-from holdfast.plain_text import readable
+from holdfast.text.places import format_place
+from holdfast.text.plain_text import readable
 
 _COLUMNS = ["DEAD LETTER", "GROUP", "ORIGIN", "ATTEMPTS", "TIME", "LAST ERROR"]
 #: Aligning needs the rows in memory, so a long list is printed as several tables.

@@ -17,9 +17,9 @@ from holdfast.cli.output import print_json, say, text_or_base64
 from holdfast.cli.publishing import Wishes
 from holdfast.cli.times import format_time
 from holdfast.client.model.times import to_us
-from holdfast.durations import parse_duration_us, relative_us
 from holdfast.errors import HoldfastError
 from holdfast.records import Headers
+from holdfast.text.durations import parse_duration_us, relative_us
 
 #: One transaction ends at this many records, or bytes of values.
 _RECORDS = 500

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from holdfast.errors import InvalidArgumentError
-from holdfast.time_text import parse_time
+from holdfast.text.time_text import parse_time
 
 
 @dataclass(slots=True)

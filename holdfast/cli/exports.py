@@ -16,12 +16,12 @@ from holdfast.cli.events import Event
 from holdfast.cli.output import to_json
 from holdfast.cli.progress import ProgressBar
 from holdfast.cli.reading import ReplayRequest, as_row, replay, replay_options
+from holdfast.common.flushing import flush_file
+from holdfast.common.redrives import imported_into, is_copy
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
-from holdfast.flushing import flush_file
 from holdfast.integrations.extras import needs_extra
-from holdfast.json_lines import parse_line
-from holdfast.redrives import imported_into, is_copy
-from holdfast.text_input import utf8_lines
+from holdfast.text.json_lines import parse_line
+from holdfast.text.text_input import utf8_lines
 
 
 def from_export(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from holdfast.client.model.group_diagnosis import GroupDiagnosis
-from holdfast.plain_text import readable
+from holdfast.text.plain_text import readable
 
 
 def as_dict(found: GroupDiagnosis) -> dict[str, Any]:

@@ -11,9 +11,9 @@ from holdfast.cli.times import format_time
 from holdfast.client.model.group_diagnosis import GroupDiagnosis
 from holdfast.client.model.groups import GroupDefinition, GroupInfo, RetryingRecord
 from holdfast.client.model.times import seconds_of, to_seconds, to_us
-from holdfast.durations import human_duration
-from holdfast.places import format_place
-from holdfast.plain_text import plain, readable
+from holdfast.text.durations import human_duration
+from holdfast.text.places import format_place
+from holdfast.text.plain_text import plain, readable
 
 
 def as_dict(group: GroupInfo) -> dict[str, Any]:

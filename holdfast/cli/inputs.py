@@ -16,8 +16,8 @@ from holdfast.cli.csv_input import Layout, read_table
 from holdfast.cli.events import Event, Fields, constants, find_field, picked
 from holdfast.cli.lookalikes import look_at_lines
 from holdfast.errors import InvalidArgumentError
-from holdfast.json_lines import json_values, parse_line
-from holdfast.text_input import utf8_lines
+from holdfast.text.json_lines import json_values, parse_line
+from holdfast.text.text_input import utf8_lines
 
 
 class InputFormat(StrEnum):

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from holdfast.cli.background import Background, stop
+from holdfast.common.portability import exclusive_lock, require_broker_system
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError, PortInUseError, UnavailableError
-from holdfast.portability import exclusive_lock, require_broker_system
 
 if TYPE_CHECKING:
     from holdfast.cli.local_security import LocalSecurity

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from holdfast import places, sizes
 from holdfast.cli.times import parse_seconds
-from holdfast.local_addresses import LOCAL
+from holdfast.common.local_addresses import LOCAL
+from holdfast.text import places, sizes
 
 if TYPE_CHECKING:
     from holdfast.client.transport.target import Target
@@ -24,7 +24,7 @@ CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
 
 
 class Rank(StrEnum):
-    """The words of ``holdfast.priorities``."""
+    """The words of ``holdfast.common.priorities``."""
 
     CRITICAL = "critical"
     NORMAL = "normal"

@@ -15,7 +15,7 @@ from typing import Any, TextIO
 import typer
 
 from holdfast.cli.layout import table_lines, width_of, wrap
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 
 #: What a terminal may take for a command, or shows in another order, and JSON does not escape by itself.
 _UNSEEN = re.compile("[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")

@@ -17,6 +17,7 @@ from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.failures import from_rpc
 from holdfast.client.transport.target import PLAIN, Target
 from holdfast.client.transport.trust import TrustCheck, is_about_trust
+from holdfast.common.health_checks import READINESS
 from holdfast.errors import (
     FailedPreconditionError,
     NoLeaderError,
@@ -24,7 +25,6 @@ from holdfast.errors import (
     UnavailableError,
     UnknownTopicError,
 )
-from holdfast.health_checks import READINESS
 from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
 
 _DIGEST_ROUNDS = 5

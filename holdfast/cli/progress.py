@@ -6,7 +6,7 @@ import sys
 import time
 from typing import TYPE_CHECKING, Self
 
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 
 if TYPE_CHECKING:
     from rich.progress import Progress

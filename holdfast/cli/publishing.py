@@ -15,9 +15,9 @@ from holdfast.cli.sources import Source
 from holdfast.client.model.types import BatchAck
 from holdfast.client.transport.connection import Connection
 from holdfast.errors import HoldfastError
-from holdfast.places import format_place
 from holdfast.records import Headers
-from holdfast.sizes import counted
+from holdfast.text.places import format_place
+from holdfast.text.sizes import counted
 
 
 @dataclass(slots=True)

@@ -14,8 +14,8 @@ from holdfast.cli.output import note, text_or_base64, to_json
 from holdfast.cli.progress import ProgressBar
 from holdfast.cli.times import At, format_time
 from holdfast.client.model.times import moment
-from holdfast.places import format_place
-from holdfast.plain_text import readable
+from holdfast.text.places import format_place
+from holdfast.text.plain_text import readable
 
 
 @dataclass(frozen=True, slots=True)

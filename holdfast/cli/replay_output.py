@@ -17,7 +17,7 @@ from holdfast.client.client import Client
 from holdfast.client.model.replays import ReplayInfo
 from holdfast.client.model.times import to_us
 from holdfast.errors import HoldfastError
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 
 _POLL_S = 0.25
 #: Workers need a moment to join, so a reason for waiting is shown once so many polls have seen it.

@@ -24,7 +24,7 @@ from holdfast.cli.output import note
 from holdfast.cli.repeated_options import warn_of_repeats
 from holdfast.errors import FailedPreconditionError, HoldfastError, InternalError
 from holdfast.integrations.extras import MissingExtraError
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 
 FAILED, USAGE, INTERRUPTED = 1, 2, 130
 

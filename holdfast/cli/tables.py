@@ -13,7 +13,7 @@ from holdfast.cli.reading import say_waiting
 from holdfast.client.tables.rows import stored_key
 from holdfast.client.transport.tasks import cancel
 from holdfast.errors import FailedPreconditionError
-from holdfast.plain_text import readable
+from holdfast.text.plain_text import readable
 
 _REDRAW_SECONDS = 0.1
 

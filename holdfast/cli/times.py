@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Literal
 
 import typer
 
-from holdfast.durations import parse_duration_us, relative_us
 from holdfast.errors import InvalidArgumentError
-from holdfast.time_text import parse_time
+from holdfast.text.durations import parse_duration_us, relative_us
+from holdfast.text.time_text import parse_time
 
 if TYPE_CHECKING:
     from holdfast.client.model.cut import Cut

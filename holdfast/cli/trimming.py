@@ -6,7 +6,7 @@ from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
 
 import holdfast
-from holdfast.sizes import human_bytes
+from holdfast.text.sizes import human_bytes
 
 
 async def lost_by(bus: holdfast.Client, name: str, changes: dict[str, int], timeout: float) -> str:

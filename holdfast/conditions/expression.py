@@ -15,7 +15,7 @@ from holdfast.conditions.subject import NESTED_TOO_DEEPLY, Subject
 from holdfast.conditions.type_check import mismatches
 from holdfast.conditions.values import EvaluationError, type_name
 from holdfast.errors import InvalidArgumentError
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 
 _T = TypeVar("_T")
 

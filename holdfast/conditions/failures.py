@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import timedelta
 
-from holdfast.places import format_place
-from holdfast.sizes import counted
+from holdfast.text.places import format_place
+from holdfast.text.sizes import counted
 
 #: A filter or a route counts as failing for this long after its last failure, unless it is changed.
 FAILING_FOR = timedelta(hours=1)

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import repeat
 from typing import Any, Protocol
 
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 
 INT_MIN, INT_MAX = -(1 << 63), (1 << 63) - 1
 

@@ -23,11 +23,11 @@ from typing import Any, NamedTuple
 from holdfast.client.model.handler_errors import RejectRecord
 from holdfast.client.model.times import seconds_of
 from holdfast.client.model.types import Record
+from holdfast.common.redrives import origin
 from holdfast.database import tables
 from holdfast.database.names import check_table
 from holdfast.database.styles import for_psycopg
 from holdfast.errors import InvalidArgumentError
-from holdfast.redrives import origin
 
 #: The table, unless another name is given.
 TABLE = "holdfast_inbox"

@@ -14,11 +14,11 @@ from typing import Any
 import msgspec
 
 from holdfast import Breaker, Handler, ParkRecord, Record, Retry, RetryLater, subscriber
+from holdfast.common.redrives import origin
 from holdfast.errors import InvalidArgumentError
-from holdfast.event_attributes import data_of, to_binary_headers
+from holdfast.integrations.event_attributes import data_of, to_binary_headers
 from holdfast.integrations.extras import needs_extra
-from holdfast.places import format_place
-from holdfast.redrives import origin
+from holdfast.text.places import format_place
 
 with needs_extra("webhooks"):
     import aiohttp

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from holdfast.client.client import Client, connect
-from holdfast.portability import require_broker_system
+from holdfast.common.portability import require_broker_system
 from holdfast.rpc.settings import load
 
 

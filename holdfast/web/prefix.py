@@ -10,8 +10,8 @@ from contextvars import ContextVar
 from starlette.datastructures import Headers, MutableHeaders
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from holdfast.common.log_limit import LogLimit
 from holdfast.errors import InvalidArgumentError
-from holdfast.log_limit import LogLimit
 
 logger = logging.getLogger("holdfast.web")
 

@@ -7,8 +7,8 @@ import time
 from collections import Counter, defaultdict
 from typing import TypeVar
 
+from holdfast.common.log_limit import LogLimit
 from holdfast.errors import HoldfastError, InvalidArgumentError
-from holdfast.log_limit import LogLimit
 
 logger = logging.getLogger("holdfast.web")
 

@@ -12,8 +12,8 @@ from fastapi import APIRouter, Depends, Request, Response
 from fastapi.responses import RedirectResponse
 
 from holdfast import Client
+from holdfast.common.tokens import PREFIX as TOKEN_PREFIX
 from holdfast.errors import UnauthenticatedError
-from holdfast.tokens import PREFIX as TOKEN_PREFIX
 from holdfast.web.clients import Clients
 from holdfast.web.form_data import read_form
 from holdfast.web.prefix import current_prefix

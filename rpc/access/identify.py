@@ -8,15 +8,15 @@ from urllib.parse import quote, unquote
 from cryptography import x509
 from cryptography.x509.oid import NameOID
 
+from holdfast.common.identities import ANONYMOUS, fault_of
+from holdfast.common.tokens import parse as parse_token
 from holdfast.errors import UnauthenticatedError
-from holdfast.identities import ANONYMOUS, fault_of
 from holdfast.rpc.access.certified import CallerCertificates
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.node.caller import CALLER, NOBODY, Caller, Port
 from holdfast.rpc.node.certificates import broker_name, broker_names
 from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.settings import Tls
-from holdfast.tokens import parse as parse_token
 
 #: Names the broker that passed a call on. It is not passed on again, for two may disagree about the leader.
 FORWARDED = "holdfast-forwarded-by"

@@ -14,11 +14,11 @@ from urllib.parse import urlsplit
 from urllib.request import HTTPRedirectHandler, Request, build_opener
 
 from holdfast.cluster.ports import Clock
+from holdfast.common.identities import ANONYMOUS, fault_of
 from holdfast.errors import ConfigurationError, UnauthenticatedError, UnavailableError
-from holdfast.identities import ANONYMOUS, fault_of
-from holdfast.plain_text import plain
 from holdfast.rpc.node.caller import Caller, Port
 from holdfast.rpc.settings import Auth
+from holdfast.text.plain_text import plain
 
 if TYPE_CHECKING:
     from jwt import PyJWKSet

@@ -10,8 +10,8 @@ from typing import Literal, NamedTuple
 
 from holdfast.cluster.state.access_view import Grant, Kind, Rules, read_grants
 from holdfast.cluster.state.audited import AUDIT_TOPIC
+from holdfast.common.identities import ANONYMOUS
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError
-from holdfast.identities import ANONYMOUS
 from holdfast.rpc.access.confirming import Confirmation
 from holdfast.rpc.access.refusals import Refusals
 from holdfast.rpc.node.bridge import EngineBridge

@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 import hmac
 
-from holdfast import tokens
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.results import Progress
 from holdfast.cluster.state.access_view import read_token
+from holdfast.common import tokens
 from holdfast.errors import UnauthenticatedError, UnavailableError
 from holdfast.rpc.access.confirming import Confirmation
 from holdfast.rpc.access.openid import Issuer

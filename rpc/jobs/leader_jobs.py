@@ -8,8 +8,8 @@ import math
 from collections.abc import Sequence
 from contextlib import suppress
 
+from holdfast.common.log_limit import LogLimit
 from holdfast.errors import HoldfastError
-from holdfast.log_limit import LogLimit
 from holdfast.rpc.services.common.node import Node
 
 logger = logging.getLogger("holdfast.rpc.leader_jobs")

@@ -10,8 +10,8 @@ from collections import defaultdict
 from holdfast.cluster.routing.cursor import Step
 from holdfast.cluster.routing.events import RouteStepped
 from holdfast.cluster.routing.router import MAX_STEP_BYTES, Router
+from holdfast.common.log_limit import LogLimit
 from holdfast.errors import HoldfastError
-from holdfast.log_limit import LogLimit
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.node.bridge import unwrap
 from holdfast.rpc.node.watches import Watch

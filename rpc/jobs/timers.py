@@ -9,8 +9,8 @@ from holdfast.cluster.state.delays import TIMERS_CHANGED
 from holdfast.cluster.timers.events import DelayedDropped, TicksSkipped
 from holdfast.cluster.timers.planner import Step, TimerPlanner
 from holdfast.cluster.timers.timetable import SECOND_US
+from holdfast.common.log_limit import LogLimit
 from holdfast.errors import FencedError, HoldfastError, OverloadedError, StorageFullError
-from holdfast.log_limit import LogLimit
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.node.bridge import unwrap
 from holdfast.rpc.node.steady_clock import SteadyClock

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Literal
 
-from holdfast.identities import ANONYMOUS
+from holdfast.common.identities import ANONYMOUS
 
 
 class Port(Enum):

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from holdfast.cluster.delivery.events import DeadRecord
-from holdfast.trace_context import TraceContext
+from holdfast.common.trace_context import TraceContext
 
 
 class TracedPublish(NamedTuple):

@@ -18,8 +18,8 @@ from typing import NamedTuple
 
 from holdfast.cluster.delivery.log.backlog import BacklogReading
 from holdfast.cluster.ports import Clock, EventSink
+from holdfast.common.priorities import priority_of
 from holdfast.errors import HoldfastError, OverloadedError
-from holdfast.priorities import priority_of
 from holdfast.rpc.node.events import PublishShed
 from holdfast.rpc.overload.backlog_watch import LONGEST_PAUSE_MS, SLOW_FROM, WatchedTopic
 from holdfast.rpc.overload.waiting import WaitingRoom

@@ -20,8 +20,8 @@ from dataclasses import dataclass
 
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.results import QueueTimes
+from holdfast.common.priorities import Priority
 from holdfast.errors import OverloadedError, UnavailableError
-from holdfast.priorities import Priority
 from holdfast.rpc.node.events import PublishShed
 
 #: The part of the room that publishes of each priority may fill.

@@ -15,8 +15,8 @@ from contextlib import contextmanager
 
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.quotas import EACH, read_quotas
+from holdfast.common.priorities import Priority
 from holdfast.errors import HoldfastError, QuotaExceededError
-from holdfast.priorities import Priority
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.events import PublishShed

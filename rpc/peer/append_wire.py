@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from holdfast.common.wire_format import read_varint, varint
 from holdfast.v1 import peer_pb2
-from holdfast.wire_format import read_varint, varint
 
 #: Smaller frames are parsed faster by protobuf, copies and all.
 OPEN_BYTES = 16 << 10

@@ -6,7 +6,7 @@ import random
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from holdfast.log_limit import LogLimit
+from holdfast.common.log_limit import LogLimit
 from holdfast.rpc.peer.links import Link
 from holdfast.rpc.peer.resolver import Address
 from holdfast.rpc.peer.sockets import split

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
-from holdfast.log_limit import LogLimit
+from holdfast.common.log_limit import LogLimit
 
 _MAX_HOSTS = 64
 

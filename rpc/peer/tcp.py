@@ -33,7 +33,6 @@ from holdfast.cluster.ports import (
     TransportEvent,
 )
 from holdfast.errors import PortInUseError
-from holdfast.plain_text import plain
 from holdfast.rpc.peer import sockets
 from holdfast.rpc.peer.dialling import Peer, Peers
 from holdfast.rpc.peer.framing import FramingError, frame_parts
@@ -43,6 +42,7 @@ from holdfast.rpc.peer.opening import Opening
 from holdfast.rpc.peer.resolver import Resolver
 from holdfast.rpc.peer.strangers import Strangers
 from holdfast.rpc.peer.tls import BrokerTls, HungUp, TlsFault, TlsStream
+from holdfast.text.plain_text import plain
 from holdfast.v1 import peer_pb2
 
 logger = logging.getLogger(__name__)

@@ -9,8 +9,8 @@ from contextlib import suppress
 from grpc_health.v1 import health, health_pb2
 
 from holdfast.cluster.results import EngineStatus, Progress
+from holdfast.common.health_checks import LIVENESS, READINESS
 from holdfast.errors import HoldfastError
-from holdfast.health_checks import LIVENESS, READINESS
 from holdfast.rpc.node.bridge import EngineBridge
 
 _SERVING = health_pb2.HealthCheckResponse.SERVING

@@ -8,8 +8,8 @@ import sys
 from datetime import UTC, datetime
 from typing import Any
 
-from holdfast.plain_text import plain
 from holdfast.rpc.settings import Log
+from holdfast.text.plain_text import plain
 
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 

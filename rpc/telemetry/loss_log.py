@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from holdfast.cluster.delivery.events import CopiesSkipped, OffsetsTrimmed, RecordsLost
 from holdfast.cluster.state.names import HIDDEN_PREFIX
-from holdfast.log_limit import LogLimit
+from holdfast.common.log_limit import LogLimit
 
 logger = logging.getLogger(__name__)
 

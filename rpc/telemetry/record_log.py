@@ -9,9 +9,9 @@ import logging
 from collections.abc import Sequence
 
 from holdfast.cluster.delivery.events import DeadRecord, RecordsDied
-from holdfast.log_limit import LogLimit
-from holdfast.places import format_place
+from holdfast.common.log_limit import LogLimit
 from holdfast.rpc.node.events import DeadLettersTaken
+from holdfast.text.places import format_place
 
 logger = logging.getLogger("holdfast.rpc.record_log")
 

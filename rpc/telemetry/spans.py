@@ -20,8 +20,8 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 from holdfast.cluster import events as engine
 from holdfast.cluster.delivery import events as delivery
 from holdfast.cluster.routing.events import RouteStepped
+from holdfast.common.trace_context import TraceContext
 from holdfast.rpc.node import events as rpc
-from holdfast.trace_context import TraceContext
 
 Handler = Callable[[Any], None]
 _NS = 1_000_000_000

@@ -11,14 +11,12 @@ import contextlib
 import logging
 from collections.abc import Callable
 
-from holdfast.advice import lost_majority_advice
 from holdfast.cluster.configuration import short_id
 from holdfast.cluster.delivery.events import CopiesSkipped, OffsetsTrimmed, RecordsDied, RecordsLost
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.raft.membership import quorum
 from holdfast.cluster.results import EngineStatus, Progress, Role
-from holdfast.log_limit import LogLimit
-from holdfast.places import format_place
+from holdfast.common.log_limit import LogLimit
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.events import DeadLettersTaken, PublishShed
 from holdfast.rpc.settings import MIB, Log
@@ -26,6 +24,8 @@ from holdfast.rpc.telemetry.loss_log import LossLog
 from holdfast.rpc.telemetry.overload_log import OverloadLog
 from holdfast.rpc.telemetry.record_log import RecordLog
 from holdfast.storage.port import Usage
+from holdfast.text.advice import lost_majority_advice
+from holdfast.text.places import format_place
 
 logger = logging.getLogger("holdfast.rpc.state_log")
 

@@ -6,8 +6,8 @@ import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.client.publishing.reservations import Reservations
+from holdfast.common.reservations import LARGE_BYTES
 from holdfast.errors import FailedPreconditionError
-from holdfast.reservations import LARGE_BYTES
 
 pytestmark = [
     pytest.mark.slow,

@@ -16,9 +16,9 @@ from unittest import mock
 import lmdb  # noqa: F401  (it must see the real platform)
 
 import holdfast.cli
-from holdfast import flushing, ownership, portability
 from holdfast.certificates import files
 from holdfast.client.blocking import loop_thread
+from holdfast.common import flushing, ownership, portability
 
 MSVCRT_MODES = {
     "LK_LOCK": fcntl.LOCK_EX,

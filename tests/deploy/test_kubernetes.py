@@ -19,7 +19,7 @@ import holdfast
 from holdfast.chaos.processes import free_ports
 from holdfast.cli.run import run
 from holdfast.rpc import settings
-from holdfast.sizes import parse_size
+from holdfast.text.sizes import parse_size
 
 from .kit import ROOT, Process
 

@@ -12,7 +12,7 @@ from typing import Any
 import grpc
 import pytest
 
-from holdfast import tokens
+from holdfast.common import tokens
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.services.consume.replay import ReplayService

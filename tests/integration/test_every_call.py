@@ -16,8 +16,8 @@ from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2
 
 import holdfast.v1
-from holdfast import tokens
 from holdfast.certificates import Issued
+from holdfast.common import tokens
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.process.node_services import RULES

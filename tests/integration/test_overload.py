@@ -14,8 +14,8 @@ import holdfast
 from holdfast.chaos import released
 from holdfast.cluster.raft.membership.automatic_changes import AutomaticChanges
 from holdfast.cluster.raft.membership.founding import Founding
+from holdfast.common.priorities import Priority
 from holdfast.errors import InvalidArgumentError
-from holdfast.priorities import Priority
 from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.process import call_intake, server
 from holdfast.rpc.settings import Limits

@@ -3,7 +3,7 @@
 import asyncio
 from unittest.mock import Mock
 
-from holdfast.alarm import Alarm
+from holdfast.common.alarm import Alarm
 
 
 def test_a_timer_is_replaced_only_by_a_sooner_one(monkeypatch) -> None:

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from holdfast import flushing
+from holdfast.common import flushing
 from holdfast.storage.identity import open_store
 from holdfast.storage.port import Table
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from holdfast.common.identities import check_identity
 from holdfast.errors import InvalidArgumentError
-from holdfast.identities import check_identity
 
 
 @pytest.mark.parametrize("name", ["n1", "Zoë Müller", "CN of a certificate", "ops@example.org", "李"])

@@ -12,8 +12,8 @@ import holdfast
 from holdfast.backup.targets import Directory
 from holdfast.certificates import files
 from holdfast.cli.run import run
+from holdfast.common.ownership import inherit_owner
 from holdfast.errors import StorageError
-from holdfast.ownership import inherit_owner
 from holdfast.storage.identity import open_existing, open_store
 from holdfast.testing.embedded import embedded_broker
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from holdfast import tokens
+from holdfast.common import tokens
 
 
 def test_a_token_is_known_by_its_id_and_a_hash() -> None:

@@ -1,12 +1,12 @@
-"""Looks up the stored facts by which ``holdfast.redrives`` decides who gets a redriven copy."""
+"""Looks up the stored facts by which ``holdfast.common.redrives`` decides who gets a redriven copy."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-from holdfast import redrives
 from holdfast.cluster.delivery.dead_letters.record_format import failed_place
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.common import redrives
 from holdfast.records import DecodedBatch, Headers
 from holdfast.storage import compactions, partitions, topics
 from holdfast.storage.partitions import IndexRow

@@ -14,8 +14,8 @@ import msgspec
 
 from holdfast import headers as names
 from holdfast.cluster.state.names import HIDDEN_PREFIX
+from holdfast.common.redrives import is_copy
 from holdfast.records import DecodedBatch, encode_batch, partition_for
-from holdfast.redrives import is_copy
 from holdfast.storage.retries import MAX_ERRORS, cut
 from holdfast.v1 import log_pb2
 

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from itertools import repeat, takewhile
 from typing import Protocol
 
-from holdfast import redrives
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Pick, as_slices, cut, is_small_part
 from holdfast.cluster.delivery.log.batch_cache import BatchCache, Columns
 from holdfast.cluster.delivery.log.reading import PartitionRef, Slice, read_step
@@ -26,6 +25,7 @@ from holdfast.cluster.delivery.partition.outcomes import Run, Single
 from holdfast.cluster.delivery.partition.unordered_flow import UnorderedFlow
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.group_definition import Definition, Semantics
+from holdfast.common import redrives
 from holdfast.storage import partitions
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import PartitionState

@@ -14,12 +14,12 @@ from holdfast.cluster.delivery.dead_letters.record_format import column
 from holdfast.cluster.delivery.events import RecordsSkipped
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.settling.pending import Charge
+from holdfast.common.deletions import PARSER_ERRORS, UNDECODABLE, is_deletion, is_from_erase, judge_deletion
 from holdfast.conditions import Condition, Subject
 from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
-from holdfast.deletions import PARSER_ERRORS, UNDECODABLE, is_deletion, is_from_erase, judge_deletion
-from holdfast.places import format_place
 from holdfast.storage import partitions
 from holdfast.storage.port import Reader
+from holdfast.text.places import format_place
 from holdfast.v1 import bus_pb2, log_pb2
 
 logger = logging.getLogger(__name__)

@@ -28,6 +28,7 @@ from holdfast.cluster.delivery.settling.settling import DeadLetter, Settling
 from holdfast.cluster.group_definition import check, starting_at, to_message
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.state.later_fields import check_level
+from holdfast.common.time_window import missed_in_words
 from holdfast.errors import (
     FailedPreconditionError,
     HoldfastError,
@@ -36,7 +37,6 @@ from holdfast.errors import (
 )
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
-from holdfast.time_window import missed_in_words
 from holdfast.v1 import bus_pb2, log_pb2
 
 logger = logging.getLogger(__name__)

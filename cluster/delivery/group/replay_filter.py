@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from holdfast.cluster.delivery.fetching.record_filter import Verdict
 from holdfast.cluster.delivery.log.batch_cache import Columns
-from holdfast.time_window import event_window
+from holdfast.common.time_window import event_window
 from holdfast.v1.replays_pb2 import ReplayDefinition
 
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import re
 
-from holdfast import redrives
 from holdfast.cluster.delivery.dead_letters.copies import Copy, find_copies
 from holdfast.cluster.delivery.events import CopiesSkipped, RecordsSkipped
 from holdfast.cluster.delivery.fetching.record_filter import RecordFilter, Verdict
@@ -24,6 +23,7 @@ from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.names import live_group
+from holdfast.common import redrives
 from holdfast.conditions.budget import Budget
 from holdfast.storage import groups, partitions, rewrites
 from holdfast.storage.damage import DamagedRowError

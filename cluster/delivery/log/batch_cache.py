@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from holdfast.cluster.delivery.log.keys import queue_id_of, queue_id_within, queue_ids_of, tenant_of
 from holdfast.cluster.group_definition import BY_KEY
+from holdfast.common.redrives import may_have_copies
 from holdfast.records import BatchCutter, DecodedBatch, Headers, decode_batch, encode_batch
-from holdfast.redrives import may_have_copies
 from holdfast.storage import partitions
 from holdfast.storage.port import Reader
 

@@ -20,11 +20,11 @@ from holdfast.cluster.delivery.log.reading import (
     topic_deleted,
 )
 from holdfast.cluster.delivery.log.windows import out_of_range
+from holdfast.common.time_window import TimeWindow
 from holdfast.errors import HoldfastError
 from holdfast.storage import partitions, topics
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
-from holdfast.time_window import TimeWindow
 
 _UNLIMITED = 1 << 62
 #: Opening a partition counts as so many index rows, which keeps a step over many partitions short.

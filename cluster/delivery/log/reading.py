@@ -11,12 +11,12 @@ from dataclasses import dataclass
 
 import msgspec
 
+from holdfast.common.time_window import TimeWindow
 from holdfast.errors import UnknownTopicError
 from holdfast.records import BatchCutter, decode_batch, uncompressed_size
 from holdfast.storage import partitions, rewrites
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
-from holdfast.time_window import TimeWindow
 
 #: The bytes that a run counts beside its batch: its place in a message, with a topic's name.
 _RUN_OVERHEAD = 300

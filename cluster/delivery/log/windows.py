@@ -10,12 +10,12 @@ from itertools import islice
 
 from holdfast.cluster.cuts import check_cut
 from holdfast.cluster.delivery.log.reading import PartitionRef
+from holdfast.common.time_window import Bounded, TimeBasis, TimeWindow, time_window
 from holdfast.errors import HoldfastError, InvalidArgumentError, OffsetOutOfRangeError
 from holdfast.records import decode_batch
 from holdfast.storage import partitions, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
-from holdfast.time_window import Bounded, TimeBasis, TimeWindow, time_window
 from holdfast.v1 import bus_pb2
 
 

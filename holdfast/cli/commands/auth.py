@@ -12,8 +12,8 @@ from holdfast.cli.confirming import confirm
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.output import note, say
 from holdfast.cli.times import format_time
-from holdfast.durations import relative_us
-from holdfast.time_text import parse_time
+from holdfast.text.durations import relative_us
+from holdfast.text.time_text import parse_time
 
 if TYPE_CHECKING:
     import holdfast
@@ -253,9 +253,9 @@ def create_token(
 
     The brokers keep no copy, so save the output: holdfast auth token create billing > token
     """
-    from holdfast import tokens
     from holdfast.cli.output import print_json
     from holdfast.cli.session import with_client
+    from holdfast.common import tokens
 
     end = None if expires is None else _parse_end(expires)
 
@@ -329,9 +329,9 @@ def revoke_token(
 
     Within a second, all brokers refuse the token and end the calls that use it.
     """
-    from holdfast import tokens
     from holdfast.cli.output import print_json
     from holdfast.cli.session import with_client
+    from holdfast.common import tokens
     from holdfast.errors import InvalidArgumentError
 
     if whole := tokens.parse(token_id.strip()):

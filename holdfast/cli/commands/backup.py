@@ -17,9 +17,9 @@ from typer.core import TyperGroup
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json
 from holdfast.cli.output import note, say
 from holdfast.cli.times import parse_moment
-from holdfast.durations import parse_duration_us
-from holdfast.portability import require_broker_system
-from holdfast.sizes import counted, human_bytes
+from holdfast.common.portability import require_broker_system
+from holdfast.text.durations import parse_duration_us
+from holdfast.text.sizes import counted, human_bytes
 
 if TYPE_CHECKING:
     import holdfast

@@ -10,7 +10,7 @@ from holdfast.cli.commands.cluster_changes import level_line, register
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, find_target
 from holdfast.cli.output import say
 from holdfast.cli.times import parse_seconds
-from holdfast.sizes import counted
+from holdfast.text.sizes import counted
 
 app = typer.Typer(help="Inspect the cluster, and add or remove brokers.", no_args_is_help=True)
 register(app)

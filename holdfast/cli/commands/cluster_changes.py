@@ -262,7 +262,7 @@ def level_line(status: Any) -> str:
         status: a ``ClusterStatus``, of a broker that knows the newest level.
     """
     from holdfast.client.model.times import from_us
-    from holdfast.plain_text import readable
+    from holdfast.text.plain_text import readable
 
     level, highest = max(status.level, 1), max(status.highest_level, 1)
     line = f"feature level {level}"

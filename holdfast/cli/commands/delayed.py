@@ -8,7 +8,7 @@ import typer
 
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.output import note, print_json, print_table, say
-from holdfast.plain_text import readable
+from holdfast.text.plain_text import readable
 
 app = typer.Typer(no_args_is_help=True, help="List and cancel records that were published with a delay.")
 

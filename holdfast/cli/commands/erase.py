@@ -11,7 +11,7 @@ import typer
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json
 from holdfast.cli.output import note, print_json, say
 from holdfast.cli.times import parse_seconds
-from holdfast.plain_text import readable
+from holdfast.text.plain_text import readable
 
 #: The keys that the question names.
 _SHOWN = 5

@@ -14,7 +14,7 @@ from holdfast.cli.confirming import confirm
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.output import note, say
 from holdfast.cli.times import parse_position
-from holdfast.durations import parse_duration_us
+from holdfast.text.durations import parse_duration_us
 
 if TYPE_CHECKING:
     from holdfast.client.model.group_diagnosis import GroupDiagnosis

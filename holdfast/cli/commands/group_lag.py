@@ -10,7 +10,7 @@ import typer
 
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.output import note
-from holdfast.durations import parse_duration_us
+from holdfast.text.durations import parse_duration_us
 
 if TYPE_CHECKING:
     import holdfast

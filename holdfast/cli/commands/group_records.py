@@ -10,7 +10,7 @@ from holdfast.cli.confirming import check_given, confirm
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, record_place
 from holdfast.cli.output import note, say
 from holdfast.cli.times import parse_position
-from holdfast.sizes import counted
+from holdfast.text.sizes import counted
 
 Name = Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]

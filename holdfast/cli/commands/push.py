@@ -57,7 +57,7 @@ def push(
     from holdfast.cli.session import with_client
     from holdfast.cli.times import parse_position
     from holdfast.integrations.webhooks import RETRY, webhook
-    from holdfast.text_input import utf8_lines
+    from holdfast.text.text_input import utf8_lines
 
     with secret_file.open("rb") as file:
         secrets = b"".join(utf8_lines(file, str(secret_file), text=False)).decode(errors="replace").split()

@@ -77,7 +77,7 @@ def set_quota(
     from holdfast.cli.output import print_json
     from holdfast.cli.session import with_client
     from holdfast.client.calls.quotas import Quota
-    from holdfast.sizes import human_bytes
+    from holdfast.text.sizes import human_bytes
 
     async def replace(bus: Any) -> None:
         before = [
@@ -137,7 +137,7 @@ def list_quotas(
     """List the quotas."""
     from holdfast.cli.output import print_json, print_table
     from holdfast.cli.session import with_client
-    from holdfast.sizes import human_bytes
+    from holdfast.text.sizes import human_bytes
 
     quotas = with_client(endpoints, lambda bus: bus.quotas(timeout=timeout))
     if as_json:

@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from holdfast.cli.options import Json
-from holdfast.portability import require_broker_system
+from holdfast.common.portability import require_broker_system
 
 
 def recover(

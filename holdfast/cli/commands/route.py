@@ -14,7 +14,7 @@ from holdfast.cli.confirming import check_given, confirm
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.output import note, print_json, print_table, say, text_or_base64
 from holdfast.cli.times import parse_position
-from holdfast.plain_text import readable
+from holdfast.text.plain_text import readable
 
 if TYPE_CHECKING:
     import holdfast

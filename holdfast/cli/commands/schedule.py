@@ -11,8 +11,8 @@ from holdfast.cli.arguments import ValuesCommand
 from holdfast.cli.commands.publish import parse_header
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.output import note, print_json, print_table, say
-from holdfast.durations import human_duration
-from holdfast.plain_text import readable
+from holdfast.text.durations import human_duration
+from holdfast.text.plain_text import readable
 
 if TYPE_CHECKING:
     from holdfast import ScheduleInfo

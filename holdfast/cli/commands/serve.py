@@ -9,7 +9,7 @@ import typer
 
 from holdfast.cli.options import Json, parse_size
 from holdfast.cli.repeated_options import warn_overridden
-from holdfast.portability import require_broker_system
+from holdfast.common.portability import require_broker_system
 
 
 def serve(

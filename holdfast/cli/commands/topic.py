@@ -19,8 +19,8 @@ from holdfast.cli.options import (
     parse_size,
 )
 from holdfast.cli.output import note, say
-from holdfast.durations import parse_duration_us
-from holdfast.sizes import counted, human_bytes
+from holdfast.text.durations import parse_duration_us
+from holdfast.text.sizes import counted, human_bytes
 
 app = typer.Typer(help="Create, list, describe, update, compact and delete topics.", no_args_is_help=True)
 
@@ -360,7 +360,7 @@ def _as_dict(topic: Any) -> dict[str, Any]:
 
 def _show(topic: Any, as_json: bool) -> None:
     from holdfast.cli.output import print_json, print_table
-    from holdfast.durations import human_duration
+    from holdfast.text.durations import human_duration
 
     if as_json:
         print_json(_as_dict(topic))

@@ -11,7 +11,7 @@ import typer
 
 from holdfast.cli.commands.publish import Patience, Skip
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, PartitionBy
-from holdfast.sizes import counted
+from holdfast.text.sizes import counted
 
 
 class ExportFormat(StrEnum):

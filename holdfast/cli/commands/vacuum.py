@@ -9,8 +9,8 @@ import typer
 
 from holdfast.cli.options import Json
 from holdfast.cli.output import note, print_json, say
-from holdfast.portability import require_broker_system
-from holdfast.sizes import human_bytes
+from holdfast.common.portability import require_broker_system
+from holdfast.text.sizes import human_bytes
 
 
 def vacuum(

@@ -11,7 +11,7 @@ import typer
 
 from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.times import parse_position
-from holdfast.places import Place, format_place, parse_place
+from holdfast.text.places import Place, format_place, parse_place
 
 if TYPE_CHECKING:
     import holdfast
@@ -154,7 +154,7 @@ def _stage(each: holdfast.RecordInGroup) -> str:
 
 
 def _details(each: holdfast.RecordInGroup) -> str:
-    from holdfast.plain_text import readable
+    from holdfast.text.plain_text import readable
 
     parts = []
     if each.member:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 from typing import TypeVar
 
-from holdfast import tokens
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.access import (
     AccessCheck,
@@ -18,8 +17,9 @@ from holdfast.client.model.access import (
 )
 from holdfast.client.model.times import from_us, to_us
 from holdfast.client.transport.endpoint import Method
+from holdfast.common import tokens
+from holdfast.common.identities import ANONYMOUS, check_identity
 from holdfast.errors import InvalidArgumentError
-from holdfast.identities import ANONYMOUS, check_identity
 from holdfast.v1 import access_pb2
 
 _T = TypeVar("_T")

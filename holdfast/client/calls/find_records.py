@@ -12,8 +12,8 @@ from holdfast.client.model.groups import FoundRecord
 from holdfast.client.model.inputs import Key, to_key, to_whole
 from holdfast.client.model.positions import Place
 from holdfast.client.model.times import from_us
+from holdfast.common.trace_context import trace_id_of
 from holdfast.errors import InvalidArgumentError
-from holdfast.trace_context import trace_id_of
 
 
 class FindCalls(ReadingCalls, GroupCalls):

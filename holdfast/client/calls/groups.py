@@ -27,8 +27,8 @@ from holdfast.client.model.positions import Place, to_partitions, to_position
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import GET_GROUP, PUT_GROUP, Method
 from holdfast.client.transport.feature_level import check_filter_level
+from holdfast.common.time_window import missed_in_words
 from holdfast.errors import InvalidArgumentError, UnknownGroupError
-from holdfast.time_window import missed_in_words
 from holdfast.v1 import groups_pb2
 
 logger = logging.getLogger(__name__)

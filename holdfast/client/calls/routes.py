@@ -24,9 +24,9 @@ from holdfast.client.model.times import to_seconds, to_us
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.feature_level import check_route_level
+from holdfast.common.time_window import missed_in_words
 from holdfast.conditions import Condition, KeyExpression
 from holdfast.errors import DeadlineExceededError, UnknownRouteError
-from holdfast.time_window import missed_in_words
 from holdfast.v1 import routes_pb2 as pb
 
 logger = logging.getLogger(__name__)

@@ -27,8 +27,8 @@ from holdfast.client.transport.endpoint import (
     Endpoint,
 )
 from holdfast.client.transport.feature_level import check_compaction_level
+from holdfast.common.priorities import priority_of
 from holdfast.errors import DeadlineExceededError, HoldfastError, TopicExistsError, UnknownTopicError
-from holdfast.priorities import priority_of
 from holdfast.v1 import cluster_pb2, topics_pb2
 
 _ROLES = {

@@ -14,8 +14,8 @@ from holdfast.client.model.inputs import I64, to_whole
 from holdfast.client.model.times import seconds_of, to_ms
 from holdfast.client.model.types import ClusterInfo, PartitionDigest, TopicInfo
 from holdfast.client.options import ClientOptions
+from holdfast.common.priorities import Priority, parse_priority
 from holdfast.errors import HoldfastError
-from holdfast.priorities import Priority, parse_priority
 from holdfast.v1 import topics_pb2
 
 logger = logging.getLogger(__name__)

@@ -8,7 +8,7 @@ from itertools import repeat
 
 from holdfast.client.consuming.in_flight import Place, offsets_of
 from holdfast.client.model.types import Acknowledger, Batch, Record, make_record
-from holdfast.collector import CollectorPause
+from holdfast.common.collector import CollectorPause
 from holdfast.errors import InternalError
 from holdfast.records import decode_batch
 from holdfast.v1 import bus_pb2, records_pb2

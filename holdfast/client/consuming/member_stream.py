@@ -8,7 +8,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TypeAlias
 
-from holdfast.alarm import Alarm
 from holdfast.client.consuming.delivered import Delivered, from_sparse, from_stored
 from holdfast.client.consuming.deliveries import Deliveries
 from holdfast.client.consuming.fetch_ahead import FetchAhead
@@ -33,6 +32,7 @@ from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.failures import from_result
 from holdfast.client.transport.feature_level import check_filter_level
+from holdfast.common.alarm import Alarm
 from holdfast.errors import HistoryChangedError, HoldfastError, LeaseExpiredError, UnavailableError
 from holdfast.v1 import bus_pb2
 

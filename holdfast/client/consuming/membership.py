@@ -22,6 +22,7 @@ from holdfast.client.model.types import Record
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.tasks import settle
+from holdfast.common.log_limit import LogLimit
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,
@@ -31,7 +32,6 @@ from holdfast.errors import (
     LeaseExpiredError,
     TransactionRequiredError,
 )
-from holdfast.log_limit import LogLimit
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.membership")

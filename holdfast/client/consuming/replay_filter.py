@@ -9,10 +9,10 @@ from itertools import repeat
 
 from holdfast.client.model.inputs import to_condition
 from holdfast.client.model.types import Batch
+from holdfast.common.redrives import is_copy, is_repeated_as_letter
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.failures import Failures
 from holdfast.conditions.pacer import loop_pacer
-from holdfast.redrives import is_copy, is_repeated_as_letter
 
 logger = logging.getLogger(__name__)
 

@@ -14,6 +14,7 @@ import grpc
 from holdfast.client.model.types import Batch
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.stored import ReplayMessage, Stored
+from holdfast.common.time_window import event_window, missed_in_words
 from holdfast.errors import (
     ClosedError,
     CorruptBatchError,
@@ -23,7 +24,6 @@ from holdfast.errors import (
     UnavailableError,
 )
 from holdfast.records import decode_batch
-from holdfast.time_window import event_window, missed_in_words
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)

@@ -37,7 +37,7 @@ from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.handlers.verdicts import Policy, Verdicts, gone
 from holdfast.client.model.types import Record
-from holdfast.redrives import is_for
+from holdfast.common.redrives import is_for
 
 #: Seconds a cancelled call has for putting things in order; then it is given up.
 CANCEL_GRACE = 5.0

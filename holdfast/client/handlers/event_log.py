@@ -6,8 +6,8 @@ import logging
 from collections.abc import Callable
 
 from holdfast.client.model.events import Assigned, Disconnected, Paused, SubscriptionEvent, Welcomed
-from holdfast.log_limit import LogLimit
-from holdfast.plain_text import plain
+from holdfast.common.log_limit import LogLimit
+from holdfast.text.plain_text import plain
 
 logger = logging.getLogger(__name__)
 

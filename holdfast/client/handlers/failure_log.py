@@ -18,8 +18,8 @@ from holdfast.client.handlers.verdicts import Policy
 from holdfast.client.model.handler_errors import CommitFailed, RecordTaken
 from holdfast.client.model.times import seconds_of
 from holdfast.client.model.types import Record
-from holdfast.places import format_place
-from holdfast.plain_text import plain
+from holdfast.text.places import format_place
+from holdfast.text.plain_text import plain
 
 
 class FailureLog:

@@ -29,7 +29,7 @@ from holdfast.errors import (
     UnauthenticatedError,
     UnknownTopicError,
 )
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)

@@ -10,7 +10,7 @@ from typing import Protocol
 from holdfast.client.handlers.timers import Timers
 from holdfast.client.model.events import ReplayOffered
 from holdfast.errors import ClosedError, HoldfastError, UnknownReplayError
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 
 logger = logging.getLogger(__name__)
 

@@ -19,9 +19,9 @@ from holdfast.client.handlers.job import Decision, Job, Partition, Warn, Why
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.model.handler_errors import GivenBack
 from holdfast.client.model.types import Record
-from holdfast.deletions import PARSER_ERRORS
+from holdfast.common.deletions import PARSER_ERRORS
 from holdfast.errors import HoldfastError
-from holdfast.places import format_place
+from holdfast.text.places import format_place
 from holdfast.v1 import bus_pb2
 
 

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from holdfast.advice import lost_majority_advice
 from holdfast.client.model.types import ClusterInfo
 from holdfast.errors import FailedPreconditionError, HoldfastError, NoLeaderError
+from holdfast.text.advice import lost_majority_advice
 from holdfast.v1 import cluster_pb2
 
 _ROLES = {1: "follower", 2: "candidate", 3: "leader"}

@@ -18,8 +18,8 @@ import msgspec
 
 from holdfast.client.model.inputs import to_key
 from holdfast.client.model.types import Record
+from holdfast.common.payload_types import is_pydantic, needs_pydantic
 from holdfast.errors import InvalidArgumentError
-from holdfast.payload_types import is_pydantic, needs_pydantic
 
 #: What can be published: bytes and text; as JSON dicts, lists, dataclasses, msgspec and pydantic objects.
 Value: TypeAlias = object

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
 from holdfast.client.model.groups import GroupDefinition
-from holdfast.durations import human_duration
-from holdfast.places import format_place
-from holdfast.plain_text import readable
-from holdfast.sizes import counted
+from holdfast.text.durations import human_duration
+from holdfast.text.places import format_place
+from holdfast.text.plain_text import readable
+from holdfast.text.sizes import counted
 from holdfast.v1 import groups_pb2
 
 Bottleneck: TypeAlias = Literal[

@@ -16,8 +16,8 @@ from typing import Annotated, Any, NewType, TypeAlias, Union, get_args, get_orig
 import msgspec
 
 from holdfast.client.model.handler_errors import PayloadError
+from holdfast.common.payload_types import custom_types, needs_pydantic
 from holdfast.errors import InvalidArgumentError
-from holdfast.payload_types import custom_types, needs_pydantic
 
 #: Raises PayloadError when the bytes are not what they should be.
 Decoder: TypeAlias = Callable[[bytes], Any]

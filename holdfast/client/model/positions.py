@@ -9,8 +9,8 @@ from typing import Literal, TypeAlias
 
 from holdfast.client.model.cut import Cut, to_cut
 from holdfast.client.model.times import duration_us, to_us
-from holdfast.durations import parse_duration_us
 from holdfast.errors import InvalidArgumentError
+from holdfast.text.durations import parse_duration_us
 from holdfast.v1 import bus_pb2
 
 #: "earliest", "latest", an offset (of every partition read), offsets by

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
 from holdfast.client.model import trace_headers as tracing
 from holdfast.client.model.delivery import subscription_of
 from holdfast.client.model.times import from_us, moment
+from holdfast.common.redrives import is_copy, may_have_copies
 from holdfast.errors import FailedPreconditionError
 from holdfast.headers import route_origin
 from holdfast.records import DecodedBatch, Headers
-from holdfast.redrives import is_copy, may_have_copies
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context

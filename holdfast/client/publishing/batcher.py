@@ -28,11 +28,11 @@ from holdfast.client.publishing.batches import (
 )
 from holdfast.client.publishing.buffer import Buffer
 from holdfast.client.publishing.settlement import OnSettled, Settlement
-from holdfast.collector import CollectorPause
+from holdfast.common.collector import CollectorPause
+from holdfast.common.wire_format import varint
 from holdfast.errors import HoldfastError, InvalidArgumentError, RecordTooLargeError
 from holdfast.records import Compression, Headers
 from holdfast.v1 import bus_pb2
-from holdfast.wire_format import varint
 
 #: Bound on the batches of one request; brokers take 16 MiB, gRPC 64 MiB, but larger requests are no faster.
 _MAX_REQUEST_BYTES = 4 << 20

@@ -12,10 +12,10 @@ from operator import itemgetter
 
 from holdfast.client.model.types import Ack, BatchAck
 from holdfast.client.telemetry.record_traces import traces_of
+from holdfast.common.wire_format import varint
 from holdfast.errors import HoldfastError
 from holdfast.records import Compression, Headers, decode_batch, encode_parts
 from holdfast.v1 import bus_pb2
-from holdfast.wire_format import varint
 
 #: What a waiting record costs beside its key and value, roughly.
 RECORD_OVERHEAD = 64

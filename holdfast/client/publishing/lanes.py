@@ -11,7 +11,7 @@ from holdfast.client.publishing.buffer import Buffer
 from holdfast.client.publishing.pauses import Pauses
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_TOPIC
-from holdfast.priorities import Priority, parse_priority
+from holdfast.common.priorities import Priority, parse_priority
 from holdfast.v1 import topics_pb2
 
 _OWN_LANE = (Priority.CRITICAL, Priority.BULK)

@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from holdfast.common.reservations import LARGE_BYTES
 from holdfast.errors import UnavailableError
-from holdfast.reservations import LARGE_BYTES
 from holdfast.v1 import bus_pb2
 
 

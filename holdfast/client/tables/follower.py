@@ -17,8 +17,8 @@ from holdfast.client.tables.changes import Changes
 from holdfast.client.tables.rows import Rows, apply, differences, has_keyless_values
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.connection import Connection
+from holdfast.common.redrives import is_for
 from holdfast.errors import HistoryChangedError, HoldfastError, OffsetOutOfRangeError
-from holdfast.redrives import is_for
 
 logger = logging.getLogger(__name__)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from holdfast.common.trace_context import TraceContext, sampled_context
 from holdfast.records import Headers
-from holdfast.trace_context import TraceContext, sampled_context
 from holdfast.v1 import bus_pb2
 
 #: Of one batch. A span costs a broker as much as many records do.

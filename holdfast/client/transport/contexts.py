@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any, Self
 
 from holdfast.client.transport.target import Target
+from holdfast.common.flushing import flush_file
+from holdfast.common.ownership import inherit_owner
+from holdfast.common.portability import exclusive_lock, mode_allows
 from holdfast.errors import ConfigurationError, InvalidArgumentError
-from holdfast.flushing import flush_file
-from holdfast.ownership import inherit_owner
-from holdfast.portability import exclusive_lock, mode_allows
 
 MAX_CONTEXTS = 1_000
 _MAX_BYTES = 4 << 20

@@ -11,12 +11,12 @@ from typing import Any, NamedTuple
 
 import grpc
 
-from holdfast import tokens
 from holdfast.client.options import ClientOptions
 from holdfast.client.telemetry.metrics import client_metrics
+from holdfast.common import tokens
+from holdfast.common.portability import mode_allows
 from holdfast.errors import ConfigurationError
-from holdfast.plain_text import plain
-from holdfast.portability import mode_allows
+from holdfast.text.plain_text import plain
 
 logger = logging.getLogger("holdfast.client.credentials")
 

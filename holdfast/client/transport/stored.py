@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from holdfast.common.wire_format import OpenBatch, open_batch, read_varint
 from holdfast.v1 import bus_pb2, records_pb2
-from holdfast.wire_format import OpenBatch, open_batch, read_varint
 
 #: Responses that begin with a smaller batch are parsed faster by protobuf, copies and all.
 _OPEN_BYTES = 16 << 10

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
-from holdfast.local_addresses import LOCAL
+from holdfast.common.local_addresses import LOCAL
 
 #: The ports for TLS beside a broker's plain one, by custom: for tokens, and for certificates.
 TOKEN_PORT, CERTIFICATE_PORT = 2, 3

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.target import CERTIFICATE_PORT, TOKEN_PORT
+from holdfast.common.identities import ANONYMOUS
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError
-from holdfast.identities import ANONYMOUS
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 
 if TYPE_CHECKING:
     from cryptography import x509

@@ -9,10 +9,10 @@ from typing import Any, Literal
 import pyarrow as pa
 
 from holdfast import Batch, PayloadError
-from holdfast.deletions import NO_DATA
-from holdfast.event_attributes import data_of
+from holdfast.common.deletions import NO_DATA
 from holdfast.integrations.arrow.values import BINARY, Converter, describe
-from holdfast.places import format_place
+from holdfast.integrations.event_attributes import data_of
+from holdfast.text.places import format_place
 
 OnError = Literal["raise", "null"]
 

@@ -13,10 +13,10 @@ from typing import Any
 import pyarrow as pa
 
 from holdfast import Batch, Condition, Cut, SyncClient, TopicInfo
-from holdfast.durations import parse_duration_us
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.arrow.rows import OnError, Rows
 from holdfast.integrations.arrow.values import converter_for
+from holdfast.text.durations import parse_duration_us
 
 logger = logging.getLogger(__name__)
 

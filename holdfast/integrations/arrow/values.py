@@ -14,10 +14,10 @@ import pyarrow as pa
 import pyarrow.json
 from msgspec import inspect
 
+from holdfast.common.payload_types import needs_pydantic
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.arrow.schemas import from_json_schema, from_msgspec
-from holdfast.payload_types import needs_pydantic
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 
 _NATIVE = (
     inspect.NoneType,

@@ -11,8 +11,8 @@ from dataclasses import KW_ONLY, dataclass, replace
 from datetime import UTC, datetime, timedelta
 
 from holdfast import Client, TopicInfo
-from holdfast.durations import relative_us
 from holdfast.errors import FailedPreconditionError, HistoryChangedError, NoLeaderError, UnknownPartitionError
+from holdfast.text.durations import relative_us
 from holdfast.web.api.bodies import invalid, parse_time
 from holdfast.web.offsets import format_offsets, parse_offsets
 

@@ -6,8 +6,8 @@ import io
 import re
 from collections.abc import Iterator
 
-from holdfast.json_lines import json_values
-from holdfast.text_input import utf8_lines
+from holdfast.text.json_lines import json_values
+from holdfast.text.text_input import utf8_lines
 from holdfast.web.api import counting
 from holdfast.web.refusals import check_limit
 

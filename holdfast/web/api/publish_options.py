@@ -10,8 +10,8 @@ from urllib.parse import parse_qsl
 from fastapi import Request
 from pydantic import BaseModel, Field
 
-from holdfast.durations import parse_duration_us
 from holdfast.headers import TRACEPARENT, TRACESTATE
+from holdfast.text.durations import parse_duration_us
 from holdfast.web.api import counting
 from holdfast.web.api.bodies import invalid, parse_time
 from holdfast.web.api.records import Header, NewRecord

@@ -16,7 +16,7 @@ from holdfast import Batch, Client, Condition, Record
 from holdfast.conditions.failures import Failures
 from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError
-from holdfast.event_attributes import data_of, to_binary_headers
+from holdfast.integrations.event_attributes import data_of, to_binary_headers
 from holdfast.web.api import cloud_events
 from holdfast.web.api.bodies import JSON, Name, respond
 from holdfast.web.api.cloud_events import CloudEvent

@@ -9,7 +9,7 @@ from typing import Literal
 
 from holdfast import Activity, ActivitySample, ClusterHealth, RouteInfo, StuckRecord, Summary, TokenInfo
 from holdfast.conditions.failures import FAILING_FOR, Failures
-from holdfast.sizes import counted
+from holdfast.text.sizes import counted
 from holdfast.web.pages.actions import command
 from holdfast.web.pages.values import preview
 from holdfast.web.pages.wording import duration, link

@@ -14,8 +14,8 @@ from fastapi.responses import PlainTextResponse
 
 from holdfast import Client, DeadLetter, DeadLetterFilter, RedriveResult
 from holdfast.errors import FailedPreconditionError
-from holdfast.places import format_place
-from holdfast.sizes import counted
+from holdfast.text.places import format_place
+from holdfast.text.sizes import counted
 from holdfast.web.pages import values
 from holdfast.web.pages.actions import command, finish
 from holdfast.web.pages.forms import Fields, Form, invalid

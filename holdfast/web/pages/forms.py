@@ -9,9 +9,9 @@ from typing import Annotated, Literal
 from fastapi import Depends, Request
 
 from holdfast import Cut
-from holdfast.durations import relative_us
 from holdfast.errors import InvalidArgumentError
-from holdfast.time_text import parse_time
+from holdfast.text.durations import relative_us
+from holdfast.text.time_text import parse_time
 from holdfast.web.form_data import read_form
 
 Position = Literal["earliest", "latest"] | int | datetime | Cut

@@ -10,8 +10,8 @@ from datetime import datetime
 from fastapi import APIRouter, Request, Response
 
 from holdfast import Client, Cut, PartitionLag, Record
+from holdfast.common.time_window import missed_in_words
 from holdfast.errors import InvalidArgumentError
-from holdfast.time_window import missed_in_words
 from holdfast.web.pages.actions import finish
 from holdfast.web.pages.forms import Fields, Form, Position, invalid
 from holdfast.web.pages.rendering import attempt, page

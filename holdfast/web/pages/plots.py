@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from holdfast import ActivitySample
-from holdfast.sizes import human_bytes
+from holdfast.text.sizes import human_bytes
 from holdfast.web.pages.wording import duration, number
 
 WIDTH, HEIGHT = 360, 100

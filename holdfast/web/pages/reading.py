@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from holdfast import Client, Record, TopicInfo
 from holdfast.errors import HoldfastError
-from holdfast.places import format_place
+from holdfast.text.places import format_place
 
 _MAX_RECORDS = 5_000
 _MAX_BYTES = 4 << 20

@@ -9,8 +9,8 @@ from fastapi import APIRouter, Request, Response
 from fastapi.responses import HTMLResponse
 
 from holdfast import Client, FoundRecord, Record, headers
+from holdfast.common.redrives import addressee
 from holdfast.errors import HoldfastError
-from holdfast.redrives import addressee
 from holdfast.web.pages import values
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.reading import read_one

@@ -11,9 +11,9 @@ from fastapi.responses import HTMLResponse
 from markupsafe import Markup
 
 from holdfast.errors import HoldfastError
-from holdfast.places import format_place
-from holdfast.plain_text import plain
-from holdfast.sizes import counted, human_bytes
+from holdfast.text.places import format_place
+from holdfast.text.plain_text import plain
+from holdfast.text.sizes import counted, human_bytes
 from holdfast.web.pages import values, wording
 from holdfast.web.pages.actions import DONE, command
 from holdfast.web.prefix import prefix_addresses

@@ -15,11 +15,11 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from holdfast import Client, Condition, Cut, Record, TopicInfo
+from holdfast.common.time_window import missed_in_words
 from holdfast.conditions.failures import Failures
 from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError
-from holdfast.sizes import counted
-from holdfast.time_window import missed_in_words
+from holdfast.text.sizes import counted
 from holdfast.web.offsets import format_offsets, parse_offsets
 from holdfast.web.pages.actions import command
 from holdfast.web.pages.forms import Fields, Position, invalid

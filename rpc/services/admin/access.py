@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from holdfast import tokens
 from holdfast.cluster.state.access_view import Grant, read_grants, read_token, read_tokens
 from holdfast.cluster.state.names import check_pattern
-from holdfast.identities import check_identity
+from holdfast.common import tokens
+from holdfast.common.identities import check_identity
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import ADMINISTER, CLUSTER, WRITE_TRAIL, Action, Need, refusal
 from holdfast.rpc.access.rules import Free, administer

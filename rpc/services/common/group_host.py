@@ -9,7 +9,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 
-from holdfast.alarm import Alarm
 from holdfast.cluster.commands import check_op
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.group.claims import Claim
@@ -22,6 +21,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.results import Completed, Progress
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.common.alarm import Alarm
 from holdfast.conditions.pacer import Pacer
 from holdfast.errors import HoldfastError
 from holdfast.rpc.access.audit import AuditEvent, Auditor

@@ -11,8 +11,8 @@ from typing import Protocol
 
 from holdfast.cluster.results import Completed
 from holdfast.cluster.state.audited import AUDIT_TOPIC
+from holdfast.common.priorities import Priority, priority_of
 from holdfast.errors import DuplicateKeysError, OverloadedError
-from holdfast.priorities import Priority, priority_of
 from holdfast.rpc.access.policy import Need, Policy
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.topic_cache import TopicCache

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.log.reading import Slice
+from holdfast.common.time_window import TimeWindow
 from holdfast.records import DecodedBatch, decode_batch
 from holdfast.storage.partitions import IndexRow
-from holdfast.time_window import TimeWindow
 from holdfast.v1 import records_pb2
 
 #: What a record takes on the wire besides key, value, topic and headers, about.

@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Picked
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.reading import Slice
+from holdfast.common.wire_format import varint
 from holdfast.records import decode_batch
 from holdfast.rpc.services.consume.decoding import add_records
 from holdfast.v1 import bus_pb2, records_pb2
-from holdfast.wire_format import varint
 
 Parts = list[bytes]
 

@@ -6,12 +6,12 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator
 
-from holdfast.alarm import Alarm
 from holdfast.cluster.delivery.events import AcksRefused, RecordsDelivered
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.ports import EventSink
+from holdfast.common.alarm import Alarm
 from holdfast.errors import HoldfastError, InternalError, UnavailableError
 from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.node.bridge import Repaired

@@ -13,6 +13,7 @@ from typing import Literal
 from holdfast.cluster.delivery.dead_letters.redrive import Found, settle_step
 from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.cluster.state.names import check_name
+from holdfast.common.trace_context import sampled_context, trace_id_of
 from holdfast.errors import HoldfastError, OverloadedError, RedriveLoopError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.dead_letters import LetterAccess
@@ -27,7 +28,6 @@ from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.groups.dead_letter_steps import CALL_SECONDS, Scan, Steps, Time, cut
 from holdfast.rpc.services.groups.redrive_steps import RedriveSteps
 from holdfast.storage.topics import TopicRow
-from holdfast.trace_context import sampled_context, trace_id_of
 from holdfast.v1 import groups_pb2, records_pb2
 
 #: Records a second that are redriven when the caller does not say, and at most.

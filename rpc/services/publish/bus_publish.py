@@ -15,13 +15,13 @@ from dataclasses import dataclass, replace
 import grpc
 
 from holdfast.cluster.results import Completed
+from holdfast.common.priorities import Priority, priority_of
 from holdfast.errors import (
     HoldfastError,
     OverloadedError,
     RecordTooLargeError,
     UnavailableError,
 )
-from holdfast.priorities import Priority, priority_of
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.bridge import unwrap
 from holdfast.rpc.node.events import PublishHandled, TracedPublish

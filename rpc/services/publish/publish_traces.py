@@ -7,8 +7,8 @@ from itertools import islice
 
 import grpc
 
+from holdfast.common.trace_context import TraceContext, is_sampled, sampled_context
 from holdfast.rpc.node.events import TracedPublish
-from holdfast.trace_context import TraceContext, is_sampled, sampled_context
 from holdfast.v1 import bus_pb2
 
 #: Traces of one request that count.

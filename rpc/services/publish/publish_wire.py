@@ -7,8 +7,8 @@ from typing import ClassVar
 
 import msgspec
 
+from holdfast.common.wire_format import OpenBatch, open_batch, read_varint
 from holdfast.v1 import bus_pb2
-from holdfast.wire_format import OpenBatch, open_batch, read_varint
 
 #: Smaller requests are parsed faster by protobuf, copies and all.
 OPEN_BYTES = 16 << 10

@@ -14,7 +14,7 @@ import asyncio
 from typing import Literal
 
 from holdfast.cluster.ports import EventSink
-from holdfast.reservations import LARGE_BYTES
+from holdfast.common.reservations import LARGE_BYTES
 from holdfast.rpc.node.events import ReservationEnded
 from holdfast.rpc.services.common.intake import Ticket
 from holdfast.v1 import bus_pb2

@@ -17,6 +17,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.group_definition import Ordering
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.names import check_name
+from holdfast.common.priorities import Priority, priority_of
 from holdfast.errors import (
     AlreadySettledError,
     FencedError,
@@ -25,7 +26,6 @@ from holdfast.errors import (
     NotDeliveredError,
     OutcomeUnknownError,
 )
-from holdfast.priorities import Priority, priority_of
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.forwarding.leader_channel import RemoteStatusError

@@ -12,10 +12,11 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from holdfast import GroupDefinition, tokens
+from holdfast import GroupDefinition
 from holdfast.cli import session
 from holdfast.cli.run import FAILED, USAGE, run
 from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
+from holdfast.common import tokens
 from holdfast.errors import UnknownGroupError, UnknownTopicError
 
 TOKEN = tokens.make()

@@ -9,7 +9,7 @@ import pytest
 from holdfast.cli.output import note, print_json, print_table, say
 from holdfast.cli.run import report, run
 from holdfast.errors import InvalidArgumentError
-from holdfast.plain_text import plain
+from holdfast.text.plain_text import plain
 
 #: Colours; the same with one character; a title; text shown from right to left.
 HOSTILE = "\x1b[31mred\x9b0m \x1b]0;title\x07 \u202etxt"

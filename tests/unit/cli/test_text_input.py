@@ -10,7 +10,7 @@ import os
 import pytest
 
 from holdfast.errors import InvalidArgumentError
-from holdfast.text_input import utf8_lines
+from holdfast.text.text_input import utf8_lines
 
 TEXT = "id,name\n1,Zoë\n2,日本\n"
 LINES = [line.encode() for line in TEXT.splitlines(keepends=True)]

@@ -164,7 +164,7 @@ async def test_a_copy_for_which_release_0_4_compacted_a_key_reaches_every_reader
     await bus.change_topic("shop.orders", compact_after_ms=1)
     with monkeypatch.context() as release_0_4:
         release_0_4.setattr("holdfast.cluster.redriving.REDRIVES_SINCE_LEVEL", 99)
-        release_0_4.setattr("holdfast.redrives.superseding_keys", lambda topic, batch: batch.keys)
+        release_0_4.setattr("holdfast.common.redrives.superseding_keys", lambda topic, batch: batch.keys)
         await bus.redrive_dead_letters("shop.dead", force=True)
         await test.advance(60)
     assert await read(bus, "shop.orders") == [b"old"]

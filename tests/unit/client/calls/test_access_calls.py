@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from google.protobuf.message import Message
 
-from holdfast import tokens
 from holdfast.client.calls.access import AccessCalls
 from holdfast.client.model.access import Grant, TokenInfo
 from holdfast.client.transport.effects import REAL
+from holdfast.common import tokens
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import access_pb2
 

@@ -14,8 +14,8 @@ from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import Effects
 from holdfast.client.transport.history import KnownHistory
+from holdfast.common.priorities import Priority, priority_of
 from holdfast.errors import ClosedError, DeadlineExceededError, OverloadedError
-from holdfast.priorities import Priority, priority_of
 from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
 from tests.clocks import in_virtual_time
 

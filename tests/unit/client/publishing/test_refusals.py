@@ -9,8 +9,8 @@ import pytest
 import holdfast
 from holdfast.client.publishing.reservations import Reservations
 from holdfast.client.transport.backoff import Backoff
+from holdfast.common.reservations import LARGE_BYTES
 from holdfast.errors import OverloadedError, PermissionDeniedError, QuotaExceededError, StorageFullError
-from holdfast.reservations import LARGE_BYTES
 
 from ..fake_bus import FakeCluster
 

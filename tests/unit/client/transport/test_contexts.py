@@ -11,8 +11,8 @@ import pytest
 import holdfast
 from holdfast.client.transport.contexts import MAX_CONTEXTS, ContextFile, Contexts
 from holdfast.client.transport.target import Target, find
+from holdfast.common.local_addresses import LOCAL
 from holdfast.errors import ConfigurationError, InvalidArgumentError
-from holdfast.local_addresses import LOCAL
 
 PROD = Target(endpoints="prod:7453", ca="/prod/ca", cert="/prod/cert", key="/prod/key")
 TEST = Target(endpoints="test:7452", ca="/test/ca", token_file="/test/token")

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 import holdfast
-from holdfast import tokens
 from holdfast.certificates import Authority
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport import connection
 from holdfast.client.transport.credentials import Credentials
+from holdfast.common import tokens
 from holdfast.errors import OutcomeUnknownError, UnauthenticatedError
 
 from ..fake_bus import FakeCluster

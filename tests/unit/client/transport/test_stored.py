@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from holdfast.client.transport.stored import ReplayMessage, open_replay, parse_replay
+from holdfast.common.wire_format import OpenBatch
 from holdfast.records import encode_batch
 from holdfast.v1 import bus_pb2, records_pb2
-from holdfast.wire_format import OpenBatch
 
 SMALL, LARGE = encode_batch([b"value"]), encode_batch([b"v" * 20_000, b"w"])
 NUMBERS = st.sampled_from([0, 1, 300, (1 << 63) - 1, -1])

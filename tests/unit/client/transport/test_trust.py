@@ -14,13 +14,13 @@ from typing import Any
 import pytest
 
 import holdfast
-from holdfast import tokens
 from holdfast.certificates import Authority, Issued
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport import trust
 from holdfast.client.transport.broker_search import BrokerSearch
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.trust import explain_refusal, is_about_trust
+from holdfast.common import tokens
 from holdfast.errors import (
     ConfigurationError,
     InvalidArgumentError,

@@ -12,11 +12,11 @@ import pytest
 import rpc_fakes
 from rpc_fakes import FakeEngine, raise_level
 
-from holdfast import tokens
 from holdfast.certificates import Authority
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import LevelStatus, Progress, Role
+from holdfast.common import tokens
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,

@@ -11,8 +11,8 @@ import pytest
 from holdfast.chaos.sim.loop import Loops
 from holdfast.chaos.sim.world import World
 from holdfast.cluster.results import QueueTimes
+from holdfast.common.priorities import Priority
 from holdfast.errors import OverloadedError, UnavailableError
-from holdfast.priorities import Priority
 from holdfast.rpc.overload.load_shedding import LoadShedder, Usage
 
 CRITICAL, NORMAL, BULK = Priority

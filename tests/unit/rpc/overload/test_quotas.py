@@ -11,8 +11,8 @@ from rpc_fakes import START, FakeEngine
 
 from holdfast.chaos.sim.loop import Loops
 from holdfast.chaos.sim.world import World
+from holdfast.common.priorities import Priority
 from holdfast.errors import QuotaExceededError, UnavailableError
-from holdfast.priorities import Priority
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import CALLER, Caller
 from holdfast.rpc.node.clock import SystemClock

@@ -9,7 +9,7 @@ import sys
 import pytest
 from grpc._cython import cygrpc
 
-from holdfast.log_limit import LogLimit
+from holdfast.common.log_limit import LogLimit
 from holdfast.rpc.process.logs import JsonFormatter, TextFormatter, quiet_grpc
 
 

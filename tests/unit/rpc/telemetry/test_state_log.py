@@ -13,9 +13,9 @@ import pytest
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.delivery.events import DeadRecord, RecordsDied
 from holdfast.cluster.results import EngineStatus, PeerStatus, Progress, Role
+from holdfast.common.trace_context import TraceContext
 from holdfast.rpc.telemetry.state_log import DeadLetterLog, LeaderLog, RoomLog, StateLog
 from holdfast.storage.port import Usage
-from holdfast.trace_context import TraceContext
 
 MIB = 1 << 20
 THREE = Configuration((Member("n1"), Member("n2"), Member("n3")))

@@ -10,11 +10,11 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from holdfast.cluster import events as engine
 from holdfast.cluster.delivery import events as delivery
+from holdfast.common.trace_context import TraceContext
 from holdfast.errors import PortInUseError
 from holdfast.rpc import telemetry
 from holdfast.rpc.node import events as rpc
 from holdfast.rpc.settings import Telemetry as Settings
-from holdfast.trace_context import TraceContext
 
 
 def start(**settings: object) -> telemetry.Telemetry:

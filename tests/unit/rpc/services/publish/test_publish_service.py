@@ -10,8 +10,8 @@ import grpc
 import pytest
 from rpc_fakes import Served, error_of, make_engine, raise_level
 
+from holdfast.common.priorities import Priority
 from holdfast.errors import NoLeaderError, OverloadedError
-from holdfast.priorities import Priority
 from holdfast.records import decode_batch, encode_batch, partition_for
 from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.settings import Limits

@@ -9,9 +9,9 @@ from rpc_fakes import Served, make_engine, raise_level
 
 import holdfast
 from holdfast.client.publishing.reservations import Reservations
+from holdfast.common.priorities import Priority
+from holdfast.common.reservations import LARGE_BYTES
 from holdfast.errors import OverloadedError
-from holdfast.priorities import Priority
-from holdfast.reservations import LARGE_BYTES
 from holdfast.rpc.node.events import ReservationEnded
 from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.services.common.intake import Intake, Ticket

@@ -1,4 +1,4 @@
-"""Names the checks that a broker offers through the standard gRPC health service; a leaf module."""
+"""Names the checks that a broker offers through the standard gRPC health service."""
 
 #: No thread is stuck. The check passes without a leader, because a restart brings no majority back.
 LIVENESS = "liveness"

@@ -1,4 +1,4 @@
-"""Reads and writes the headers of a batch, mostly without a message object for each record; a leaf module.
+"""Reads and writes the headers of a batch, mostly without a message object for each record.
 
 In a traced program every record has a header, and such an object costs more than the rest of a record.
 """
@@ -11,9 +11,9 @@ from functools import cache, lru_cache
 from itertools import chain, repeat, starmap
 from operator import attrgetter, lt, sub
 
+from holdfast.common.wire_format import varint
 from holdfast.errors import MalformedBatchError
 from holdfast.v1 import header_views_pb2, records_pb2
-from holdfast.wire_format import varint
 
 #: Headers of one record: names may repeat, order is kept.
 Headers = Sequence[tuple[str, bytes]]

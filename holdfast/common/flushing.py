@@ -1,4 +1,4 @@
-"""Makes files and directory entries durable, on Linux and on macOS; a leaf module.
+"""Makes files and directory entries durable, on Linux and on macOS.
 
 On macOS ``fsync`` hands the data to the drive, which may keep it in a cache that a power cut empties. Only
 ``F_FULLFSYNC`` makes the drive write it (see fsync(2)). LMDB uses that call for its commits, too.

@@ -1,4 +1,4 @@
-"""How soon records matter when a broker cannot take everything at once. A leaf module."""
+"""How soon records matter when a broker cannot take everything at once."""
 
 from __future__ import annotations
 

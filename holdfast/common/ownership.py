@@ -1,4 +1,4 @@
-"""Keeps a directory usable for its owner when root writes into it, as with ``sudo``; a leaf module."""
+"""Keeps a directory usable for its owner when root writes into it, as with ``sudo``."""
 
 from __future__ import annotations
 

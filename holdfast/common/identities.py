@@ -1,4 +1,4 @@
-"""Names of callers: in certificates, tokens and grants. A leaf module."""
+"""Names of callers: in certificates, tokens and grants."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A timer for loops that wait again after each message; a leaf module."""
+"""A timer for loops that wait again after each message."""
 
 from __future__ import annotations
 

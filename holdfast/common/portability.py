@@ -1,4 +1,4 @@
-"""Holds what differs on Windows, where the client and the command line run but no broker; a leaf module."""
+"""Holds what differs on Windows, where the client and the command line run but no broker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""W3C trace context as records carry it in their headers, read without OpenTelemetry; a leaf module."""
+"""W3C trace context as records carry it in their headers, read without OpenTelemetry."""
 
 from __future__ import annotations
 
