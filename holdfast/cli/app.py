@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.arguments import ValuesCommand
 from holdfast.cli.commands import (
     auth,
     backup,
@@ -35,6 +34,7 @@ from holdfast.cli.commands import (
     vacuum,
     where,
 )
+from holdfast.cli.framework.arguments import ValuesCommand
 
 app = typer.Typer(
     name="holdfast",

@@ -18,10 +18,10 @@ import typer
 from typer.exceptions import TyperException
 
 from holdfast.cli.app import app
-from holdfast.cli.context_option import with_context
-from holdfast.cli.help_pages import use_help_pages
-from holdfast.cli.output import note
-from holdfast.cli.repeated_options import warn_of_repeats
+from holdfast.cli.framework.context_option import with_context
+from holdfast.cli.framework.help_pages import use_help_pages
+from holdfast.cli.framework.repeated_options import warn_of_repeats
+from holdfast.cli.output.printing import note
 from holdfast.errors import FailedPreconditionError, HoldfastError, InternalError
 from holdfast.integrations.extras import MissingExtraError
 from holdfast.text.plain_text import plain

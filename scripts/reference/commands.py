@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
-from holdfast.cli import help_pages
+from holdfast.cli.framework import help_pages
 from holdfast.cli.run import command_tree
 from scripts.reference import markdown
 

@@ -13,7 +13,7 @@ import pytest
 import yaml
 from packaging.requirements import Requirement
 
-from holdfast.cli.options import DEFAULT_ENDPOINTS
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS
 from holdfast.cli.run import run
 from holdfast.rpc import settings
 

@@ -16,8 +16,8 @@ from holdfast.backup.catalog import Catalog
 from holdfast.backup.layout import MARKER
 from holdfast.backup.taking import Taking
 from holdfast.backup.targets import Directory
+from holdfast.cli.framework.times import format_time
 from holdfast.cli.run import run
-from holdfast.cli.times import format_time
 from holdfast.cluster.results import Role
 from holdfast.errors import (
     DataDirectoryError,

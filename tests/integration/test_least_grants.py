@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import holdfast
-from holdfast.cli.worker_grants import plan_grants
+from holdfast.cli.actions.worker_grants import plan_grants
 from holdfast.errors import ConfigurationError, PermissionDeniedError
 from holdfast.rpc.settings import make
 

@@ -194,7 +194,7 @@ def test_an_import_from_a_pipe_publishes_everything_or_nothing(bus, command, exp
         with open(writing, "wb") as stream:
             stream.write((tmp_path / name).read_bytes())
         with open(reading, "rb") as stream:
-            monkeypatch.setattr("holdfast.cli.sources.standard_input", lambda: stream)
+            monkeypatch.setattr("holdfast.cli.input.sources.standard_input", lambda: stream)
             return command(line, status)
 
     bus.create_topic("piped", partitions=2)

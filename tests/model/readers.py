@@ -8,10 +8,10 @@ from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 import holdfast
-from holdfast.cli.exports import export_records
-from holdfast.cli.progress import ProgressBar
-from holdfast.cli.reading import ReplayRequest
-from holdfast.cli.times import At
+from holdfast.cli.actions.exports import export_records
+from holdfast.cli.framework.times import At
+from holdfast.cli.output.progress import ProgressBar
+from holdfast.cli.output.reading import ReplayRequest
 from holdfast.errors import OffsetOutOfRangeError
 
 from .reference import GROUP_LETTERS, SOURCES

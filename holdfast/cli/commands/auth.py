@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.confirming import confirm
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.output import note, say
-from holdfast.cli.times import format_time
+from holdfast.cli.framework.confirming import confirm
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.times import format_time
+from holdfast.cli.output.printing import note, say
 from holdfast.text.durations import relative_us
 from holdfast.text.time_text import parse_time
 
@@ -54,8 +54,8 @@ def allow(
 
     Example: holdfast auth allow billing publish 'orders.*'
     """
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
 
     with_client(endpoints, lambda bus: bus.allow(identity, _action(action), pattern, timeout=timeout))
     if as_json:
@@ -98,9 +98,9 @@ def allow_worker(
 
     Example: holdfast auth allow-worker billing invoices
     """
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
-    from holdfast.cli.worker_grants import plan_grants
+    from holdfast.cli.actions.worker_grants import plan_grants
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
 
     async def work(bus: holdfast.Client) -> list[Grant]:
         grants = await plan_grants(bus, identity, group, topics or [], dead_letter, publishes or [], timeout)
@@ -128,8 +128,8 @@ def disallow(
 
     Give the same arguments as for `allow`. Other grants of the identity still apply.
     """
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
 
     async def work(bus: holdfast.Client) -> tuple[list[Grant], bool, str]:
         before = await bus.grants(identity, timeout=timeout)
@@ -158,8 +158,8 @@ def list_grants(
     as_json: Json = False,
 ) -> None:
     """List the grants."""
-    from holdfast.cli.output import print_json, print_table
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json, print_table
 
     grants = with_client(endpoints, lambda bus: bus.grants(identity, timeout=timeout))
     if as_json:
@@ -186,8 +186,8 @@ def check(
 
     The exit code is 1 if the action is not allowed.
     """
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
 
     found = with_client(
         endpoints, lambda bus: bus.check_access(identity, _action(action), name, timeout=timeout)
@@ -214,8 +214,8 @@ def whoami(
     endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
 ) -> None:
     """Show the identity under which the brokers know you."""
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
 
     found = with_client(endpoints, lambda bus: bus.check_access(timeout=timeout))
     if as_json:
@@ -253,8 +253,8 @@ def create_token(
 
     The brokers keep no copy, so save the output: holdfast auth token create billing > token
     """
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
     from holdfast.common import tokens
 
     end = None if expires is None else _parse_end(expires)
@@ -291,8 +291,8 @@ def list_tokens(
     as_json: Json = False,
 ) -> None:
     """List the tokens, without their secrets."""
-    from holdfast.cli.output import print_json, print_table
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json, print_table
 
     found = with_client(endpoints, lambda bus: bus.tokens(identity, timeout=timeout))
     if as_json:
@@ -329,8 +329,8 @@ def revoke_token(
 
     Within a second, all brokers refuse the token and end the calls that use it.
     """
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
     from holdfast.common import tokens
     from holdfast.errors import InvalidArgumentError
 

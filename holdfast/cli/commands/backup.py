@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from typer.core import TyperGroup
 
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json
-from holdfast.cli.output import note, say
-from holdfast.cli.times import parse_moment
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.times import parse_moment
+from holdfast.cli.output.printing import note, say
 from holdfast.common.portability import require_broker_system
 from holdfast.text.durations import parse_duration_us
 from holdfast.text.sizes import counted, human_bytes
@@ -91,7 +91,7 @@ def take(
 
     Later runs copy only new data. `holdfast backup DIR` is short for this command.
     """
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
     from holdfast.errors import HoldfastError
 
     pause = None if every is None else _duration(every, "--every")
@@ -119,7 +119,7 @@ def take(
 
 
 async def _take(bus: holdfast.Client, place: str, full: bool, as_json: bool) -> None:
-    from holdfast.cli.output import print_json
+    from holdfast.cli.output.printing import print_json
 
     shown = _Shown("copied")
     try:
@@ -156,8 +156,8 @@ def prune(
 
 def _prune(place: str, keep: float, as_json: bool, *, dry_run: bool = False) -> Pruned:
     import holdfast.backup
-    from holdfast.cli.output import print_json
-    from holdfast.cli.times import format_time
+    from holdfast.cli.framework.times import format_time
+    from holdfast.cli.output.printing import print_json
 
     done = holdfast.backup.prune(place, keep=keep, dry_run=dry_run)
     start = format_time(done.from_us)
@@ -190,7 +190,7 @@ def status(
     """
     from holdfast.backup.catalog import Catalog
     from holdfast.backup.targets import open_target
-    from holdfast.cli.output import print_json
+    from holdfast.cli.output.printing import print_json
     from holdfast.errors import FailedPreconditionError
 
     limit = None if max_age is None else _duration(max_age, "--max-age")
@@ -213,8 +213,8 @@ def list_points(place: Place, as_json: Json = False) -> None:
     """List the backups, and the log indexes and times that can be restored."""
     from holdfast.backup.catalog import Catalog
     from holdfast.backup.targets import open_target
-    from holdfast.cli.output import print_json, print_table
-    from holdfast.cli.times import format_time
+    from holdfast.cli.framework.times import format_time
+    from holdfast.cli.output.printing import print_json, print_table
 
     catalog = Catalog.existing(open_target(place))
     ranges = catalog.ranges()
@@ -253,7 +253,7 @@ def verify(place: Place, as_json: Json = False) -> None:
     """
     from holdfast.backup import checking
     from holdfast.backup.targets import open_target
-    from holdfast.cli.output import print_json
+    from holdfast.cli.output.printing import print_json
 
     shown = _Shown("read")
     try:
@@ -320,8 +320,8 @@ def restore(
     require_broker_system("a restore")
     from holdfast.backup import restoring
     from holdfast.backup.targets import open_target
-    from holdfast.cli.output import print_json
-    from holdfast.cli.times import format_time
+    from holdfast.cli.framework.times import format_time
+    from holdfast.cli.output.printing import print_json
 
     time_us = None if time is None else parse_moment(time, "--time")
     if time_us is not None and index is not None:
@@ -394,13 +394,13 @@ def _duration(text: str, option: str) -> float:
 
 
 def _time(point: Point) -> str:
-    from holdfast.cli.times import format_time
+    from holdfast.cli.framework.times import format_time
 
     return format_time(point.time_us // 1_000_000 * 1_000_000)
 
 
 def _as_dict(point: Point) -> dict[str, Any]:
-    from holdfast.cli.times import format_time
+    from holdfast.cli.framework.times import format_time
 
     return {
         "index": point.index,

@@ -7,9 +7,9 @@ from typing import Annotated
 import typer
 
 from holdfast.cli.commands.cluster_changes import level_line, register
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, find_target
-from holdfast.cli.output import say
-from holdfast.cli.times import parse_seconds
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, find_target
+from holdfast.cli.framework.times import parse_seconds
+from holdfast.cli.output.printing import say
 from holdfast.text.sizes import counted
 
 app = typer.Typer(help="Inspect the cluster, and add or remove brokers.", no_args_is_help=True)
@@ -43,10 +43,10 @@ def status(
 
     The exit code is 1 if there is no leader, or if the brokers have different histories.
     """
-    from holdfast.cli.cluster_health import check_health, failures_line, status_table, vacuum_line
-    from holdfast.cli.cluster_waiting import wait_until_ready
-    from holdfast.cli.output import print_json, print_table
-    from holdfast.cli.overview import gather_status
+    from holdfast.cli.actions.cluster_waiting import wait_until_ready
+    from holdfast.cli.actions.overview import gather_status
+    from holdfast.cli.output.cluster_health import check_health, failures_line, status_table, vacuum_line
+    from holdfast.cli.output.printing import print_json, print_table
     from holdfast.errors import DeadlineExceededError
 
     addresses, target = find_target(endpoints)
@@ -82,8 +82,8 @@ def digest(
 
     The exit code is 1 if the copies differ at the same log position.
     """
-    from holdfast.cli.output import print_json, print_table
-    from holdfast.cli.overview import gather_digests
+    from holdfast.cli.actions.overview import gather_digests
+    from holdfast.cli.output.printing import print_json, print_table
 
     addresses, target = find_target(endpoints)
     view = gather_digests(addresses, topic, timeout, target)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, find_target
-from holdfast.cli.output import note, print_json, print_result
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, find_target
+from holdfast.cli.output.printing import note, print_json, print_result
 
 if TYPE_CHECKING:
     from holdfast.client.blocking.client import SyncClient
@@ -64,7 +64,7 @@ def found(
     """
     import time
 
-    from holdfast.cli.overview import gather_status, request_founding
+    from holdfast.cli.actions.overview import gather_status, request_founding
     from holdfast.errors import FailedPreconditionError, UnavailableError
 
     addresses, target = find_target(endpoints)
@@ -115,7 +115,7 @@ def add(
     A new broker first copies all data. It starts to vote when that makes the number of voters odd, so add
     brokers in pairs.
     """
-    from holdfast.cli.member_checks import still_to_add
+    from holdfast.cli.actions.member_checks import still_to_add
 
     wanted = _parse(brokers)
     with _connect(endpoints, timeout) as bus:
@@ -146,7 +146,7 @@ def replace(
 
     Start the new broker with `holdfast serve --join` first.
     """
-    from holdfast.cli.member_checks import check_names, still_to_add
+    from holdfast.cli.actions.member_checks import check_names, still_to_add
     from holdfast.errors import BrokerExistsError
 
     wanted = _parse([new])
@@ -185,7 +185,7 @@ def remove(
 
     The process of a removed broker exits. To shrink from three brokers to one, name two.
     """
-    from holdfast.cli.member_checks import fragile_pair, still_to_remove
+    from holdfast.cli.actions.member_checks import fragile_pair, still_to_remove
 
     with _connect(endpoints, timeout) as bus:
         status = _status(endpoints)
@@ -232,7 +232,7 @@ def upgrade(
 
     After this command, brokers cannot return to the old release.
     """
-    from holdfast.cli.member_checks import check_names
+    from holdfast.cli.actions.member_checks import check_names
 
     with _connect(endpoints, timeout) as bus:
         if without:
@@ -301,7 +301,7 @@ def _parse(texts: list[str]) -> dict[str, tuple[str, str]]:
 
 def _status(endpoints: str) -> ClusterStatus:
     """Return the leader's view of the members, or the newest one of another broker."""
-    from holdfast.cli.overview import gather_status
+    from holdfast.cli.actions.overview import gather_status
 
     addresses, target = find_target(endpoints)
     return gather_status(addresses, _STATUS_S, target).newest
@@ -312,7 +312,7 @@ def _reporting_progress(
     endpoints: str, adding: Collection[str] = (), removing: Collection[str] = ()
 ) -> Iterator[None]:
     """Say what is done and what is left after Ctrl-C, and after an error in the middle of a change."""
-    from holdfast.cli.member_checks import describe_progress
+    from holdfast.cli.actions.member_checks import describe_progress
     from holdfast.errors import HoldfastError
 
     try:
@@ -341,7 +341,7 @@ def _follow(endpoints: str, node_ids: list[str], gone: str = "") -> None:
     """
     import time
 
-    from holdfast.cli.overview import gather_status
+    from holdfast.cli.actions.overview import gather_status
     from holdfast.errors import UnavailableError
 
     addresses, target = find_target(endpoints)

@@ -10,9 +10,9 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.local_console import check_installed
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, find_target, parse_size
-from holdfast.cli.output import note, to_json
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, find_target, parse_size
+from holdfast.cli.local.console import check_installed
+from holdfast.cli.output.printing import note, to_json
 
 _ALL_INTERFACES = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 _LOOPBACK = ("127.0.0.1", "::1", "localhost")

@@ -7,8 +7,8 @@ from typing import Annotated
 import typer
 
 from holdfast.cli.commands.group import Attempts, DeadLetter, Ordering
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json
-from holdfast.cli.times import parse_seconds
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.times import parse_seconds
 
 
 def consume(
@@ -73,9 +73,9 @@ def consume(
     If the group is defined, the command joins it as a member. --member, --ordering, --attempts and
     --dead-letter define the group if it does not exist.
     """
-    from holdfast.cli.consuming import ConsumeRequest, MemberRequest, print_group
-    from holdfast.cli.session import with_client
-    from holdfast.cli.times import parse_position
+    from holdfast.cli.actions.consuming import ConsumeRequest, MemberRequest, print_group
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.framework.times import parse_position
 
     initial = parse_position(start, "--from")
     if initial.kind == "offset":

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.options import Json, find_target, split_endpoints
-from holdfast.cli.output import note, print_json, print_table, say
+from holdfast.cli.framework.options import Json, find_target, split_endpoints
+from holdfast.cli.output.printing import note, print_json, print_table, say
 
 if TYPE_CHECKING:
     from holdfast.client.transport.contexts import ContextFile

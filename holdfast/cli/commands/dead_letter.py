@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from holdfast.cli.confirming import check_given, confirm
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, record_place
-from holdfast.cli.output import note, print_json
-from holdfast.cli.times import parse_moment
+from holdfast.cli.framework.confirming import check_given, confirm
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, record_place
+from holdfast.cli.framework.times import parse_moment
+from holdfast.cli.output.printing import note, print_json
 
 if TYPE_CHECKING:
     from holdfast.client.calls.dead_letter_requests import DeadLetterFilter
@@ -91,8 +91,8 @@ def list_letters(
     """List dead letters with their origin, attempts and last error."""
     topic, partition, offsets = _split_place(topic, partition, offsets)
     chosen = _filter(group, origin, error, key, since, until, partition, offsets)
-    from holdfast.cli.dead_letter_output import print_letters
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.dead_letters import print_letters
 
     with_client(
         endpoints, lambda bus: print_letters(bus, topic, chosen, limit, values=values, as_json=as_json)
@@ -151,8 +151,8 @@ def redrive(
             f"Redrive all dead letters of {topic}?",
             "nothing was done",
         )
-    from holdfast.cli.dead_letter_output import run_redrive
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.dead_letters import run_redrive
 
     done = with_client(
         endpoints,
@@ -195,8 +195,8 @@ def discard(
     """
     topic, partition, offsets = _split_place(topic, partition, offsets)
     chosen = _filter(group, origin, error, key, since, until, partition, offsets)
-    from holdfast.cli.dead_letter_output import count_letters, run_discard
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.dead_letters import count_letters, run_discard
 
     if not yes and not dry_run:
         count = 1

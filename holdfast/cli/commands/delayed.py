@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.output import note, print_json, print_table, say
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.output.printing import note, print_json, print_table, say
 from holdfast.text.plain_text import readable
 
 app = typer.Typer(no_args_is_help=True, help="List and cancel records that were published with a delay.")
@@ -32,8 +32,8 @@ def list_delayed(
     as_json: Json = False,
 ) -> None:
     """List a topic's delayed records in the order of delivery."""
-    from holdfast.cli.delaying import delayed_json, shown_time
-    from holdfast.cli.session import with_client
+    from holdfast.cli.actions.delaying import delayed_json, shown_time
+    from holdfast.cli.framework.session import with_client
 
     found = with_client(
         endpoints, lambda bus: bus.delayed(topic, limit + 1 if limit else None, timeout=timeout)
@@ -73,8 +73,8 @@ def cancel(
 
     The exit code is 1 if no delayed record has this name.
     """
-    from holdfast.cli.confirming import confirm
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.confirming import confirm
+    from holdfast.cli.framework.session import with_client
 
     confirm(yes, "this discards the record", f"Cancel {name} of {topic}?", "nothing was cancelled")
     cancelled = with_client(endpoints, lambda bus: bus.cancel_delayed(topic, name, timeout=timeout))

@@ -8,9 +8,9 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json
-from holdfast.cli.output import note, print_json, say
-from holdfast.cli.times import parse_seconds
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.times import parse_seconds
+from holdfast.cli.output.printing import note, print_json, say
 from holdfast.text.plain_text import readable
 
 #: The keys that the question names.
@@ -51,9 +51,9 @@ def erase(
 
     Run `holdfast vacuum` afterwards to remove their bytes from the disks.
     """
-    from holdfast.cli.confirming import confirm
-    from holdfast.cli.progress import ProgressBar
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.confirming import confirm
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.progress import ProgressBar
 
     names, raw = [*(topics or ()), *(patterns or ())], [os.fsencode(key) for key in keys]
     if not names:

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from holdfast.cli.commands import group_lag, group_records, group_replay
-from holdfast.cli.confirming import confirm
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.output import note, say
-from holdfast.cli.times import parse_position
+from holdfast.cli.framework.confirming import confirm
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.times import parse_position
+from holdfast.cli.output.printing import note, say
 from holdfast.text.durations import parse_duration_us
 
 if TYPE_CHECKING:
@@ -196,9 +196,9 @@ def list_groups(
 ) -> None:
     """List the groups."""
     from holdfast.cli.commands.group_lag import totals
-    from holdfast.cli.group_output import as_dict, list_row
-    from holdfast.cli.output import print_json, print_table
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.groups import as_dict, list_row
+    from holdfast.cli.output.printing import print_json, print_table
 
     async def ask(bus: Any) -> tuple[list[GroupInfo], dict[str, tuple[int, str]]]:
         return await bus.groups(timeout=timeout), totals(await bus.lag(timeout=timeout)) if lag else {}
@@ -224,8 +224,8 @@ def describe(
 
     The output also says whether more workers would help.
     """
-    from holdfast.cli.group_output import show
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.groups import show
     from holdfast.errors import FailedPreconditionError, PermissionDeniedError
 
     async def ask(bus: Any) -> tuple[GroupInfo, GroupDiagnosis | None]:
@@ -297,8 +297,8 @@ def create(
         on_filter_error,
     )
     pauses = _pauses(attempts, backoff, multiplier, jitter)
-    from holdfast.cli.group_output import show
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.groups import show
     from holdfast.client.model.groups import GroupDefinition
     from holdfast.client.model.retry import Retry
 
@@ -361,8 +361,8 @@ def update(
         raise typer.BadParameter(
             "nothing to change: give --topic, --attempts, --backoff, --dead-letter or another option."
         )
-    from holdfast.cli.group_output import show
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.groups import show
 
     def change(has: GroupDefinition) -> GroupDefinition:
         if "fair_by" in fields and bool(has.fair_by) != bool(fields["fair_by"]):
@@ -396,8 +396,8 @@ def delete(
         f"Delete group {name} with its positions?",
         "nothing was deleted",
     )
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
 
     with_client(endpoints, lambda bus: bus.delete_group(name, timeout=timeout))
     if as_json:
@@ -517,6 +517,6 @@ def _start(text: str) -> Any:
             "`holdfast group seek`.",
             param_hint="'--start'",
         )
-    from holdfast.cli.reading import to_place
+    from holdfast.cli.output.reading import to_place
 
     return to_place(at)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.output import note
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.output.printing import note
 from holdfast.text.durations import parse_duration_us
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ def lag(
 ) -> None:
     """Show the lag of each partition, in records and in time."""
     pause = _seconds(every)
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     async def show(bus: holdfast.Client) -> None:
         while True:
@@ -58,7 +58,7 @@ def _seconds(text: str) -> float:
 
 
 def _print(lags: list[holdfast.PartitionLag], as_json: bool, name: str | None) -> None:
-    from holdfast.cli.output import print_json, print_table
+    from holdfast.cli.output.printing import print_json, print_table
 
     if as_json:
         print_json({"lags": [_as_dict(lag) for lag in lags]})
@@ -85,7 +85,7 @@ def _print(lags: list[holdfast.PartitionLag], as_json: bool, name: str | None) -
 
 
 def _as_dict(lag: holdfast.PartitionLag) -> dict[str, Any]:
-    from holdfast.cli.times import format_time
+    from holdfast.cli.framework.times import format_time
     from holdfast.client.model.times import to_us
 
     return {

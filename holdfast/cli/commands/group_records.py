@@ -6,10 +6,10 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.confirming import check_given, confirm
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, record_place
-from holdfast.cli.output import note, say
-from holdfast.cli.times import parse_position
+from holdfast.cli.framework.confirming import check_given, confirm
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, record_place
+from holdfast.cli.framework.times import parse_position
+from holdfast.cli.output.printing import note, say
 from holdfast.text.sizes import counted
 
 Name = Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")]
@@ -70,9 +70,9 @@ def seek(
         f"Move group {name} to {to} {where}?",
         "nothing was moved",
     )
-    from holdfast.cli.group_output import show
-    from holdfast.cli.seeking import seek_topics
-    from holdfast.cli.session import with_client
+    from holdfast.cli.actions.seeking import seek_topics
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.groups import show
 
     show(
         with_client(endpoints, lambda bus: seek_topics(bus, name, named, at, partitions or (), timeout)),
@@ -92,8 +92,8 @@ def retries(
     as_json: Json = False,
 ) -> None:
     """List a group's retrying and parked records with their errors."""
-    from holdfast.cli.group_output import print_retries
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.groups import print_retries
 
     records = with_client(
         endpoints, lambda bus: bus.retries(name, parked=parked, limit=limit, replay=replay, timeout=timeout)
@@ -142,8 +142,8 @@ def restore(
     if discard:
         what = f"all parked records of group {name}" if everything else f"records of group {name}"
         confirm(yes, f"this settles {what} unhandled", f"Settle {what} unhandled?", "nothing was settled")
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
 
     count = with_client(
         endpoints,

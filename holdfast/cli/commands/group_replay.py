@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from holdfast.cli.confirming import check_given, confirm
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.output import print_json, say
-from holdfast.cli.times import parse_position
+from holdfast.cli.framework.confirming import check_given, confirm
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.times import parse_position
+from holdfast.cli.output.printing import print_json, say
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -97,7 +97,7 @@ def start(
 
     Only handlers with on_replay= receive its records. Live records have priority.
     """
-    from holdfast.cli.reading import to_place
+    from holdfast.cli.output.reading import to_place
 
     for topic in topics or ():
         check_given(topic, "--topic", "all topics of the group")
@@ -147,8 +147,8 @@ def list_replays(
     as_json: Json = False,
 ) -> None:
     """List the replays, including finished ones."""
-    from holdfast.cli.replay_output import print_replays
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.replays import print_replays
 
     print_replays(with_client(endpoints, lambda bus: bus.replays(group, timeout=timeout)), as_json)
 
@@ -194,7 +194,7 @@ def cancel(
     This command also deletes a finished replay.
     """
     confirm(yes, f"this ends replay {name} permanently", f"Cancel replay {name}?", "nothing was cancelled")
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     with_client(endpoints, lambda bus: bus.cancel_replay(name, timeout=timeout))
     if as_json:
@@ -211,8 +211,8 @@ def _show(
     follow: bool,
     as_json: bool,
 ) -> None:
-    from holdfast.cli.replay_output import follow_replay, print_replay
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.replays import follow_replay, print_replay
 
     async def work(bus: holdfast.Client) -> holdfast.ReplayInfo:
         replay = await call(bus)

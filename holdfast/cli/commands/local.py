@@ -8,8 +8,8 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.options import Json, Timeout
-from holdfast.cli.output import note, say
+from holdfast.cli.framework.options import Json, Timeout
+from holdfast.cli.output.printing import note, say
 from holdfast.errors import HoldfastError
 
 _DEFAULT_DIRECTORY = Path("holdfast-data/local")
@@ -56,9 +56,9 @@ def up(
 
     The command starts only the processes that are not running, and waits for a leader.
     """
-    from holdfast.cli.local_brokers import LocalBrokers
-    from holdfast.cli.local_console import start_console
-    from holdfast.cli.output import print_json, print_table
+    from holdfast.cli.local.brokers import LocalBrokers
+    from holdfast.cli.local.console import start_console
+    from holdfast.cli.output.printing import print_json, print_table
 
     brokers = LocalBrokers(directory, port, secure)
     started = brokers.up(timeout)
@@ -113,9 +113,9 @@ def down(
 
     Their data is kept.
     """
-    from holdfast.cli.local_brokers import LocalBrokers
-    from holdfast.cli.local_console import stop_console
-    from holdfast.cli.output import print_json
+    from holdfast.cli.local.brokers import LocalBrokers
+    from holdfast.cli.local.console import stop_console
+    from holdfast.cli.output.printing import print_json
 
     brokers = LocalBrokers(directory)
     had_console = stop_console(brokers)

@@ -7,9 +7,9 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.inputs import InputFormat
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, PriorityOption
-from holdfast.cli.times import parse_seconds
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, PriorityOption
+from holdfast.cli.framework.times import parse_seconds
+from holdfast.cli.input.formats import InputFormat
 
 Skip = Annotated[
     int,
@@ -163,13 +163,13 @@ def publish(
     The command returns when a majority of the brokers has the records on disk. Each CSV row becomes a JSON
     object. If a record is refused, the records before it are published and the records after it are not.
     """
-    from holdfast.cli.csv_input import Layout, parse_separator
-    from holdfast.cli.delaying import When, delay_all
-    from holdfast.cli.events import Fields
-    from holdfast.cli.inputs import Reading
-    from holdfast.cli.publishing import Wishes, publish_all
-    from holdfast.cli.session import with_client, with_connection
-    from holdfast.cli.sources import open_source
+    from holdfast.cli.actions.delaying import When, delay_all
+    from holdfast.cli.actions.publishing import Wishes, publish_all
+    from holdfast.cli.framework.session import with_client, with_connection
+    from holdfast.cli.input.csv_files import Layout, parse_separator
+    from holdfast.cli.input.events import Fields
+    from holdfast.cli.input.formats import Reading
+    from holdfast.cli.input.sources import open_source
 
     try:
         layout = Layout(None if separator is None else parse_separator(separator), title_lines)

@@ -7,8 +7,8 @@ from typing import Annotated, Any
 
 import typer
 
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, parse_size
-from holdfast.cli.output import note, say
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, parse_size
+from holdfast.cli.output.printing import note, say
 
 app = typer.Typer(no_args_is_help=True, help="Limit how much each identity may publish.")
 
@@ -74,8 +74,8 @@ def set_quota(
             "nothing to set: give --bytes, --requests or --streams above 0. "
             "To forbid publishing, use `holdfast auth disallow`."
         )
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
     from holdfast.client.calls.quotas import Quota
     from holdfast.text.sizes import human_bytes
 
@@ -120,8 +120,8 @@ def remove(
     as_json: Json = False,
 ) -> None:
     """Remove a quota."""
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
 
     with_client(endpoints, lambda bus: bus.remove_quota(identity, topic, timeout=timeout))
     if as_json:
@@ -135,8 +135,8 @@ def list_quotas(
     endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
 ) -> None:
     """List the quotas."""
-    from holdfast.cli.output import print_json, print_table
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json, print_table
     from holdfast.text.sizes import human_bytes
 
     quotas = with_client(endpoints, lambda bus: bus.quotas(timeout=timeout))

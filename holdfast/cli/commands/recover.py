@@ -10,7 +10,7 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.options import Json
+from holdfast.cli.framework.options import Json
 from holdfast.common.portability import require_broker_system
 
 
@@ -31,7 +31,7 @@ def recover(
     import secrets
     import time
 
-    from holdfast.cli.output import note, print_result
+    from holdfast.cli.output.printing import note, print_result
     from holdfast.cluster.configuration import Member
     from holdfast.cluster.recovery import examine
     from holdfast.cluster.recovery import recover as go_on

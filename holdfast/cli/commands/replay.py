@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
 
 
 class Basis(StrEnum):
@@ -91,9 +91,9 @@ def replay(
     Each line has the record's place, event time, key and value. The records of one partition are in order.
     With several topics or a pattern, all records are in the order of the cluster's log.
     """
-    from holdfast.cli.reading import ReplayRequest, print_replay, printer
-    from holdfast.cli.session import with_client
-    from holdfast.cli.times import parse_position
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.framework.times import parse_position
+    from holdfast.cli.output.reading import ReplayRequest, print_replay, printer
     from holdfast.client.consuming.merged_replay import is_merged
 
     topic = topics[0] if len(topics) == 1 else tuple(topics)
@@ -104,7 +104,7 @@ def replay(
             raise typer.BadParameter(
                 "it cannot be combined with --from, --to or --limit.", param_hint="'--last'"
             )
-        from holdfast.cli.newest import print_newest
+        from holdfast.cli.actions.newest import print_newest
 
         with_client(
             endpoints,

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.arguments import ValuesCommand
 from holdfast.cli.commands.publish import parse_header
-from holdfast.cli.confirming import check_given, confirm
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.output import note, print_json, print_table, say, text_or_base64
-from holdfast.cli.times import parse_position
+from holdfast.cli.framework.arguments import ValuesCommand
+from holdfast.cli.framework.confirming import check_given, confirm
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.times import parse_position
+from holdfast.cli.output.printing import note, print_json, print_table, say, text_or_base64
 from holdfast.text.plain_text import readable
 
 if TYPE_CHECKING:
@@ -86,8 +86,8 @@ def set_route(
 
     Example: holdfast route set big --topic orders --to big
     """
-    from holdfast.cli.reading import to_place
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.reading import to_place
 
     sources = [*(topics or ()), *(patterns or ())]
     if not sources:
@@ -122,7 +122,7 @@ def describe(
     name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
 ) -> None:
     """Show a route's definition, state, lag and counters."""
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     _show(with_client(endpoints, lambda bus: bus.route(name, timeout=timeout)), as_json)
 
@@ -132,7 +132,7 @@ def wait(
     name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 60.0, as_json: Json = False
 ) -> None:
     """Wait until a route has processed every record published so far."""
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     route = with_client(endpoints, lambda bus: bus.wait_for_route(name, timeout=timeout))
     if as_json:
@@ -146,7 +146,7 @@ def list_routes(
     endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
 ) -> None:
     """List the routes."""
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     routes = with_client(endpoints, lambda bus: bus.routes(timeout=timeout))
     if as_json:
@@ -185,8 +185,8 @@ def seek(
 
     The route copies all matches from there on, including those that it has copied before.
     """
-    from holdfast.cli.reading import to_place
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.reading import to_place
 
     place = to_place(parse_position(to, "--to"))
     effect = f"route {name} will copy all matches from {to} on, including those that it has copied before"
@@ -212,7 +212,7 @@ def delete(
     as_json: Json = False,
 ) -> None:
     """Delete a route and its position. The copied records are kept."""
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     what = f"route {name} with its position"
     confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted")
@@ -244,7 +244,7 @@ def explain(
 
     The command publishes nothing.
     """
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     pairs = [parse_header(text) for text in headers or ()]
     content, key_bytes = (text.encode("utf-8", "surrogateescape") for text in (value, key or ""))
@@ -291,7 +291,7 @@ def try_route(
 
     The command publishes nothing.
     """
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     if where is None and new_key is None:
         raise typer.BadParameter("nothing to try: give --where or --new-key.")
@@ -352,7 +352,7 @@ def _sources(route: holdfast.RouteInfo) -> str:
 
 
 def _time(moment: datetime) -> str:
-    from holdfast.cli.times import format_time
+    from holdfast.cli.framework.times import format_time
     from holdfast.client.model.times import to_us
 
     return format_time(to_us(moment))

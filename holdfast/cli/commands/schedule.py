@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.arguments import ValuesCommand
 from holdfast.cli.commands.publish import parse_header
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.output import note, print_json, print_table, say
+from holdfast.cli.framework.arguments import ValuesCommand
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.output.printing import note, print_json, print_table, say
 from holdfast.text.durations import human_duration
 from holdfast.text.plain_text import readable
 
@@ -76,8 +76,8 @@ def set_schedule(
 
     Example: holdfast schedule set nightly jobs report --cron '30 2 * * *'
     """
-    from holdfast.cli.delaying import parse_duration, shown_time
-    from holdfast.cli.session import with_client
+    from holdfast.cli.actions.delaying import parse_duration, shown_time
+    from holdfast.cli.framework.session import with_client
 
     if (cron is None) == (every is None):
         raise typer.BadParameter("a schedule needs either --cron or --every.")
@@ -104,7 +104,7 @@ def list_schedules(
     endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
 ) -> None:
     """List the schedules."""
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     found = with_client(endpoints, lambda bus: bus.schedules(timeout=timeout))
     if as_json:
@@ -121,7 +121,7 @@ def describe(
     name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
 ) -> None:
     """Show a schedule with its record."""
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     info = with_client(endpoints, lambda bus: bus.schedule(name, timeout=timeout))
     if as_json:
@@ -146,8 +146,8 @@ def delete(
     as_json: Json = False,
 ) -> None:
     """Delete a schedule. The records that it published are kept."""
-    from holdfast.cli.confirming import confirm
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.confirming import confirm
+    from holdfast.cli.framework.session import with_client
 
     confirm(yes, "this deletes the schedule", f"Delete schedule {name}?", "nothing was deleted")
     with_client(endpoints, lambda bus: bus.delete_schedule(name, timeout=timeout))
@@ -158,7 +158,7 @@ def delete(
 
 
 def _facts(info: ScheduleInfo) -> dict[str, str]:
-    from holdfast.cli.delaying import shown_time
+    from holdfast.cli.actions.delaying import shown_time
 
     interval = human_duration(round((info.every or 0) * 1000))
     return {
@@ -173,7 +173,7 @@ def _facts(info: ScheduleInfo) -> dict[str, str]:
 
 
 def _json(info: ScheduleInfo) -> dict[str, Any]:
-    from holdfast.cli.delaying import payload_json, shown_time
+    from holdfast.cli.actions.delaying import payload_json, shown_time
 
     fields = ("name", "topic", "cron", "every", "timezone", "missed", "defined_by")
     return {

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.options import Json
+from holdfast.cli.framework.options import Json
 
 if TYPE_CHECKING:
     from holdfast.certificates.checks import Looked
@@ -69,7 +69,7 @@ def init(
 ) -> None:
     """Create a CA, and certificates for the brokers and an administrator."""
     from holdfast.certificates.directory import CertificateDirectory
-    from holdfast.cli.output import note
+    from holdfast.cli.output.printing import note
 
     made = CertificateDirectory(directory)
     if if_not_exists:
@@ -144,7 +144,7 @@ def show(
 
     The exit code is 1 if there is a problem. A certificate that expires within 30 days counts as a problem.
     """
-    from holdfast.cli.output import print_json, print_table, say
+    from holdfast.cli.output.printing import print_json, print_table, say
 
     found = _look(path)
     shown = [(file, looked) for file, looked in found if looked.problems or not problems_only]
@@ -199,7 +199,7 @@ def _look(path: Path) -> list[tuple[Path, Looked]]:
 
 def _print(entries: list[Entry], *, as_json: bool) -> None:
     from holdfast.certificates import files
-    from holdfast.cli.output import print_json, print_table
+    from holdfast.cli.output.printing import print_json, print_table
 
     found = [(entry, _look(entry.folder)[0][1]) for entry in entries]
     if as_json:
@@ -213,7 +213,7 @@ def _print(entries: list[Entry], *, as_json: bool) -> None:
 
 
 def _as_dict(file: Path, looked: Looked) -> dict[str, Any]:
-    from holdfast.cli.times import format_time
+    from holdfast.cli.framework.times import format_time
     from holdfast.client.model.times import to_us
 
     return {

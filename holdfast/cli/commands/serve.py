@@ -7,8 +7,8 @@ from typing import Annotated, Any
 
 import typer
 
-from holdfast.cli.options import Json, parse_size
-from holdfast.cli.repeated_options import warn_overridden
+from holdfast.cli.framework.options import Json, parse_size
+from holdfast.cli.framework.repeated_options import warn_overridden
 from holdfast.common.portability import require_broker_system
 
 

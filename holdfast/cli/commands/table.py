@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
 
 
 def table(
@@ -22,7 +22,7 @@ def table(
 
     With --follow, a deleted key is printed without a value.
     """
-    from holdfast.cli.session import with_client
-    from holdfast.cli.tables import print_table_of
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.tables import print_table_of
 
     with_client(endpoints, lambda bus: print_table_of(bus, topic, key, follow=follow, as_json=as_json))

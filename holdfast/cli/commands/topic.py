@@ -7,9 +7,9 @@ from typing import Annotated, Any
 
 import typer
 
-from holdfast.cli.backlogs import describe_limits, limits_as_dicts, parse_backlogs
-from holdfast.cli.confirming import confirm
-from holdfast.cli.options import (
+from holdfast.cli.framework.backlogs import describe_limits, limits_as_dicts, parse_backlogs
+from holdfast.cli.framework.confirming import confirm
+from holdfast.cli.framework.options import (
     DEFAULT_ENDPOINTS,
     Endpoints,
     Json,
@@ -18,7 +18,7 @@ from holdfast.cli.options import (
     Timeout,
     parse_size,
 )
-from holdfast.cli.output import note, say
+from holdfast.cli.output.printing import note, say
 from holdfast.text.durations import parse_duration_us
 from holdfast.text.sizes import counted, human_bytes
 
@@ -124,7 +124,7 @@ def create(
     """Create a topic."""
     limits = _limits(retention, retention_size, max_record, idempotency_ttl, backlog, priority)
     limits |= _compaction(compact_after, tombstone_ttl)
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     topic = with_client(
         endpoints,
@@ -140,8 +140,8 @@ def list_topics(
     endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
 ) -> None:
     """List the topics."""
-    from holdfast.cli.output import print_json, print_table
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json, print_table
 
     topics = with_client(endpoints, lambda bus: bus.topics(timeout=timeout))
     if as_json:
@@ -163,7 +163,7 @@ def describe(
     name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
 ) -> None:
     """Show a topic's limits and partitions."""
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
 
     _show(with_client(endpoints, lambda bus: bus.topic(name, timeout=timeout)), as_json)
 
@@ -194,8 +194,8 @@ def update(
             "nothing to change: give --retention, --retention-size, --max-record, --idempotency-ttl, "
             "--backlog, --priority, --compact-after or --tombstone-ttl."
         )
-    from holdfast.cli.session import with_client
-    from holdfast.cli.trimming import lost_by
+    from holdfast.cli.actions.trimming import lost_by
+    from holdfast.cli.framework.session import with_client
 
     lost = "" if yes else with_client(endpoints, lambda bus: lost_by(bus, name, changes, timeout))
     if lost:
@@ -208,9 +208,9 @@ def compact(
     name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
 ) -> None:
     """Compact a topic now, instead of waiting for the brokers."""
-    from holdfast.cli import compacting
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.actions import compacting
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
 
     done = with_client(endpoints, lambda bus: compacting.compact(bus, name, timeout))
     if as_json:
@@ -230,8 +230,8 @@ def delete(
     as_json: Json = False,
 ) -> None:
     """Delete a topic, its records, and all groups' positions in it."""
-    from holdfast.cli.output import print_json
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import print_json
 
     if yes or sys.stdin.isatty():  # else there is nobody to tell, nor to ask
         with_client(endpoints, lambda bus: _tell_of_groups(bus, name, timeout))
@@ -359,7 +359,7 @@ def _as_dict(topic: Any) -> dict[str, Any]:
 
 
 def _show(topic: Any, as_json: bool) -> None:
-    from holdfast.cli.output import print_json, print_table
+    from holdfast.cli.output.printing import print_json, print_table
     from holdfast.text.durations import human_duration
 
     if as_json:

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from holdfast.cli.commands.publish import Patience, Skip
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, PartitionBy
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, PartitionBy
 from holdfast.text.sizes import counted
 
 
@@ -65,11 +65,11 @@ def export_topic(
     The file includes every record that was acknowledged before the export started, except for delayed
     records that are not due yet.
     """
-    from holdfast.cli.exports import export_parquet, export_records, whole_file
-    from holdfast.cli.output import note, print_json
-    from holdfast.cli.reading import ReplayRequest, progress_bar
-    from holdfast.cli.session import with_client
-    from holdfast.cli.times import parse_position
+    from holdfast.cli.actions.exports import export_parquet, export_records, whole_file
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.framework.times import parse_position
+    from holdfast.cli.output.printing import note, print_json
+    from holdfast.cli.output.reading import ReplayRequest, progress_bar
 
     export = export_records
     if file_format is ExportFormat.PARQUET:
@@ -146,10 +146,10 @@ def import_topic(
     """
     from contextlib import ExitStack
 
-    from holdfast.cli.importing import placed_events
-    from holdfast.cli.publishing import Published, Wishes, publish_all
-    from holdfast.cli.session import with_connection
-    from holdfast.cli.sources import sized, standard_input
+    from holdfast.cli.actions.importing import placed_events
+    from holdfast.cli.actions.publishing import Published, Wishes, publish_all
+    from holdfast.cli.framework.session import with_connection
+    from holdfast.cli.input.sources import sized, standard_input
     from holdfast.client.transport.connection import Connection
     from holdfast.client.transport.endpoint import GET_TOPIC
     from holdfast.v1.topics_pb2 import GetTopicRequest

@@ -7,8 +7,8 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.options import Json
-from holdfast.cli.output import note, print_json, say
+from holdfast.cli.framework.options import Json
+from holdfast.cli.output.printing import note, print_json, say
 from holdfast.common.portability import require_broker_system
 from holdfast.text.sizes import human_bytes
 
@@ -25,7 +25,7 @@ def vacuum(
     loses nothing: run it again, or start the broker.
     """
     require_broker_system("a vacuum")
-    from holdfast.cli.progress import ProgressBar
+    from holdfast.cli.output.progress import ProgressBar
     from holdfast.cluster.erasure import vacuum as copying
     from holdfast.errors import DataDirectoryError, StorageError, StorageFullError
     from holdfast.storage.damage import DamagedRowError

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.times import parse_position
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.times import parse_position
 from holdfast.text.places import Place, format_place, parse_place
 
 if TYPE_CHECKING:
@@ -52,9 +52,9 @@ def where(
 
     For example, a record can be waiting, failed, done, dead or copied.
     """
-    from holdfast.cli.output import note, print_json
-    from holdfast.cli.reading import to_place
-    from holdfast.cli.session import with_client
+    from holdfast.cli.framework.session import with_client
+    from holdfast.cli.output.printing import note, print_json
+    from holdfast.cli.output.reading import to_place
 
     searches = sum(each is not None for each in (key, trace, idempotency_key))
     if searches > 1 or (searches and (len(words) > 1 or "@" in words[0])):
@@ -107,7 +107,7 @@ async def _with_copies(
 
 
 def _show(found: holdfast.FoundRecord) -> None:
-    from holdfast.cli.output import print_table, say
+    from holdfast.cli.output.printing import print_table, say
 
     appended = (
         "removed by retention, compaction or an erase"
@@ -183,7 +183,7 @@ def _details(each: holdfast.RecordInGroup) -> str:
 
 
 def _as_dict(found: holdfast.FoundRecord) -> dict[str, Any]:
-    from holdfast.cli.group_output import retry_dict
+    from holdfast.cli.output.groups import retry_dict
 
     return {
         "topic": found.topic,
@@ -212,7 +212,7 @@ def _as_dict(found: holdfast.FoundRecord) -> dict[str, Any]:
 
 
 def _time(moment: Any) -> str:
-    from holdfast.cli.times import format_time
+    from holdfast.cli.framework.times import format_time
     from holdfast.client.model.times import to_us
 
     return format_time(to_us(moment))

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from holdfast.cli.appending import Appender
-from holdfast.cli.events import Event
+from holdfast.cli.actions.appending import Appender
+from holdfast.cli.input.events import Event
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.effects import REAL
 from holdfast.errors import (

@@ -8,7 +8,7 @@ import pytest
 import typer
 from typer.exceptions import TyperException
 
-from holdfast.cli.arguments import ValuesCommand
+from holdfast.cli.framework.arguments import ValuesCommand
 
 app = typer.Typer()
 

@@ -13,7 +13,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from holdfast import GroupDefinition
-from holdfast.cli import session
+from holdfast.cli.framework import session
 from holdfast.cli.run import FAILED, USAGE, run
 from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
 from holdfast.common import tokens

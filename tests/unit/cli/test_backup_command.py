@@ -53,7 +53,7 @@ def test_every_continues_through_an_outage_and_ends_at_a_refusal(monkeypatch, ca
         StorageError("denied"),
     ]
     bus = SimpleNamespace(backup=AsyncMock(side_effect=outcomes))
-    monkeypatch.setattr("holdfast.cli.session.with_client", lambda _, work: asyncio.run(work(bus)))
+    monkeypatch.setattr("holdfast.cli.framework.session.with_client", lambda _, work: asyncio.run(work(bus)))
     monkeypatch.setattr(asyncio, "sleep", AsyncMock())
     assert run(["backup", "s3://bucket/bus", "--every", "1h"]) == 1
     printed = capsys.readouterr()
@@ -74,7 +74,7 @@ def test_a_new_directory_that_is_named_like_a_command_gets_a_warning(
     monkeypatch.chdir(tmp_path)
     (tmp_path / "lists").mkdir()
     bus = SimpleNamespace(backup=AsyncMock(return_value=SimpleNamespace(index=7, time_us=0)))
-    monkeypatch.setattr("holdfast.cli.session.with_client", lambda _, work: asyncio.run(work(bus)))
+    monkeypatch.setattr("holdfast.cli.framework.session.with_client", lambda _, work: asyncio.run(work(bus)))
     assert run(["backup", word]) == 0
     assert bus.backup.call_args.args == (word,)
     warning = capsys.readouterr().err

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from holdfast.cli.csv_input import Layout, parse_separator, read_table
+from holdfast.cli.input.csv_files import Layout, parse_separator, read_table
 from holdfast.errors import InvalidArgumentError
 
 ROWS = [["order", "customer", "amount"], ["1", "Zoë", "3.50"], ["2", 'Gr"ace, H.; x', "two\nlines"]]

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import typer
 
-from holdfast.cli import session
+from holdfast.cli.framework import session
 from holdfast.cli.run import USAGE, run
 from holdfast.client.calls.dead_letter_requests import DeadLetterFilter, DiscardResult
 

@@ -6,11 +6,11 @@ from datetime import timedelta
 
 import pytest
 
-from holdfast.cli import help_pages, session
+from holdfast.cli.actions.delaying import When
 from holdfast.cli.commands import auth
-from holdfast.cli.delaying import When
+from holdfast.cli.framework import help_pages, session
+from holdfast.cli.framework.times import parse_moment, parse_position
 from holdfast.cli.run import command_tree, run
-from holdfast.cli.times import parse_moment, parse_position
 
 
 def walk(command, words=()):

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from holdfast.cli.events import Event
-from holdfast.cli.feed import Feed
+from holdfast.cli.input.events import Event
+from holdfast.cli.input.feed import Feed
 from holdfast.errors import InvalidArgumentError
 
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from holdfast import GroupDefinition
-from holdfast.cli.group_diagnosis import as_dict
+from holdfast.cli.output.group_diagnosis import as_dict
 from holdfast.client.model.group_diagnosis import GroupDiagnosis, from_diagnosis
 from holdfast.v1 import groups_pb2
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from holdfast import PartitionLag
-from holdfast.cli import session
+from holdfast.cli.framework import session
 from holdfast.cli.run import INTERRUPTED, USAGE, run
 
 

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from holdfast.cli.group_output import print_retries, show
+from holdfast.cli.output.groups import print_retries, show
 from holdfast.client.model.groups import (
     GroupDefinition,
     GroupInfo,

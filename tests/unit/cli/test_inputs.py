@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from holdfast.cli.events import Event, Fields
-from holdfast.cli.inputs import InputFormat, format_of, from_stream, from_values
+from holdfast.cli.input.events import Event, Fields
+from holdfast.cli.input.formats import InputFormat, format_of, from_stream, from_values
 from holdfast.errors import InvalidArgumentError
 
 

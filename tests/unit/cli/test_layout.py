@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from rich.cells import cell_len
 
 import holdfast.cli
-from holdfast.cli.layout import table_lines
-from holdfast.cli.output import print_json, print_table, say
+from holdfast.cli.output.layout import table_lines
+from holdfast.cli.output.printing import print_json, print_table, say
 
 CELLS = st.lists(st.text("ab-/語", min_size=1, max_size=30), max_size=6).map(" ".join)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.cli.local_brokers import LocalBrokers
+from holdfast.cli.local.brokers import LocalBrokers
 from holdfast.errors import FailedPreconditionError
 
 

@@ -6,8 +6,8 @@ import io
 
 import pytest
 
-from holdfast.cli.events import Fields
-from holdfast.cli.inputs import InputFormat, Reading, from_stream
+from holdfast.cli.input.events import Fields
+from holdfast.cli.input.formats import InputFormat, Reading, from_stream
 from holdfast.errors import InvalidArgumentError
 
 

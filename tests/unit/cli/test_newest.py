@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from holdfast import Record
-from holdfast.cli.newest import Newest
+from holdfast.cli.actions.newest import Newest
 
 
 def record(partition: int, offset: int, appended: int) -> Record:

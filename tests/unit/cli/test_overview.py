@@ -7,11 +7,11 @@ from itertools import count
 
 import pytest
 
-from holdfast.cli import overview
-from holdfast.cli.cluster_health import check_health
+from holdfast.cli.actions import overview
+from holdfast.cli.actions.member_checks import still_to_remove
+from holdfast.cli.actions.overview import gather_status
 from holdfast.cli.commands import cluster_changes
-from holdfast.cli.member_checks import still_to_remove
-from holdfast.cli.overview import gather_status
+from holdfast.cli.output.cluster_health import check_health
 from holdfast.client.model.cluster_health import Node, StatusView
 from holdfast.errors import FailedPreconditionError, NoLeaderError, UnavailableError
 from holdfast.v1 import cluster_pb2

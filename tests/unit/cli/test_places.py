@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from holdfast.cli import session
+from holdfast.cli.framework import session
 from holdfast.cli.run import USAGE, run
 
 ROOT = Path(__file__).resolve().parents[3]

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 import pytest
 
 import holdfast
-from holdfast.cli.consuming import Outages
-from holdfast.cli.reading import to_place
-from holdfast.cli.times import parse_position
+from holdfast.cli.actions.consuming import Outages
+from holdfast.cli.framework.times import parse_position
+from holdfast.cli.output.reading import to_place
 from holdfast.errors import NoLeaderError
 
 

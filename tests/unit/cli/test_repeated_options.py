@@ -6,8 +6,8 @@ import pytest
 from typer.core import TyperOption
 
 from holdfast.cli.app import app
-from holdfast.cli.context_option import with_context
-from holdfast.cli.repeated_options import warn_of_repeats
+from holdfast.cli.framework.context_option import with_context
+from holdfast.cli.framework.repeated_options import warn_of_repeats
 from holdfast.cli.run import FAILED, command_tree, run
 
 

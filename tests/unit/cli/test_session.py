@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from holdfast.chaos.processes import free_ports
-from holdfast.cli import session
+from holdfast.cli.framework import session
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 
 

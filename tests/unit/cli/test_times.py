@@ -10,7 +10,7 @@ import typer
 from hypothesis import given
 from hypothesis import strategies as st
 
-from holdfast.cli.times import At, format_time, parse_position
+from holdfast.cli.framework.times import At, format_time, parse_position
 from holdfast.text.durations import parse_duration_us
 from holdfast.text.time_text import parse_time
 

@@ -9,8 +9,8 @@ from decimal import Decimal
 import pytest
 
 from holdfast import GroupDefinition, Nack
-from holdfast.cli import group_output
 from holdfast.cli.commands import route as route_command
+from holdfast.cli.output import groups as group_output
 from holdfast.errors import InvalidArgumentError
 
 WRONG, RIGHT = "json.amount >= 100", "double(json.amount) >= 100"

@@ -10,8 +10,8 @@ import httpx
 import pytest
 
 import holdfast
-from holdfast.cli.events import Fields
-from holdfast.cli.inputs import InputFormat, from_stream
+from holdfast.cli.input.events import Fields
+from holdfast.cli.input.formats import InputFormat, from_stream
 from holdfast.testing import TestBus
 from holdfast.web.api import counting, storing
 from holdfast.web.app import create_app

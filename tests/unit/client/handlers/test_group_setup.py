@@ -45,7 +45,7 @@ async def bus(monkeypatch):
     def with_client(_, work):
         return asyncio.run_coroutine_threadsafe(work(client), loop).result()
 
-    monkeypatch.setattr("holdfast.cli.session.with_client", with_client)
+    monkeypatch.setattr("holdfast.cli.framework.session.with_client", with_client)
     async with TestBus(client):
         for topic in ("a", "b", "dead"):
             await client.create_topic(topic)

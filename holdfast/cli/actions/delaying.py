@@ -1,0 +1,149 @@
+"""Publishes records with ``--delay`` or ``--at``, and formats timers for output."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from itertools import islice
+from typing import Any
+
+import typer
+
+import holdfast
+from holdfast.cli.actions.publishing import Wishes
+from holdfast.cli.framework.times import format_time
+from holdfast.cli.input.events import Event
+from holdfast.cli.input.feed import Feed
+from holdfast.cli.output.printing import print_json, say, text_or_base64
+from holdfast.client.model.times import to_us
+from holdfast.errors import HoldfastError
+from holdfast.records import Headers
+from holdfast.text.durations import parse_duration_us, relative_us
+
+#: One transaction ends at this many records, or bytes of values.
+_RECORDS = 500
+_BYTES = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class When:
+    """Holds the options ``--delay``, ``--at`` and ``--name``."""
+
+    delay: timedelta | None
+    at: datetime | None
+    name: str | None
+
+    @classmethod
+    def parse(cls, delay: str | None, at: str | None, name: str | None) -> When:
+        """Parse the options.
+
+        Raises:
+            typer.BadParameter: one is not valid, or not exactly one of ``delay`` and ``at`` is given.
+        """
+        if (delay is None) == (at is None):
+            raise typer.BadParameter("a delayed record needs either --delay or --at.")
+        try:
+            if at is not None and (distance := relative_us(at, future=True)) is not None:
+                return cls(timedelta(microseconds=max(0, distance)), None, name)
+            time = None if at is None else _zoned(at)
+        except (ValueError, OverflowError) as error:
+            raise typer.BadParameter(f"{error}.", param_hint="'--at'") from None
+        return cls(None if delay is None else parse_duration(delay, "--delay"), time, name)
+
+
+def _zoned(text: str) -> datetime:
+    """Parse a time that names its zone. Taken as UTC, a local time would be hours early or late."""
+    try:
+        time = datetime.fromisoformat(text.strip().upper())
+    except ValueError:
+        raise ValueError(
+            f"{text!r} is not a time like 2030-01-31T09:00Z, or a relative time like 15m"
+        ) from None
+    if time.tzinfo is None:
+        raise ValueError(f"{text!r} has no time zone: add Z, or an offset such as +02:00")
+    return time
+
+
+def parse_duration(text: str, option: str) -> timedelta:
+    """Parse a duration such as ``3d``.
+
+    Raises:
+        typer.BadParameter: it is none.
+    """
+    try:
+        return timedelta(microseconds=parse_duration_us(text))
+    except (ValueError, OverflowError) as error:
+        raise typer.BadParameter(f"{error}.", param_hint=f"'{option}'") from None
+
+
+async def delay_all(
+    bus: holdfast.Client, topic: str, events: Iterator[Event], when: When, wishes: Wishes, *, as_json: bool
+) -> None:
+    """Delay every event in order, and print a line for each.
+
+    Raises:
+        HoldfastError: reading or publishing failed. Its metadata says how to continue.
+    """
+    events = islice(events, wishes.skip, None)
+    if when.name is not None:
+        first = list(islice(events, 2))
+        if len(first) > 1:
+            raise typer.BadParameter("a name can be given to only one record.", param_hint="'--name'")
+        events = iter(first)
+    feed, done = Feed(events), 0
+    try:
+        async for portion in feed:
+            for part in _parts(portion):
+                async with bus.transaction(timeout=wishes.timeout) as transaction:
+                    for event in part:
+                        transaction.publish_later(
+                            topic,
+                            event.value,
+                            event.key,
+                            delay=when.delay,
+                            at=when.at,
+                            name=when.name,
+                            headers=wishes.headers,
+                        )
+                done += len(part)
+                for each in transaction.result.delayed:
+                    if as_json:
+                        print_json(delayed_json(each))
+                    else:
+                        say(f"delayed {each.name} of {topic} until {shown_time(each.due_at)}")
+    except HoldfastError as error:
+        if done:
+            error.metadata["progress"] = f"delayed {done:,} records; --skip {wishes.skip + done} continues"
+        raise
+    finally:
+        feed.close()
+
+
+def _parts(events: list[Event]) -> Iterator[list[Event]]:
+    start = size = 0
+    for end, event in enumerate(events, 1):
+        size += len(event.value)
+        if end == len(events) or end - start >= _RECORDS or size >= _BYTES:
+            yield events[start:end]
+            start, size = end, 0
+
+
+def shown_time(time: datetime) -> str:
+    """Format a time as all commands do."""
+    return format_time(to_us(time))
+
+
+def delayed_json(delayed: holdfast.Delayed) -> dict[str, Any]:
+    """Return the JSON form of a delayed record."""
+    facts = {"topic": delayed.topic, "name": delayed.name, "due_at": shown_time(delayed.due_at)}
+    return facts | payload_json(delayed.key, delayed.value, delayed.headers)
+
+
+def payload_json(key: bytes | None, value: bytes | None, headers: Headers) -> dict[str, Any]:
+    """Return the JSON fields of a key, a value and headers."""
+    return {
+        **({"key": None} if key is None else text_or_base64("key", key)),
+        **({"value": None} if value is None else text_or_base64("value", value)),
+        "headers": [{"name": name, **text_or_base64("value", content)} for name, content in headers],
+    }

@@ -1,0 +1,163 @@
+"""Records in a file, each with all that was published of it: written by ``export``, read by ``import``."""
+
+from __future__ import annotations
+
+import base64
+import errno
+import gzip
+import os
+from collections.abc import Callable, Iterator
+from contextlib import aclosing, contextmanager
+from pathlib import Path
+from typing import Any, BinaryIO, NamedTuple, cast
+
+import holdfast
+from holdfast.cli.input.events import Event
+from holdfast.cli.output.printing import to_json
+from holdfast.cli.output.progress import ProgressBar
+from holdfast.cli.output.reading import ReplayRequest, as_row, replay, replay_options
+from holdfast.common.flushing import flush_file
+from holdfast.common.redrives import imported_into, is_copy
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError
+from holdfast.integrations.extras import needs_extra
+from holdfast.text.json_lines import parse_line
+from holdfast.text.text_input import utf8_lines
+
+
+def from_export(
+    stream: BinaryIO, name: str, advance: Callable[[int], None] = lambda _count: None, *, topic: str = ""
+) -> Iterator[Event]:
+    """The records that ``holdfast export`` wrote, each as it was.
+
+    Args:
+        topic: the topic that gets the records, in which redriven copies must stay copies.
+
+    Raises:
+        InvalidArgumentError: a line that is none of them; the message names it.
+    """
+    for number, line in enumerate(utf8_lines(stream, name, advance=advance), 1):
+        if not line.strip():
+            continue
+        where = f"{name} line {number}"
+        row = parse_line(line, where, number)
+        try:
+            headers = tuple(
+                [(each["name"], _content(each, "value") or b"") for each in row.get("headers", ())]
+            )
+            yield Event(
+                value=_content(row, "value") or b"",
+                key=_content(row, "key"),
+                timestamp_us=int(row["timestamp_us"]),
+                headers=imported_into(topic, str(row.get("topic")), headers) if topic else headers,
+                partition=int(row["partition"]),
+                line=number,
+                exported_partitions=int(row.get("partitions", 0)),
+            )
+        except (KeyError, TypeError, ValueError, AttributeError):
+            raise InvalidArgumentError(
+                f"{where}: this is not a record from `holdfast export`; use `holdfast publish` for "
+                "other files"
+            ) from None
+
+
+def _content(row: dict[str, Any], name: str) -> bytes | None:
+    """What ``output.text_or_base64`` wrote.
+
+    Raises:
+        KeyError, TypeError, ValueError, AttributeError: it is not there, or something else.
+    """
+    encoded = row.get(f"{name}_base64")
+    if encoded is not None:
+        return base64.b64decode(encoded, validate=True)
+    text = row[name]
+    return None if text is None else text.encode()
+
+
+class Exported(NamedTuple):
+    """Sums up an export: its records, the redriven copies among them, and whether delayed records wait."""
+
+    records: int
+    copies: int
+    lacks_delayed: bool
+
+
+async def export_records(
+    bus: holdfast.Client, request: ReplayRequest, file: BinaryIO, bar: ProgressBar
+) -> Exported:
+    """Write all records that the request names as lines of JSON."""
+    assert isinstance(request.topic, str), "an export has one topic"
+    count = copies = 0
+    lacks_delayed = request.end is None and await _has_delayed(bus, request.topic)
+    # Every line has the number, so that any part of an export can be imported.
+    about = {"partitions": (await bus.topic(request.topic)).partitions}
+    async with aclosing(replay(bus, request, bar)) as records:
+        async for record in records:
+            file.write((to_json(as_row(record) | about) + "\n").encode())
+            count += 1
+            copies += record.redriven
+    return Exported(count, copies, lacks_delayed)
+
+
+async def export_parquet(
+    bus: holdfast.Client, request: ReplayRequest, file: BinaryIO, bar: ProgressBar
+) -> Exported:
+    """Write all records that the request names as Parquet, one row group at a time."""
+    with needs_extra("arrow"):
+        from pyarrow.parquet import ParquetWriter
+
+        from holdfast.integrations.arrow.rows import Rows
+
+    assert isinstance(request.topic, str), "an export has one topic"
+    count = copies = 0
+    lacks_delayed = request.end is None and await _has_delayed(bus, request.topic)
+    rows = Rows(headers=True)
+    with ParquetWriter(file, rows.schema, compression="zstd") as writer:
+        async with aclosing(bus.replay_batches(request.topic, **replay_options(request, bar))) as batches:
+            async for batch in batches:
+                if rows.full:
+                    writer.write_batch(rows.take())
+                rows.add(batch)
+                count += len(batch)
+                copies += sum(is_copy(batch.topic, each) for each in batch.headers if each)
+        writer.write_batch(rows.take())
+    return Exported(count, copies, lacks_delayed)
+
+
+async def _has_delayed(bus: holdfast.Client, topic: str) -> bool:
+    try:
+        return bool(await bus.delayed(topic, 1))
+    except FailedPreconditionError:
+        return False  # The brokers are too old to have delayed records.
+
+
+@contextmanager
+def whole_file(path: Path) -> Iterator[BinaryIO]:
+    """A file that appears under its name when it is complete and on disk; with ``.gz`` it is compressed.
+
+    Raises:
+        FileExistsError: it is there already.
+    """
+    _check_absent(path)
+    unfinished = path.with_name(f".{path.name}.{os.getpid()}")
+    file = unfinished.open("xb")
+    try:
+        with file:
+            if path.suffix == ".gz":
+                with gzip.GzipFile(filename="", fileobj=file, mode="wb", compresslevel=6) as packed:
+                    yield cast("BinaryIO", packed)
+            else:
+                yield file
+            file.flush()
+            flush_file(file.fileno())
+        # An export can take hours, and a rename would replace a file that has appeared since.
+        _check_absent(path)
+        unfinished.rename(path)
+    finally:
+        unfinished.unlink(missing_ok=True)
+
+
+def _check_absent(path: Path) -> None:
+    if os.path.lexists(path):
+        raise FileExistsError(
+            errno.EEXIST, "the file already exists; choose another name, or delete it", str(path)
+        )

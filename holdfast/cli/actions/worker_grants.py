@@ -1,0 +1,55 @@
+"""Works out the least grants with which a worker runs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from holdfast.cli.output.printing import note
+from holdfast.client.model.access import Grant
+from holdfast.errors import UnknownGroupError, UnknownTopicError
+
+if TYPE_CHECKING:
+    import holdfast
+
+
+async def plan_grants(
+    bus: holdfast.Client,
+    identity: str,
+    group: str,
+    topics: Sequence[str],
+    dead_letter: str,
+    publishes: Sequence[str],
+    timeout: float,
+) -> list[Grant]:
+    """Return the grants for a worker of a group, and warn about a dead-letter topic that it cannot create.
+
+    Args:
+        topics: what the worker reads, beside the topics in the group's definition.
+
+    Raises:
+        UnknownGroupError: the group does not exist, and no topic is named.
+    """
+    try:
+        definition = (await bus.group(group, timeout=timeout)).definition
+    except UnknownGroupError:
+        definition = None
+    if definition is not None:
+        topics = [*definition.topics, *definition.patterns, *topics]
+    if not topics:
+        raise UnknownGroupError(
+            f"group {group!r} is not defined yet: name the topics that it reads with --topic"
+        )
+    if dead_letter:
+        publishes = [dead_letter, *publishes]
+        try:
+            await bus.topic(dead_letter, timeout=timeout)
+        except UnknownTopicError:
+            note(
+                f"the worker may not create its dead-letter topic: run `holdfast topic create {dead_letter}`"
+            )
+    grants = [Grant(identity, "consume", f"group:{group}")]
+    # Grants have no wildcard for a single character.
+    grants += [Grant(identity, "consume", f"topic:{name.replace('?', '*')}") for name in topics]
+    grants += [Grant(identity, "publish", f"topic:{name}") for name in publishes]
+    return list(dict.fromkeys(grants))

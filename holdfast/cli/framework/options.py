@@ -1,0 +1,129 @@
+"""Options that several commands share."""
+
+from __future__ import annotations
+
+import os
+from contextvars import ContextVar
+from enum import StrEnum
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from holdfast.cli.framework.times import parse_seconds
+from holdfast.common.local_addresses import LOCAL
+from holdfast.text import places, sizes
+
+if TYPE_CHECKING:
+    from holdfast.client.transport.target import Target
+
+DEFAULT_ENDPOINTS = ",".join(LOCAL)
+#: In place of addresses: nobody named any on the command line.
+_NOT_GIVEN = ""
+#: What ``--context`` says, which every command with ``--endpoint`` takes; see ``context_option.py``.
+CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
+
+
+class Rank(StrEnum):
+    """The words of ``holdfast.common.priorities``."""
+
+    CRITICAL = "critical"
+    NORMAL = "normal"
+    BULK = "bulk"
+
+
+class PartitionBy(StrEnum):
+    """Says where `holdfast import` takes a record's partition from."""
+
+    EXPORT = "export"
+    KEY = "key"
+
+
+PriorityOption = Annotated[
+    Rank | None,
+    typer.Option(
+        "--priority",
+        help="An overloaded broker refuses bulk records first and critical records last.",
+        show_default=False,
+    ),
+]
+Json = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]
+
+
+def _as_given(context: typer.Context, endpoints: str) -> str:
+    source = context.get_parameter_source("endpoints")
+    return endpoints if source is not None and source.name == "COMMANDLINE" else _NOT_GIVEN
+
+
+Endpoints = Annotated[
+    str,
+    typer.Option(
+        "--endpoint",
+        "-e",
+        envvar="HOLDFAST_ENDPOINTS",
+        metavar="HOST:PORT[,…]",
+        help="The address of one or more brokers of the cluster.",
+        show_default=False,
+        callback=_as_given,
+    ),
+]
+Timeout = Annotated[
+    float,
+    typer.Option("--timeout", parser=parse_seconds, metavar="DURATION", help="Fail after this long."),
+]
+
+
+def find_target(endpoints: str) -> tuple[list[str], Target]:
+    """The addresses to call, and how: from options, the environment, or a context.
+
+    Raises:
+        ConfigurationError: there is no such context.
+        typer.BadParameter: an address is none.
+    """
+    from holdfast.client.transport.target import Target, find
+
+    given = Target(endpoints=None if endpoints == _NOT_GIVEN else endpoints)
+    target = find(given, CONTEXT.get(), os.environ)
+    found = target.endpoints or ""
+    return split_endpoints(found if isinstance(found, str) else ",".join(found)), target
+
+
+def split_endpoints(text: str) -> list[str]:
+    """The addresses of ``--endpoint``.
+
+    Raises:
+        typer.BadParameter: there is none, or one has no port.
+    """
+    found = [part.strip() for part in text.split(",") if part.strip()]
+    for part in found:
+        host, _, port = part.rpartition(":")
+        if not host or not port.isdecimal() or not 0 < int(port) < 65536:
+            raise typer.BadParameter(
+                f"{part!r} is not host:port with a port of 1 to 65535.", param_hint="'--endpoint'"
+            )
+    if not found:
+        raise typer.BadParameter("it names no broker.", param_hint="'--endpoint'")
+    return found
+
+
+def record_place(text: str, argument: str) -> places.Place:
+    """Return the topic, partition and offset of ``orders[0]@17``.
+
+    Raises:
+        typer.BadParameter: the text is not a place.
+    """
+    try:
+        return places.parse_place(text)
+    except ValueError as error:
+        raise typer.BadParameter(f"{error}.", param_hint=f"'{argument}'") from None
+
+
+def parse_size(text: str, option: str) -> int:
+    """Bytes of ``500MB``, ``64GiB`` or a plain number (units are powers of 1024).
+
+    Raises:
+        typer.BadParameter: not of that form.
+    """
+    try:
+        return sizes.parse_size(text)
+    except ValueError as error:
+        raise typer.BadParameter(f"{error}.", param_hint=f"'{option}'") from None

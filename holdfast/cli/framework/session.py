@@ -1,0 +1,153 @@
+"""Running a command's coroutine with a connection to the brokers."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from typing import Any, TypeVar
+
+import holdfast
+from holdfast.cli.framework.options import find_target
+from holdfast.client.options import ClientOptions
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.target import CERTIFICATE_PORT
+from holdfast.errors import ConfigurationError, TlsError, UnavailableError
+
+S = TypeVar("S")
+T = TypeVar("T")
+
+#: For a broker that takes connections to answer on them.
+_ANSWER_SECONDS = 5.0
+#: A person waits at the terminal: where every address refuses connections, nobody is there.
+_REFUSED_SECONDS = 0.4
+#: A lost packet is sent again after a second.
+_SILENT_SECONDS = 2.5
+_AGAIN_SECONDS = 0.1
+#: After so long the next address of a name is tried beside one that does not answer.
+_NEXT_ADDRESS_SECONDS = 0.25
+#: Seconds that a script gives brokers to start.
+_WAIT = "HOLDFAST_CLI_WAIT"
+
+
+def with_client(endpoints: str, work: Callable[[holdfast.Client], Awaitable[T]]) -> T:
+    """Connect, do the work, close; Ctrl-C cancels the work, and is a KeyboardInterrupt."""
+    return _run(
+        endpoints,
+        lambda addresses, security: holdfast.connect(
+            addresses,
+            context="",
+            connect_timeout=_ANSWER_SECONDS,
+            zone=os.environ.get("HOLDFAST_ZONE"),
+            **security,
+        ),
+        work,
+    )
+
+
+def with_connection(endpoints: str, work: Callable[[Connection], Awaitable[T]]) -> T:
+    """As ``with_client``, for what speaks to brokers itself."""
+    return _run(endpoints, _connection, work)
+
+
+def _run(
+    endpoints: str,
+    open_at: Callable[[list[str], dict[str, Any]], AbstractAsyncContextManager[S]],
+    work: Callable[[S], Awaitable[T]],
+) -> T:
+    addresses, target = find_target(endpoints)
+
+    async def run() -> T:
+        async with AsyncExitStack() as stack:
+            try:
+                await _find_listener(addresses)
+                opened = await stack.enter_async_context(open_at(addresses, target.security))
+            except TlsError as error:  # somebody is there
+                if any(target.security.values()):
+                    raise
+                raise TlsError(
+                    f"{error}. Commands take certificates from a context: `holdfast context add NAME --use "
+                    "--endpoint HOST:PORT --certificate FOLDER`"
+                ) from error
+            except UnavailableError as error:
+                if not any(target.security.values()) and (secured := await _find_secured(addresses)):
+                    raise TlsError(
+                        f"the broker requires TLS, and accepts certificates at {secured}: `holdfast "
+                        f"context add NAME --use --endpoint {secured} --certificate FOLDER`"
+                    ) from error
+                raise UnavailableError(
+                    f"no broker answers at {', '.join(addresses)}; start one (`holdfast serve`, or three: "
+                    "`holdfast up`) or name one (--endpoint HOST:PORT, or --context NAME)"
+                ) from error
+            return await work(opened)
+
+    return asyncio.run(run())
+
+
+@asynccontextmanager
+async def _connection(addresses: list[str], security: dict[str, Any]) -> AsyncIterator[Connection]:
+    connection = Connection(addresses, ClientOptions(connect_timeout=_ANSWER_SECONDS, **security))
+    await connection.start()
+    try:
+        yield connection
+    finally:
+        await connection.close()
+
+
+async def _find_listener(addresses: list[str]) -> None:
+    """Wait until one of the addresses takes connections.
+
+    Raises:
+        UnavailableError: none does, and soon: gRPC would go on trying.
+    """
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    wait = _seconds_to_wait()
+    while True:
+        tries = [asyncio.ensure_future(_takes_connections(address)) for address in addresses]
+        try:
+            for answer in asyncio.as_completed(tries, timeout=max(_SILENT_SECONDS, wait)):
+                if await answer:
+                    return
+        except TimeoutError:
+            raise UnavailableError("no answer") from None
+        finally:
+            for each in tries:
+                each.cancel()
+            await asyncio.gather(*tries, return_exceptions=True)
+        if loop.time() - began + _AGAIN_SECONDS > max(_REFUSED_SECONDS, wait):
+            raise UnavailableError("connections are refused")
+        await asyncio.sleep(_AGAIN_SECONDS)
+
+
+async def _find_secured(addresses: list[str]) -> str:
+    """Where brokers that refuse plain text take certificates, by custom; empty: nobody listens there."""
+    for address in addresses:
+        host, _, port = address.rpartition(":")
+        other = f"{host}:{int(port) + CERTIFICATE_PORT}"
+        with suppress(TimeoutError, OverflowError):  # of a port that cannot be
+            async with asyncio.timeout(_REFUSED_SECONDS):
+                if await _takes_connections(other):
+                    return other
+    return ""
+
+
+async def _takes_connections(address: str) -> bool:
+    host, _, port = address.rpartition(":")
+    try:
+        _, writer = await asyncio.open_connection(
+            host.strip("[]"), int(port), happy_eyeballs_delay=_NEXT_ADDRESS_SECONDS
+        )
+    except OSError:  # refused, or a name that is not known
+        return False
+    writer.close()
+    return True
+
+
+def _seconds_to_wait() -> float:
+    text = os.environ.get(_WAIT, "")
+    try:
+        return float(text or 0)
+    except ValueError:
+        raise ConfigurationError(f"{_WAIT}={text!r} is not a number of seconds") from None

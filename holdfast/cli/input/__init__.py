@@ -1,0 +1,1 @@
+"""Reads the records to publish from arguments, files and pipes."""

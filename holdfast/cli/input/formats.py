@@ -1,0 +1,130 @@
+"""Events from arguments, lines, NDJSON, CSV and exports.
+
+Everything is read as it is needed: the size of a file does not matter.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from enum import StrEnum
+from pathlib import Path
+from typing import BinaryIO
+
+from holdfast.cli.input.csv_files import Layout, read_table
+from holdfast.cli.input.events import Event, Fields, constants, find_field, picked
+from holdfast.cli.input.lookalikes import look_at_lines
+from holdfast.errors import InvalidArgumentError
+from holdfast.text.json_lines import json_values, parse_line
+from holdfast.text.text_input import utf8_lines
+
+
+class InputFormat(StrEnum):
+    """How the bytes of an input become events."""
+
+    LINES = "lines"
+    NDJSON = "ndjson"
+    CSV = "csv"
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """How an input is to be read.
+
+    Attributes:
+        encoding: where no byte-order mark tells; None: UTF-8.
+        live: a pipe, on which events may arrive slowly.
+        stated: its format was given, not assumed.
+    """
+
+    encoding: str | None = None
+    layout: Layout = field(default_factory=Layout)
+    live: bool = False
+    stated: bool = True
+
+
+_FORMATS = {
+    **dict.fromkeys((".ndjson", ".jsonl"), InputFormat.NDJSON),
+    **dict.fromkeys((".csv", ".tsv", ".tab"), InputFormat.CSV),
+    **dict.fromkeys((".txt", ".log"), InputFormat.LINES),
+}
+
+
+def format_of(path: Path) -> InputFormat:
+    """The format a file's name says.
+
+    Raises:
+        InvalidArgumentError: the name does not say.
+    """
+    name = Path(path.name.lower().removesuffix(".gz"))
+    if name.suffix in _FORMATS:
+        return _FORMATS[name.suffix]
+    raise InvalidArgumentError(f"{path}: the format is unknown; give --format lines, ndjson or csv")
+
+
+def from_values(values: Iterable[str], fields: Fields) -> Iterator[Event]:
+    """One event per argument."""
+    key, timestamp = constants(fields)
+    once = fields.idempotency_key
+    token = None if once is None else once.encode("utf-8", "surrogateescape")
+    for number, value in enumerate(values, 1):
+        yield Event(value.encode("utf-8", "surrogateescape"), key, timestamp, token, line=number)
+
+
+def from_stream(
+    stream: BinaryIO,
+    kind: InputFormat,
+    fields: Fields,
+    name: str,
+    advance: Callable[[int], None] = lambda _count: None,
+    how: Reading | None = None,
+) -> Iterator[Event]:
+    """Events of an open file or pipe; ``advance`` is told the bytes read.
+
+    Raises:
+        InvalidArgumentError: a line that cannot be read; the message names it.
+    """
+    how = how or Reading()
+    text = kind is not InputFormat.LINES
+    lines = utf8_lines(stream, name, encoding=how.encoding, text=text, advance=advance)
+    if kind is InputFormat.NDJSON:
+        return _ndjson(lines, fields, name, live=how.live)
+    if kind is InputFormat.CSV:
+        return _csv(lines, fields, name, how)
+    if not how.stated:
+        lines = look_at_lines(lines, fields, name)
+    return _lines(lines, fields)
+
+
+def _lines(lines: Iterator[bytes], fields: Fields) -> Iterator[Event]:
+    key = timestamp = None
+    for number, line in enumerate(lines, 1):
+        if number == 1:
+            key, timestamp = constants(fields)
+        value = line.rstrip(b"\r\n")
+        if value:
+            yield Event(value, key, timestamp, line=number)
+
+
+def _ndjson(lines: Iterator[bytes], fields: Fields, name: str, *, live: bool) -> Iterator[Event]:
+    wanted = (fields.key, fields.timestamp, fields.idempotency_key) != (None, None, None)
+    for number, value in json_values(lines, name, live=live):
+        where = f"{name} line {number}"
+        parsed = parse_line(value, where, number) if wanted else {}
+        if not isinstance(parsed, dict):
+            raise InvalidArgumentError(f"{where}: not a JSON object, so it has no fields to take a key from")
+        yield picked(value, parsed, fields, where, number)
+
+
+def _csv(lines: Iterator[bytes], fields: Fields, name: str, how: Reading) -> Iterator[Event]:
+    table = read_table(lines, name, how.layout, live=how.live)
+    key, timestamp, token = (
+        None if wanted is None else find_field(wanted, table.columns, name)
+        for wanted in (fields.key, fields.timestamp, fields.idempotency_key)
+    )
+    found = Fields(key, timestamp, token, fields.written)
+    for number, row in table.rows:
+        record = dict(zip(table.columns, row, strict=True))
+        value = json.dumps(record, ensure_ascii=False, separators=(",", ":")).encode()
+        yield picked(value, record, found, f"{name} line {number}", number)

@@ -1,0 +1,1 @@
+"""Runs three brokers and a console on this machine, for ``holdfast up``."""

@@ -1,0 +1,194 @@
+"""Runs three brokers on this machine as background processes, each with a folder of its own."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from holdfast.cli.local.background import Background, stop
+from holdfast.common.portability import exclusive_lock, require_broker_system
+from holdfast.errors import DeadlineExceededError, FailedPreconditionError, PortInUseError, UnavailableError
+
+if TYPE_CHECKING:
+    from holdfast.cli.local.security import LocalSecurity
+
+_PORT_STEP = 10
+#: The port for callers with a certificate is so far above that for plain text.
+_CERTIFICATE_PORT = 3
+#: The content of the file `members`; a crash can leave it empty.
+_MEMBERS = r"(n1=\S+)?"
+
+
+@dataclass(frozen=True, slots=True)
+class Started:
+    """What `up` did: the leader, and the brokers that had not been running."""
+
+    leader_id: str
+    started: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class LocalBroker(Background):
+    """One of the brokers: its addresses and files."""
+
+    node_id: str
+    client: str
+    peer: str
+
+
+class LocalBrokers:
+    """The three brokers under a directory.
+
+    Args:
+        directory: made when it is missing.
+        port: client port of the first; None: whatever was used before.
+        secure: whether they demand certificates; None: as before.
+    """
+
+    def __init__(self, directory: Path, port: int | None = None, secure: bool | None = None) -> None:
+        require_broker_system("running brokers")
+        self.directory = directory.absolute()
+        # There while the brokers are secure.
+        self._secured = self.directory / "secured"
+        self.security: LocalSecurity | None = None
+        if self._secured.exists() if secure is None else secure:
+            from holdfast.cli.local.security import LocalSecurity
+
+            self.security = LocalSecurity(self.directory / "certificates")
+        first = 7450 if port is None else port
+        ports = [first + _PORT_STEP * i for i in range(3)]
+        self.brokers = [
+            LocalBroker(self.directory / node, "broker", node, f"127.0.0.1:{p}", f"127.0.0.1:{p + 1}")
+            for node, p in zip(("n1", "n2", "n3"), ports, strict=True)
+        ]
+        self._members = ",".join(f"{b.node_id}={b.client}/{b.peer.rpartition(':')[2]}" for b in self.brokers)
+
+    def address_of(self, broker: LocalBroker) -> str:
+        """Where clients reach a broker; a secure one by their certificates."""
+        host, _, port = broker.client.rpartition(":")
+        return broker.client if self.security is None else f"{host}:{int(port) + _CERTIFICATE_PORT}"
+
+    def up(self, timeout: float) -> Started:
+        """Start what does not run and wait until a majority names one leader.
+
+        Raises:
+            UnavailableError: a broker ended at once; its last log line is in the message. Those that
+                this call had started are stopped.
+            DeadlineExceededError: no leader within ``timeout`` seconds.
+            FailedPreconditionError: the brokers run with other ports.
+        """
+        with self.lock():
+            self._check_running()
+            if self.security is not None:
+                self.security.prepare([broker.node_id for broker in self.brokers])
+            started: list[LocalBroker] = []
+            try:
+                for broker in self.brokers:
+                    if broker.pid() is None:
+                        self._start(broker)
+                        started.append(broker)
+                leader = self._wait_leader(timeout)
+            except UnavailableError:
+                # All or nothing: the others would wait for the one that cannot start.
+                stop(started)
+                raise
+            return Started(leader, tuple(broker.node_id for broker in started))
+
+    def down(self) -> list[str]:
+        """Stop those that run, politely first; their node ids."""
+        if not self.directory.is_dir():
+            return []
+        with self.lock():
+            return [broker.node_id for broker in stop(self.brokers)]
+
+    @contextmanager
+    def lock(self) -> Iterator[None]:
+        """Keep other runs of `up` and `down` out of the directory during the block."""
+        # Two `up` at once would start six brokers, three of which find their ports taken.
+        self.directory.mkdir(parents=True, exist_ok=True)
+        with (self.directory / "lock").open("a") as file, exclusive_lock(file.fileno(), wait=True):
+            yield
+
+    def _check_running(self) -> None:
+        used = self.directory / "members"
+        _check_own(used, _MEMBERS)
+        _check_own(self._secured, "")
+        running = ", ".join(broker.node_id for broker in self.brokers if broker.pid() is not None)
+        if running and used.exists() and used.read_text() != self._members:
+            raise FailedPreconditionError(
+                f"{running} run with other ports ({used.read_text()}); run `holdfast down` first"
+            )
+        secure = self.security is not None
+        if running and self._secured.exists() != secure:
+            how = "without" if secure else "with"
+            raise FailedPreconditionError(f"{running} run {how} certificates; run `holdfast down` first")
+        used.write_text(self._members)
+        if secure:
+            self._secured.touch()
+        else:
+            self._secured.unlink(missing_ok=True)
+
+    def _start(self, broker: LocalBroker) -> None:
+        command = [
+            "serve",
+            "--node-id",
+            broker.node_id,
+            "--listen",
+            broker.client,
+            "--peer-listen",
+            broker.peer,
+        ]
+        command += ["--members", self._members, "--data-dir", str(broker.folder / "data")]
+        settings = ["cluster_id=local"]
+        if self.security is not None:
+            settings += self.security.settings(broker.node_id)
+        command += [word for setting in settings for word in ("--set", setting)]
+        broker.start(command)
+
+    def _wait_leader(self, timeout: float) -> str:
+        from holdfast.cli.probe import leader_of
+
+        deadline = time.monotonic() + timeout
+        while time.monotonic() < deadline:
+            named: list[str] = []
+            for broker in self.brokers:
+                if broker.pid() is None:
+                    raise UnavailableError(f"broker {broker.node_id} ended: {_why(broker)}")
+                certificate = None if self.security is None else self.security.admin
+                leader = leader_of(self.address_of(broker), 1.0, certificate)
+                if leader:
+                    named.append(leader)
+            if len(named) == len(self.brokers) and len(set(named)) == 1:
+                return named[0]
+            time.sleep(0.05)
+        raise DeadlineExceededError(
+            f"no leader within {timeout:.0f} s; the logs are {self.directory}/n*/broker.log"
+        )
+
+
+def _check_own(file: Path, content: str) -> None:
+    """Refuse to replace a file whose content is not what `holdfast up` writes there.
+
+    Args:
+        content: a regular expression.
+    """
+    if file.exists() and not re.fullmatch(content, file.read_text(errors="replace")):
+        raise FailedPreconditionError(
+            f"{file} was not written by `holdfast up`, and is left as it is; name another directory"
+        )
+
+
+def _why(broker: LocalBroker) -> str:
+    words = broker.last_words()
+    if f"[{PortInUseError.reason}]" in words:
+        # What follows the semicolon tells of an option of `serve`.
+        return (
+            f"{words.partition(';')[0]}; stop the process that uses the port, or run `holdfast up "
+            "--port PORT`"
+        )
+    return f"{words or 'it wrote nothing'} (its log: {broker.log})"

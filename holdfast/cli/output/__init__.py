@@ -1,0 +1,1 @@
+"""Prints tables and text for people, and JSON for programs."""

@@ -1,0 +1,230 @@
+"""Printing dead letters, and what became of them."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import aclosing
+
+import holdfast
+from holdfast.cli.framework.times import format_time
+from holdfast.cli.output.printing import note, print_json, print_table, say, text_or_base64
+from holdfast.client.calls.dead_letter_requests import (
+    EVERY,
+    DeadLetter,
+    DeadLetterFilter,
+    DiscardResult,
+    RedriveResult,
+)
+from holdfast.client.model.times import to_us
+from holdfast.text.places import format_place
+from holdfast.text.plain_text import readable
+
+_COLUMNS = ["DEAD LETTER", "GROUP", "ORIGIN", "ATTEMPTS", "TIME", "LAST ERROR"]
+#: Aligning needs the rows in memory, so a long list is printed as several tables.
+_PAGE_ROWS = 200
+
+
+async def print_letters(
+    bus: holdfast.Client,
+    topic: str,
+    chosen: DeadLetterFilter,
+    limit: int | None,
+    *,
+    values: bool,
+    as_json: bool,
+) -> None:
+    """Print the dead letters as they arrive."""
+    count = 0
+    table = _LetterTable(values=values)
+    try:
+        async with aclosing(bus.dead_letters(topic, chosen, limit=limit, brief=not values)) as letters:
+            async for letter in letters:
+                count += 1
+                if as_json:
+                    print_json(as_dict(letter, values=values))
+                else:
+                    table.add(letter)
+    finally:
+        table.flush()
+    if not count and not as_json:
+        fit = "" if chosen == EVERY else " that match"
+        note(f"no dead letters in {topic}{fit}")
+
+
+async def count_letters(bus: holdfast.Client, topic: str, chosen: DeadLetterFilter, limit: int | None) -> int:
+    """How many dead letters a discard would take."""
+    return (await bus.discard_dead_letters(topic, chosen, limit=limit, dry_run=True)).matched
+
+
+async def run_redrive(
+    bus: holdfast.Client,
+    topic: str,
+    chosen: DeadLetterFilter,
+    *,
+    to: str | None,
+    rate: int | None,
+    limit: int | None,
+    force: bool,
+    dry_run: bool,
+    as_json: bool,
+) -> bool:
+    """Redrive and say what became of it; False when some were refused and none went."""
+    show = None if as_json or dry_run else _Counter("redriven")
+    result = await bus.redrive_dead_letters(
+        topic,
+        chosen,
+        to=to,
+        rate=rate,
+        limit=limit,
+        force=force,
+        dry_run=dry_run,
+        on_progress=None if show is None else lambda now: show(now.redriven),
+    )
+    if as_json:
+        print_json(_redrive_dict(result, dry_run=dry_run))
+    elif dry_run:
+        _print_sample(result.sample)
+        say(f"would redrive {result.matched - result.refused} of {result.matched} dead letters of {topic}")
+    else:
+        say(f"redriven {result.redriven} of {result.matched} dead letters of {topic}")
+    if result.refused and not as_json:
+        why = "" if result.last_error is None else f"; the last one: {result.last_error.message}"
+        note(f"{result.refused} refused{why}")
+    went = result.matched - result.refused if dry_run else result.redriven
+    return bool(went) or not result.refused
+
+
+async def run_discard(
+    bus: holdfast.Client,
+    topic: str,
+    chosen: DeadLetterFilter,
+    *,
+    limit: int | None,
+    dry_run: bool,
+    as_json: bool,
+) -> None:
+    """Discard and say what became of it."""
+    show = None if as_json or dry_run else _Counter("discarded")
+    result = await bus.discard_dead_letters(
+        topic,
+        chosen,
+        limit=limit,
+        dry_run=dry_run,
+        on_progress=None if show is None else lambda now: show(now.discarded),
+    )
+    if as_json:
+        print_json(_discard_dict(result, dry_run=dry_run))
+    elif dry_run:
+        _print_sample(result.sample)
+        say(f"would discard {result.matched} dead letters of {topic}")
+    else:
+        say(f"discarded {result.discarded} dead letters of {topic}")
+
+
+def as_dict(letter: DeadLetter, *, values: bool) -> dict[str, object]:
+    """A dead letter for programs."""
+    row: dict[str, object] = {
+        "topic": letter.topic,
+        "partition": letter.partition,
+        "offset": letter.offset,
+        "group": letter.group,
+        "origin": {
+            "topic": letter.origin_topic,
+            "partition": letter.origin_partition,
+            "offset": letter.origin_offset,
+        },
+        "attempts": letter.attempts,
+        "errors": [{"time": format_time(to_us(at)), "error": text} for at, text in letter.errors],
+        "first_failed_at": format_time(to_us(letter.first_failed_at)),
+        "dead_at": format_time(to_us(letter.dead_at)),
+        "redrives": letter.redrives,
+    }
+    if letter.replay:
+        row["replay"] = letter.replay
+    if values:
+        row |= {"key": None} if letter.key is None else text_or_base64("key", letter.key)
+        row |= text_or_base64("value", letter.value)
+    return row
+
+
+class _LetterTable:
+    """Prints dead letters under column names: aligned on a terminal, separated by tabs in a pipe."""
+
+    def __init__(self, *, values: bool) -> None:
+        self._values = values
+        self._columns = [*_COLUMNS, "KEY", "VALUE"] if values else _COLUMNS
+        self._page: list[list[str]] = []
+        self._started = False
+
+    def add(self, letter: DeadLetter) -> None:
+        cells = _cells(letter, values=self._values)
+        if sys.stdout.isatty():
+            self._page.append(cells)
+            if len(self._page) == _PAGE_ROWS:
+                self.flush()
+            return
+        if not self._started:
+            say("\t".join(self._columns))
+            self._started = True
+        say("\t".join(cells))
+
+    def flush(self) -> None:
+        if self._page:
+            print_table(self._columns, self._page)
+            self._page.clear()
+
+
+def _cells(letter: DeadLetter, *, values: bool) -> list[str]:
+    origin = format_place(letter.origin_topic, letter.origin_partition, letter.origin_offset)
+    nothing = "-" if letter.group else "not a dead letter: it was published to this topic directly"
+    error = readable(letter.errors[-1][1].encode()) if letter.errors else nothing
+    cells = [
+        format_place(letter.topic, letter.partition, letter.offset),
+        letter.group or "-",
+        origin if letter.origin_topic else "-",
+        str(letter.attempts),
+        format_time(to_us(letter.dead_at)),
+        error,
+    ]
+    if values:
+        cells += ["-" if letter.key is None else readable(letter.key), readable(letter.value)]
+    return cells
+
+
+def _print_sample(sample: tuple[DeadLetter, ...]) -> None:
+    table = _LetterTable(values=False)
+    for letter in sample:
+        table.add(letter)
+    table.flush()
+
+
+def _redrive_dict(result: RedriveResult, *, dry_run: bool) -> dict[str, object]:
+    found: dict[str, object] = {
+        "matched": result.matched,
+        "redriven": result.redriven,
+        "refused": result.refused,
+    }
+    if result.last_error is not None:
+        found["last_error"] = {"reason": result.last_error.reason, "message": result.last_error.message}
+    if dry_run:
+        found["sample"] = [as_dict(letter, values=False) for letter in result.sample]
+    return found
+
+
+def _discard_dict(result: DiscardResult, *, dry_run: bool) -> dict[str, object]:
+    found: dict[str, object] = {"matched": result.matched, "discarded": result.discarded}
+    if dry_run:
+        found["sample"] = [as_dict(letter, values=False) for letter in result.sample]
+    return found
+
+
+class _Counter:
+    """Shows how far it has come, on a terminal."""
+
+    def __init__(self, what: str) -> None:
+        self._what = what
+        self._shown = sys.stderr.isatty()
+
+    def __call__(self, count: int) -> None:
+        if self._shown:
+            print(f"\r{count:,} {self._what}", end="", file=sys.stderr, flush=True)

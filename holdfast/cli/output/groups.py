@@ -1,0 +1,247 @@
+"""Groups and their records as the command line shows them."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+from holdfast.cli.framework.times import format_time
+from holdfast.cli.output import group_diagnosis
+from holdfast.cli.output.printing import print_json, print_table, say
+from holdfast.client.model.group_diagnosis import GroupDiagnosis
+from holdfast.client.model.groups import GroupDefinition, GroupInfo, RetryingRecord
+from holdfast.client.model.times import seconds_of, to_seconds, to_us
+from holdfast.text.durations import human_duration
+from holdfast.text.places import format_place
+from holdfast.text.plain_text import plain, readable
+
+
+def as_dict(group: GroupInfo) -> dict[str, Any]:
+    """A group for programs; members and partitions when it comes with them."""
+    found: dict[str, Any] = {
+        "name": group.name,
+        "implicit": group.implicit,
+        "generation": group.generation,
+        "created_at": _time(group.created_at),
+        "definition": None if group.definition is None else _definition(group.definition),
+    }
+    if group.last_filter_error_at is not None:
+        found["filter_errors"] = group.filter_errors
+        found["last_filter_error"] = group.last_filter_error
+        found["last_filter_error_at"] = _time(group.last_filter_error_at)
+    if group.members:
+        found["members"] = [
+            {
+                "id": member.id,
+                "name": member.name,
+                "static": member.static,
+                "grace_ms": round(member.grace * 1000),
+                "joined_at": _time(member.joined_at),
+            }
+            for member in group.members
+        ]
+    if group.partitions:
+        found["partitions"] = [
+            {
+                "topic": part.topic,
+                "partition": part.partition,
+                "floor": part.floor,
+                "settled_above": part.settled_above,
+                "retrying": part.retrying,
+                "owner": part.owner or None,
+                "fence": part.fence,
+            }
+            for part in group.partitions
+        ]
+    return found
+
+
+def list_row(group: GroupInfo) -> list[object]:
+    """A group as a line of a table."""
+    definition = group.definition
+    if definition is None:
+        return [group.name, "not defined", "", "", "", ""]
+    return [
+        group.name,
+        _reads(definition) + (" (filtered)" if definition.where else ""),
+        _semantics(definition),
+        definition.ordering,
+        definition.retry.attempts or "no limit",
+        definition.dead_letter or "",
+    ]
+
+
+def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = None) -> None:
+    """Print a group."""
+    if as_json:
+        more = {} if diagnosis is None else {"diagnosis": group_diagnosis.as_dict(diagnosis)}
+        print_json(as_dict(group) | more)
+        return
+    say(f"{group.name}: {_summary(group)}")
+    if group.last_filter_error_at is not None:
+        say(f"{plain(group.filter_errors_in_words)} ({_time(group.last_filter_error_at)})")
+    if diagnosis is not None:
+        say(diagnosis.in_words(group.definition))
+    if group.members:
+        print_table(
+            ["MEMBER", "NAME", "KIND", "GRACE", "JOINED"],
+            [
+                [
+                    member.id,
+                    member.name,
+                    "static" if member.static else "dynamic",
+                    human_duration(round(member.grace * 1000)),
+                    _time(member.joined_at),
+                ]
+                for member in group.members
+            ],
+        )
+    if group.partitions:
+        print_table(
+            ["TOPIC", "PARTITION", "FLOOR", "SETTLED ABOVE", "RETRYING", "OWNER"],
+            [
+                [part.topic, part.partition, part.floor, part.settled_above, part.retrying, part.owner]
+                for part in group.partitions
+            ],
+        )
+
+
+def retry_dict(record: RetryingRecord) -> dict[str, Any]:
+    """A record that waits, for programs."""
+    return {
+        "topic": record.topic,
+        "partition": record.partition,
+        "offset": record.offset,
+        "attempts": record.attempts,
+        "losses": record.losses,
+        "parked": record.parked,
+        "due_at": None if record.due_at is None else _time(record.due_at),
+        "first_failed_at": _time(record.first_failed_at),
+        "errors": [{"at": _time(at), "error": error} for at, error in record.errors],
+    }
+
+
+def print_retries(records: list[RetryingRecord], as_json: bool) -> None:
+    """Print records that wait: a table, or one object a line."""
+    if as_json:
+        for record in records:
+            print_json(retry_dict(record))
+        return
+    print_table(
+        ["RECORD", "ATTEMPTS", "STATE", "LAST ERROR"],
+        [
+            [
+                format_place(record.topic, record.partition, record.offset),
+                record.attempts,
+                _state(record),
+                readable(record.errors[-1][1].encode()) if record.errors else "",
+            ]
+            for record in records
+        ],
+    )
+
+
+def _state(record: RetryingRecord) -> str:
+    if record.due_at is None:
+        return "parked"
+    return f"{'parked until' if record.parked else 'due'} {_time(record.due_at)}"
+
+
+def _summary(group: GroupInfo) -> str:
+    definition = group.definition
+    if definition is None:
+        return "not defined; it holds the positions of subscriptions"
+    parts = [
+        f"reads {_reads(definition)}"
+        + (f" where {plain(str(definition.where))}" if definition.where else ""),
+        f"{_semantics(definition)}, ordering {definition.ordering}",
+    ]
+    if definition.semantics == "at_most_once":
+        parts.append("records are settled before delivery, and are lost if a member fails")
+    else:
+        parts.append(_retrying(definition))
+        if definition.ack_timeout is not None:
+            parts.append(f"ack timeout {_duration(to_seconds(definition.ack_timeout, 0))}")
+    if definition.where:
+        fate = (
+            f"go to {definition.dead_letter}"
+            if definition.on_filter_error == "dead_letter"
+            else "are skipped"
+        )
+        parts.append(f"records on which the filter fails {fate}")
+    if definition.fair_by:
+        parts.append(_tenants(definition))
+    if group.implicit:
+        parts.append("created by a subscription")
+    return "; ".join(parts)
+
+
+def _tenants(definition: GroupDefinition) -> str:
+    """Whose turn it is, and what limits each has."""
+    by = "keys" if definition.fair_by == "key" else f"tenants by header {plain(definition.fair_by or '')}"
+    limits = []
+    if definition.tenant_rate is not None:
+        rate = definition.tenant_rate
+        limits.append(f"{rate}/s" if isinstance(rate, int) else rate)
+    if definition.tenant_concurrency is not None:
+        limits.append(f"{definition.tenant_concurrency} at once")
+    return f"{by} take turns" + (f", each {' and '.join(limits)}" if limits else "")
+
+
+def _retrying(definition: GroupDefinition) -> str:
+    retry = definition.retry
+    first, longest = (_duration(seconds or 0.0) for seconds in (retry.initial, retry.maximum))
+    pauses = f"after {first}" if first == longest else f"after {first} to {longest}"
+    if not retry.attempts:
+        return f"failed records are retried {pauses}, without limit"
+    if retry.attempts == 1:
+        return f"failed records go to {definition.dead_letter} without a retry"
+    return f"failed records are tried {retry.attempts} times, {pauses}, then go to {definition.dead_letter}"
+
+
+def _definition(definition: GroupDefinition) -> dict[str, Any]:
+    retry, start = definition.retry, definition.start
+    return {
+        "topics": list(definition.topics),
+        "patterns": list(definition.patterns),
+        "exclude": list(definition.exclude or ()),
+        "semantics": _semantics(definition),
+        "ordering": definition.ordering,
+        "attempts": retry.attempts,
+        "initial_ms": _ms(retry.initial),
+        "maximum_ms": _ms(retry.maximum),
+        "multiplier": retry.multiplier,
+        "jitter": retry.jitter,
+        "dead_letter": definition.dead_letter or None,
+        "ack_timeout_ms": _ms(seconds_of(definition.ack_timeout, "ack_timeout")),
+        "max_lease_ms": _ms(seconds_of(definition.max_lease, "max_lease")),
+        "start": _time(start) if isinstance(start, datetime) else start and str(start),
+        "max_unacked": definition.max_unacked,
+        "max_retrying": definition.max_retrying,
+        "fair_by": definition.fair_by,
+        "tenant_rate": definition.tenant_rate,
+        "tenant_concurrency": definition.tenant_concurrency,
+        "where": definition.where,
+        "on_filter_error": definition.on_filter_error,
+    }
+
+
+def _reads(definition: GroupDefinition) -> str:
+    but = f" except {', '.join(definition.exclude)}" if definition.exclude else ""
+    return ", ".join([*definition.topics, *definition.patterns]) + but
+
+
+def _semantics(definition: GroupDefinition) -> str:
+    return (definition.semantics or "").replace("_", "-")
+
+
+def _duration(seconds: float) -> str:
+    return human_duration(round(seconds * 1000)) if seconds else "0s"
+
+
+def _ms(seconds: float | None) -> int | None:
+    return None if seconds is None else round(seconds * 1000)
+
+
+def _time(moment: datetime) -> str:
+    return format_time(to_us(moment))

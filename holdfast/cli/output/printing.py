@@ -1,0 +1,95 @@
+"""What commands print: tables and text for people, JSON for programs.
+
+Standard output carries results only; progress and notes go to standard error.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, TextIO
+
+import typer
+
+from holdfast.cli.output.layout import table_lines, width_of, wrap
+from holdfast.text.plain_text import plain
+
+#: What a terminal may take for a command, or shows in another order, and JSON does not escape by itself.
+_UNSEEN = re.compile("[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
+#: A command that is a whole line, or that ends a line after a colon.
+_COMMAND = re.compile(r"(?:^|(?<=: ))(?:holdfast [a-z]|export [A-Z])")
+
+
+def to_json(value: Mapping[str, Any]) -> str:
+    """An object on one line, in which text stays text wherever it is shown."""
+    # A terminal of another encoding shows escapes; programs read the same from them.
+    ascii_only = not (sys.stdout.encoding or "").lower().startswith("utf")
+    text = json.dumps(value, ensure_ascii=ascii_only, separators=(",", ":"))
+    return text if text.isprintable() else _UNSEEN.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+
+
+def print_json(value: Mapping[str, Any]) -> None:
+    """One object on one line."""
+    print(plain(to_json(value)))
+
+
+def print_result(text: str, facts: Mapping[str, Any], *, as_json: bool) -> None:
+    """Print a result as a line of text, or as JSON."""
+    if as_json:
+        print_json(facts)
+    else:
+        say(text)
+
+
+def say(text: str) -> None:
+    """A line of results; what a terminal would take for a command is escaped."""
+    print(_wrapped(text, sys.stdout))
+
+
+def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+    """Print a table that fits the terminal; columns whose cells are all numbers are aligned right."""
+    cells = list(rows)
+    right = [
+        at for at in range(len(columns)) if cells and all(isinstance(row[at], int | float) for row in cells)
+    ]
+    texts = [[_cell(value) for value in row] for row in cells]
+    names, *lines = table_lines(columns, texts, width_of(sys.stdout), right)
+    typer.secho(names, bold=True)
+    for line in lines:
+        print(line)
+
+
+def note(text: str) -> None:
+    """A line for the person at the terminal."""
+    print(_wrapped(text, sys.stderr), file=sys.stderr, flush=True)
+
+
+def text_or_base64(name: str, data: bytes) -> dict[str, str]:
+    """``{name: text}``, or ``{name_base64: …}`` for bytes that are not UTF-8."""
+    try:
+        return {name: data.decode()}
+    except UnicodeDecodeError:
+        return {f"{name}_base64": base64.b64encode(data).decode()}
+
+
+def _cell(value: object) -> str:
+    return (
+        f"{value:,}"
+        if isinstance(value, int) and not isinstance(value, bool)
+        else plain(str(value)).expandtabs()
+    )
+
+
+def _wrapped(text: str, stream: TextIO) -> str:
+    """Wrap a line for a terminal. A command stays on one line, so that it can be copied."""
+    line, width = plain(text), width_of(stream)
+    if "\t" in line or len(wrap(line, width)) <= 1:
+        return line
+    command = _COMMAND.search(line)
+    start = command.start() if command else len(line)
+    indent = " " * (len(line) - len(line.lstrip(" ")))
+    lines = [indent + part for part in wrap(line[:start].strip(), width - len(indent))]
+    return "\n".join(filter(None, [*lines, line[start:]]))

@@ -1,0 +1,128 @@
+"""Printing records as they are read."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Literal
+
+import holdfast
+from holdfast.cli.framework.times import At, format_time
+from holdfast.cli.output.printing import note, text_or_base64, to_json
+from holdfast.cli.output.progress import ProgressBar
+from holdfast.client.model.times import moment
+from holdfast.text.places import format_place
+from holdfast.text.plain_text import readable
+
+
+@dataclass(frozen=True, slots=True)
+class ReplayRequest:
+    """What ``holdfast replay`` was asked for."""
+
+    topic: str | tuple[str, ...]
+    start: At
+    end: At | None
+    partitions: tuple[int, ...]
+    follow: bool
+    limit: int | None
+    basis: Literal["record", "append"]
+    linearizable: bool
+    where: str | None = None
+    skip_redriven: bool = False
+
+
+def say_waiting(group: str = "") -> None:
+    """For the person who sees an empty screen."""
+    if sys.stdout.isatty() and sys.stderr.isatty():
+        note(f"waiting for records{f' of group {group}' if group else ''}; Ctrl-C stops")
+
+
+async def print_replay(bus: holdfast.Client, request: ReplayRequest, *, as_json: bool) -> None:
+    """Print what the request names, as it comes."""
+    write = printer(as_json)
+    left = request.limit
+    if request.follow:
+        say_waiting()
+    with progress_bar(request) as bar:
+        async with aclosing(replay(bus, request, bar)) as records:
+            async for record in records:
+                write(record)
+                if request.follow:
+                    sys.stdout.flush()
+                if left is not None:
+                    left -= 1
+                    if left == 0:
+                        return
+
+
+def progress_bar(request: ReplayRequest, *, to_stdout: bool = True) -> ProgressBar:
+    """Return the bar of a replay. It stays hidden if the replay has no end or prints to a terminal."""
+    if request.follow or (to_stdout and sys.stdout.isatty()):
+        return ProgressBar("")
+    return ProgressBar(request.topic if isinstance(request.topic, str) else ", ".join(request.topic))
+
+
+def replay(
+    bus: holdfast.Client, request: ReplayRequest, bar: ProgressBar
+) -> AsyncGenerator[holdfast.Record, None]:
+    """Return the records that the request names, and show how far the reading has come."""
+    return bus.replay(request.topic, **replay_options(request, bar))
+
+
+def replay_options(request: ReplayRequest, bar: ProgressBar) -> dict[str, Any]:
+    """Return the request as keyword arguments of ``replay`` and ``replay_batches``."""
+    return {
+        "start": to_place(request.start),
+        "end": None if request.end is None else to_place(request.end),
+        "where": request.where,
+        "skip_redriven": request.skip_redriven,
+        "partitions": request.partitions,
+        "follow": request.follow,
+        "linearizable": request.linearizable,
+        "time_basis": request.basis,
+        "on_progress": bar.update,
+    }
+
+
+def to_place(at: At) -> datetime | int | holdfast.Cut | Literal["earliest", "latest"]:
+    """A position as the client takes it."""
+    if at.kind == "time":
+        return moment(at.number)
+    if at.kind == "cut":
+        assert at.cut is not None
+        return at.cut
+    return at.number if at.kind == "offset" else at.kind
+
+
+def printer(as_json: bool) -> Callable[[holdfast.Record], object]:
+    """Return the function that prints one record."""
+    out = sys.stdout.write
+    if as_json:
+        return lambda record: out(to_json(as_row(record)) + "\n")
+    return lambda record: _write_line(record, out)
+
+
+def _write_line(record: holdfast.Record, out: Callable[[str], object]) -> None:
+    key = "-" if record.key is None else readable(record.key)
+    place = format_place(record.topic, record.partition, record.offset)
+    out(f"{place}\t{format_time(record.timestamp_us)}\t{key}\t{readable(record.value)}\n")
+
+
+def as_row(record: holdfast.Record) -> dict[str, object]:
+    """A record for programs, with all that was published of it."""
+    row: dict[str, object] = {
+        "topic": record.topic,
+        "partition": record.partition,
+        "offset": record.offset,
+        "timestamp": format_time(record.timestamp_us),
+        "timestamp_us": record.timestamp_us,
+        "append_time_us": record.append_time_us,
+    }
+    row |= {"key": None} if record.key is None else text_or_base64("key", record.key)
+    row |= text_or_base64("value", record.value)
+    if record.headers:
+        row["headers"] = [{"name": name, **text_or_base64("value", value)} for name, value in record.headers]
+    return row

@@ -1,0 +1,128 @@
+"""Prints named replays, and follows one with a progress bar."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from dataclasses import asdict
+from datetime import datetime
+from typing import Any
+
+from rich.console import Console
+from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
+
+from holdfast.cli.framework.times import format_time
+from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.client.client import Client
+from holdfast.client.model.replays import ReplayInfo
+from holdfast.client.model.times import to_us
+from holdfast.errors import HoldfastError
+from holdfast.text.plain_text import plain
+
+_POLL_S = 0.25
+#: Workers need a moment to join, so a reason for waiting is shown once so many polls have seen it.
+_PATIENT_POLLS = 8
+
+
+def print_replay(replay: ReplayInfo, as_json: bool) -> None:
+    """Print one replay."""
+    if as_json:
+        print_json(_as_dict(replay))
+        return
+    say(f"replay {replay.name} of group {replay.group} is {replay.state}: {_progress(replay)}")
+    lines = {
+        "topics": ", ".join(replay.topics) or "all of the group",
+        "where": replay.where,
+        "rate": "no limit" if replay.rate is None else f"{replay.rate:g} records a second",
+        "workers": None if replay.state == "done" else str(replay.members),
+        "started": f"{_time(replay.started_at)} by {replay.started_by or 'an unknown caller'}",
+        "note": replay.reason,
+    }
+    for label, text in lines.items():
+        if text:
+            say(f"  {label + ':':<9}{text}")
+
+
+def print_replays(replays: list[ReplayInfo], as_json: bool) -> None:
+    """Print a table of replays."""
+    if as_json:
+        print_json({"replays": list(map(_as_dict, replays))})
+    elif replays:
+        print_table(
+            [
+                "REPLAY",
+                "GROUP",
+                "STATE",
+                "WORKERS",
+                "DONE",
+                "TOTAL",
+                "MISSED",
+                "HANDLED",
+                "FILTERED",
+                "DEAD",
+                "EXPECTED END",
+                "STARTED BY",
+            ],
+            [
+                [
+                    *(each.name, each.group, each.state),
+                    *(f"{number:,}" for number in (each.members, each.done, each.total, each.missed)),
+                    *(
+                        "-" if each.handled is None else f"{number:,}"
+                        for number in (each.handled, each.filtered, each.dead)
+                    ),
+                    *(_time(each.expected_end) or "-", each.started_by or "-"),
+                ]
+                for each in replays
+            ],
+        )
+    else:
+        note("no replays")
+
+
+async def follow_replay(bus: Client, replay: ReplayInfo, timeout: float) -> ReplayInfo:
+    """Poll a replay until it is done, with a progress bar on a terminal. An outage does not end the wait.
+
+    Raises:
+        UnknownReplayError: the replay was cancelled meanwhile.
+    """
+    columns = TextColumn("{task.description}", markup=False), BarColumn(), TaskProgressColumn()
+    status = TextColumn("{task.fields[status]}", markup=False)
+    waiting, polls = "", 0
+    with Progress(
+        *columns, status, console=Console(stderr=True), transient=True, disable=not sys.stderr.isatty()
+    ) as bar:
+        task = bar.add_task(plain(replay.name), status="")
+        while replay.state != "done":
+            bar.update(
+                task, total=replay.total, completed=replay.done + replay.missed, status=_progress(replay)
+            )
+            await asyncio.sleep(_POLL_S)
+            try:
+                replay = await bus.replay_info(replay.name, timeout=timeout)
+                reason = "the replay is paused" if replay.state == "paused" else replay.reason
+            except HoldfastError as error:
+                if not error.retriable:
+                    raise
+                note(f"the progress is not known now, retrying: {error}")
+                continue
+            waiting, polls = reason, polls + 1 if reason == waiting else 1
+            if waiting and polls == _PATIENT_POLLS:
+                note(waiting)
+    return replay
+
+
+def _progress(replay: ReplayInfo) -> str:
+    text = replay.in_words()
+    return text if replay.expected_end is None else f"{text}, expected end {_time(replay.expected_end)}"
+
+
+def _as_dict(replay: ReplayInfo) -> dict[str, Any]:
+    return asdict(replay) | {
+        "started_at": _time(replay.started_at),
+        "expected_end": _time(replay.expected_end),
+    }
+
+
+def _time(at: datetime | None) -> str | None:
+    return None if at is None else format_time(to_us(at.replace(microsecond=0)))

@@ -1,0 +1,65 @@
+"""Prints a table and its changes, for ``holdfast table``."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from contextlib import AsyncExitStack
+
+import holdfast
+from holdfast.cli.output.printing import text_or_base64, to_json
+from holdfast.cli.output.progress import ProgressBar
+from holdfast.cli.output.reading import say_waiting
+from holdfast.client.tables.rows import stored_key
+from holdfast.client.transport.tasks import cancel
+from holdfast.errors import FailedPreconditionError
+from holdfast.text.plain_text import readable
+
+_REDRAW_SECONDS = 0.1
+
+
+async def print_table_of(
+    bus: holdfast.Client, topic: str, key: str | None, *, follow: bool, as_json: bool
+) -> None:
+    """Print the rows of a topic's table, or the row of one key, and then the changes if ``follow`` is set.
+
+    Raises:
+        FailedPreconditionError: the key has no value, and ``follow`` is not set.
+    """
+    table = bus.table(topic)
+    async with AsyncExitStack() as stack:
+        showing = asyncio.create_task(_show_progress(table))
+        try:
+            await stack.enter_async_context(table)
+        finally:
+            await cancel([showing])
+        # Nothing is awaited from here to the last row, so the changes begin exactly behind the rows.
+        changes = table.changes()
+        if key is not None and key not in table and not follow:
+            raise FailedPreconditionError(f"key {key!r} has no value in topic {topic!r}")
+        for name in sorted(table) if key is None else {key} & table.keys():
+            _print_row(name, table[name], as_json)
+        if follow:
+            say_waiting()
+            sys.stdout.flush()
+            async for name, value in changes:
+                if key in (None, name):
+                    _print_row(name, value, as_json)
+                    sys.stdout.flush()
+
+
+async def _show_progress(table: holdfast.Table[bytes]) -> None:
+    with ProgressBar(table.topic) as bar:
+        while True:
+            await asyncio.sleep(_REDRAW_SECONDS)
+            bar.update(*table.progress)
+
+
+def _print_row(key: str, value: bytes | None, as_json: bool) -> None:
+    stored = stored_key(key)
+    if as_json:
+        shown = {"value": None} if value is None else text_or_base64("value", value)
+        line = to_json({**text_or_base64("key", stored), **shown})
+    else:
+        line = readable(stored) if value is None else f"{readable(stored)}\t{readable(value)}"
+    sys.stdout.write(line + "\n")
