@@ -1,4 +1,4 @@
-"""Events to instruments: one handler per event type, looked up by type."""
+"""Turns events into counters and histograms. Each subject has a function, which ``_SUBJECTS`` lists."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from holdfast.cluster.routing.events import RouteStepped
 from holdfast.cluster.state import events as state
 from holdfast.cluster.timers import events as timers
 from holdfast.rpc.node import events as rpc
-from holdfast.rpc.telemetry.prometheus import Instruments
+from holdfast.rpc.telemetry.prometheus import Histogram, Instruments
 
 #: Seconds: from below one fsync to past an election.
 _LATENCY_BUCKETS = [
@@ -93,286 +93,52 @@ class DeadLetterTopicKnown:
 
 
 def handlers(meter: Instruments) -> dict[type, Handler]:
-    """The instruments, each behind the handler of the event that moves it."""
+    """Create all instruments, and return the one handler of each type of event."""
+    return {kind: handler for subject in _SUBJECTS for kind, handler in subject(meter).items()}
 
-    def latency(name: str, description: str) -> Any:
-        return meter.create_histogram(
-            name, "s", description, explicit_bucket_boundaries_advisory=_LATENCY_BUCKETS
-        )
 
-    def counter(name: str, unit: str, description: str) -> Any:
-        return meter.create_counter(name, unit, description)
-
-    publish = latency(
-        "holdfast.publish.duration", "Time from a publish request to its acknowledgement, by topic"
+def _latency(meter: Instruments, name: str, description: str) -> Histogram:
+    return meter.create_histogram(
+        name, "s", description, explicit_bucket_boundaries_advisory=_LATENCY_BUCKETS
     )
-    published = counter(
+
+
+def _publishing(meter: Instruments) -> dict[type, Handler]:
+    """Measure publishes, and count the refused calls of every kind."""
+    publish = _latency(
+        meter, "holdfast.publish.duration", "Time from a publish request to its acknowledgement, by topic"
+    )
+    published = meter.create_counter(
         "holdfast.publish.records", "{record}", "Records that were published and acknowledged, by topic"
     )
-    published_bytes = counter(
+    published_bytes = meter.create_counter(
         "holdfast.publish.bytes", "By", "Bytes of acknowledged publish requests, by topic"
     )
     batch = meter.create_histogram(
         "holdfast.publish.batch", "{record}", "Records in a publish request, by topic",
         explicit_bucket_boundaries_advisory=_COUNT_BUCKETS,
     )  # fmt: skip
-    repeats = counter(
+    repeats = meter.create_counter(
         "holdfast.idempotency.repeats",
         "{record}",
         "Duplicate records that were not stored because their idempotency key was known, by topic",
     )
-    rejections = counter(
+    rejections = meter.create_counter(
         "holdfast.rejections",
         "{call}",
         "Calls that this broker refused, by call and reason. The call 'access' counts callers without "
         "credentials or a grant",
     )
-    shed = counter(
+    shed = meter.create_counter(
         "holdfast.publish.shed",
         "{request}",
         "Publishes that were refused early, by priority and cause (load, quota or backlog)",
     )
-    reservations = counter(
+    reservations = meter.create_counter(
         "holdfast.publish.reservations",
         "{reservation}",
         "Reservations of capacity for large publishes, by outcome (used, expired or cancelled)",
     )
-    queued = latency(
-        "holdfast.queue.duration", "Time that operations wait before they are appended to the log"
-    )
-    replicate = latency(
-        "holdfast.replicate.duration", "Time from the append of a log entry until a majority has it"
-    )
-    apply = latency("holdfast.apply.duration", "Time to apply a log entry")
-    entry_bytes = meter.create_histogram(
-        "holdfast.entry.size", "By", "Bytes of a log entry",
-        explicit_bucket_boundaries_advisory=_SIZE_BUCKETS,
-    )  # fmt: skip
-    entry_ops = meter.create_histogram(
-        "holdfast.entry.operations", "{op}", "Operations in a log entry",
-        explicit_bucket_boundaries_advisory=_COUNT_BUCKETS,
-    )  # fmt: skip
-    fsync = latency("holdfast.commit.duration", "Time to flush the log to disk (fsync)")
-    elections = counter(
-        "holdfast.elections",
-        "{election}",
-        "Elections and pre-votes that this broker started, by pre_vote (true or false)",
-    )
-    leaders = counter(
-        "holdfast.leader.changes", "{change}", "Changes of the leader that this broker has seen"
-    )
-    links = counter(
-        "holdfast.peer.links",
-        "{change}",
-        "Connections to other brokers that were opened or lost, by peer and connected (true or false)",
-    )
-    frames = counter(
-        "holdfast.peer.frames.dropped",
-        "{frame}",
-        "Messages from other brokers that this broker dropped, by peer and reason",
-    )
-    truncated = counter(
-        "holdfast.log.truncations",
-        "{truncation}",
-        "Times that a new leader replaced uncommitted entries in this broker's log",
-    )
-    snapshots = counter(
-        "holdfast.snapshots",
-        "{snapshot}",
-        "Full copies of the data between brokers, by direction (sent, installed or aborted)",
-    )
-    clock = counter("holdfast.clock.jumps", "{jump}", "Jumps of the wall clock that this broker has noticed")
-    delivered = counter(
-        "holdfast.deliver.records",
-        "{record}",
-        "Records sent to consumers, by group and topic. Replays have an empty group",
-    )
-    delivered_bytes = counter(
-        "holdfast.deliver.bytes",
-        "By",
-        "Bytes sent to consumers, by group and topic. Replays have an empty group",
-    )
-    acked = latency(
-        "holdfast.ack.duration",
-        "Time until a settled record is stored durably, by group",
-    )
-    settle = {
-        name: counter(f"holdfast.settle.{name}", "{record}", description)
-        for name, description in (
-            ("acks", "Records that members acknowledged, by group"),
-            ("released", "Records that members returned without an attempt, by group"),
-            ("nacks", "Failed attempts that members reported, by group"),
-            ("expired", "Records whose ack timeout expired, by group"),
-            ("lost", "Records that were taken back because their member died or disconnected, by group"),
-            ("rejected", "Records that members rejected permanently, by group"),
-            ("parked", "Records that were parked, by group"),
-        )
-    }
-    dead = counter("holdfast.dead_letters", "{record}", "Records that became dead letters, by group")
-    handovers = counter(
-        "holdfast.group.handovers",
-        "{partition}",
-        "Partitions that moved away from a connected member, by group",
-    )
-    late = counter(
-        "holdfast.group.handovers.timed_out",
-        "{partition}",
-        "Partitions that moved before their member had finished its work, by group",
-    )
-    rebalances = counter(
-        "holdfast.group.rebalances",
-        "{rebalance}",
-        "Times that partitions were reassigned among members, by group",
-    )
-    skipped = counter(
-        "holdfast.group.skipped",
-        "{record}",
-        "Records that a filter skipped, by group and reason (filtered, filter_error if the condition"
-        " failed, or failed_deletion if the handler failed on a tombstone)",
-    )
-    diverged = counter(
-        "holdfast.group.disproved",
-        "{group}",
-        "Times that the leader reloaded a group because its state contradicted the log, by group and "
-        "reason. This is a bug in Holdfast: please report it",
-    )
-    pauses = counter(
-        "holdfast.deliver.pauses",
-        "{pause}",
-        "Times that delivery paused at the limit of unsettled records, by group and topic",
-    )
-    damaged = counter(
-        "holdfast.storage.damaged",
-        "{batch}",
-        "Stored batches that failed their checksum when they were read, by topic",
-    )
-    found = counter(
-        "holdfast.storage.damage.found",
-        "{row}",
-        "Damaged rows that this broker found, by table and repairable (true or false)",
-    )
-    repaired = counter(
-        "holdfast.storage.damage.repaired", "{row}", "Damaged rows repaired from another broker, by table"
-    )
-    failed = counter(
-        "holdfast.storage.damage.failed", "{row}", "Damaged rows that no other broker could repair, by table"
-    )
-    scrubbed = counter(
-        "holdfast.scrub.rows", "{row}", "Stored rows that the background check for damage has read"
-    )
-    scrubbed_bytes = counter(
-        "holdfast.scrub.bytes", "By", "Stored bytes that the background check for damage has read"
-    )
-    passes = counter("holdfast.scrub.passes", "{pass}", "Complete passes of the background check for damage")
-    transacted = latency("holdfast.transact.duration", "Time from a transaction request to its commit")
-    transactions = counter("holdfast.transactions", "{transaction}", "Transactions that were committed")
-    refusals = counter(
-        "holdfast.transactions.refused", "{transaction}", "Transactions that were refused, by reason"
-    )
-    taken = {
-        "redriven": counter(
-            "holdfast.redriven",
-            "{record}",
-            "Dead letters that were redriven, by topic (the dead-letter topic)",
-        ),
-        "discarded": counter(
-            "holdfast.discarded",
-            "{record}",
-            "Dead letters that were discarded, by topic (the dead-letter topic)",
-        ),
-    }
-
-    backups = counter("holdfast.backups", "{backup}", "Complete backups that this broker has sent")
-    backup_bytes = counter(
-        "holdfast.backup.bytes", "By", "Bytes of the complete backups that this broker has sent"
-    )
-
-    lost = counter(
-        "holdfast.retention.unhandled",
-        "{record}",
-        "Records that retention removed before a group settled them, by group and topic. The group "
-        "_dead/TOPIC counts dead letters that nobody redrove or discarded",
-    )
-    copies = counter(
-        "holdfast.redriven.skipped",
-        "{record}",
-        "Redriven copies that a group skipped, because they are for another group or it reads their"
-        " originals again, by group",
-    )
-    ended = counter(
-        "holdfast.sessions.ended",
-        "{session}",
-        "Consumer streams that ended, by reason. A normal end has an empty reason",
-    )
-    expired = counter(
-        "holdfast.producers.expired",
-        "{producer}",
-        "Idempotent producers that the cluster forgot because they were idle",
-    )
-    changes = counter(
-        "holdfast.state.changes",
-        "{change}",
-        "Other events on this broker, by kind, such as topic_deleted, link_refused or follower_paused",
-    )
-
-    def on_change(event: object) -> None:
-        changes.add(1, {"kind": _STATE_CHANGES[type(event)]})
-
-    fired = counter(
-        "holdfast.timers.fired",
-        "{record}",
-        "Delayed and scheduled records that were published, by topic and kind",
-    )
-    lateness = latency(
-        "holdfast.timers.late", "Lateness of the oldest record in each batch of delayed or scheduled records"
-    )
-    skips = counter("holdfast.timers.skips", "{skip}", "Times that a schedule skipped missed ticks, by topic")
-    dropped = counter(
-        "holdfast.timers.dropped",
-        "{record}",
-        "Delayed records that were dropped because their topic was deleted",
-    )
-    erased = counter(
-        "holdfast.erase.records", "{record}", "Records and delayed records that were erased, by topic"
-    )
-
-    def on_fired(event: timers.TimersFired) -> None:
-        fired.add(event.records, {"topic": event.topic, "kind": event.kind})
-        lateness.record(event.late)
-
-    route_steps = counter(
-        "holdfast.route.steps", "{step}", "Batches of routing work that this broker has stored"
-    )
-
-    removed = counter(
-        "holdfast.rewrite.removed", "{record}", "Records that compaction or an erase has removed, by topic"
-    )
-    rewritten = counter(
-        "holdfast.rewrite.bytes", "By", "Bytes of batches that were written again to free space, by topic"
-    )
-
-    rounds = counter(
-        "holdfast.compaction.rounds",
-        "{round}",
-        "Rounds of compaction in a partition, by topic and outcome: complete, memory_limit or failed",
-    )
-    keyless = counter(
-        "holdfast.compaction.keyless",
-        "{record}",
-        "Records that compaction kept because they have no key, by topic",
-    )
-
-    def on_round(event: RoundEnded) -> None:
-        rounds.add(1, {"topic": event.topic, "outcome": event.outcome})
-        keyless.add(event.keyless, {"topic": event.topic})
-
-    def on_rewrite(event: state.BatchesRewritten) -> None:
-        removed.add(event.removed_records, {"topic": event.topic})
-        rewritten.add(event.written_bytes, {"topic": event.topic})
-
-    def on_backup(event: rpc.BackupSent) -> None:
-        backups.add(1)
-        backup_bytes.add(event.bytes)
 
     def on_publish(event: rpc.PublishHandled) -> None:
         if event.reason:
@@ -386,6 +152,41 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         if event.repeats:
             repeats.add(event.repeats, labels)
 
+    def on_topic(event: TopicKnown) -> None:
+        for instrument in (published, published_bytes):
+            instrument.add(0, {"topic": event.topic})
+
+    return {
+        TopicKnown: on_topic,
+        rpc.PublishHandled: on_publish,
+        rpc.PublishShed: lambda e: shed.add(1, {"priority": e.priority, "cause": e.cause}),
+        rpc.ReservationEnded: lambda e: reservations.add(1, {"outcome": e.outcome}),
+        rpc.CallRefused: lambda e: rejections.add(1, {"call": "access", "reason": e.reason}),
+        engine.ProposalRejected: lambda e: rejections.add(1, {"call": "propose", "reason": e.reason}),
+        state.OperationRefused: lambda e: rejections.add(1, {"call": "apply", "reason": e.reason}),
+        delivery.AcksRefused: lambda e: rejections.add(1, {"call": "ack", "reason": e.reason}),
+    }
+
+
+def _log_entries(meter: Instruments) -> dict[type, Handler]:
+    """Measure the stages and the sizes of log entries."""
+    queued = _latency(
+        meter, "holdfast.queue.duration", "Time that operations wait before they are appended to the log"
+    )
+    replicate = _latency(
+        meter, "holdfast.replicate.duration", "Time from the append of a log entry until a majority has it"
+    )
+    apply = _latency(meter, "holdfast.apply.duration", "Time to apply a log entry")
+    entry_bytes = meter.create_histogram(
+        "holdfast.entry.size", "By", "Bytes of a log entry",
+        explicit_bucket_boundaries_advisory=_SIZE_BUCKETS,
+    )  # fmt: skip
+    entry_ops = meter.create_histogram(
+        "holdfast.entry.operations", "{op}", "Operations in a log entry",
+        explicit_bucket_boundaries_advisory=_COUNT_BUCKETS,
+    )  # fmt: skip
+    fsync = _latency(meter, "holdfast.commit.duration", "Time to flush the log to disk (fsync)")
+
     def on_entry(event: engine.ProposalTimings) -> None:
         queued.record(event.queued_s)
         replicate.record(event.replicate_s)
@@ -397,10 +198,152 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         if event.flushed:
             fsync.record(event.commit_s)
 
+    return {
+        engine.ProposalTimings: on_entry,
+        engine.TurnCompleted: on_turn,
+    }
+
+
+def _consensus(meter: Instruments) -> dict[type, Handler]:
+    """Count elections, and what happens between brokers."""
+    elections = meter.create_counter(
+        "holdfast.elections",
+        "{election}",
+        "Elections and pre-votes that this broker started, by pre_vote (true or false)",
+    )
+    leaders = meter.create_counter(
+        "holdfast.leader.changes", "{change}", "Changes of the leader that this broker has seen"
+    )
+    links = meter.create_counter(
+        "holdfast.peer.links",
+        "{change}",
+        "Connections to other brokers that were opened or lost, by peer and connected (true or false)",
+    )
+    frames = meter.create_counter(
+        "holdfast.peer.frames.dropped",
+        "{frame}",
+        "Messages from other brokers that this broker dropped, by peer and reason",
+    )
+    truncated = meter.create_counter(
+        "holdfast.log.truncations",
+        "{truncation}",
+        "Times that a new leader replaced uncommitted entries in this broker's log",
+    )
+    snapshots = meter.create_counter(
+        "holdfast.snapshots",
+        "{snapshot}",
+        "Full copies of the data between brokers, by direction (sent, installed or aborted)",
+    )
+    clock = meter.create_counter(
+        "holdfast.clock.jumps", "{jump}", "Jumps of the wall clock that this broker has noticed"
+    )
+
+    return {
+        engine.ElectionStarted: lambda e: elections.add(1, {"pre_vote": e.pre_vote}),
+        engine.LeaderChanged: lambda e: leaders.add(1) if e.leader_id else None,
+        engine.PeerLinkChanged: lambda e: links.add(1, {"peer": e.peer_id, "connected": e.connected}),
+        engine.FrameDropped: lambda e: frames.add(1, {"peer": e.peer_id, "reason": e.reason}),
+        engine.LogTruncated: lambda e: truncated.add(1),
+        engine.SnapshotSent: lambda e: snapshots.add(1, {"direction": "sent"}),
+        engine.SnapshotAborted: lambda e: snapshots.add(1, {"direction": "aborted"}),
+        engine.SnapshotInstalled: lambda e: snapshots.add(1, {"direction": "installed"}),
+        engine.ClockJumped: lambda e: clock.add(1),
+    }
+
+
+def _deliveries(meter: Instruments) -> dict[type, Handler]:
+    """Count the records that consumers receive and settle."""
+    delivered = meter.create_counter(
+        "holdfast.deliver.records",
+        "{record}",
+        "Records sent to consumers, by group and topic. Replays have an empty group",
+    )
+    delivered_bytes = meter.create_counter(
+        "holdfast.deliver.bytes",
+        "By",
+        "Bytes sent to consumers, by group and topic. Replays have an empty group",
+    )
+    acked = _latency(
+        meter,
+        "holdfast.ack.duration",
+        "Time until a settled record is stored durably, by group",
+    )
+    settle = {
+        name: meter.create_counter(f"holdfast.settle.{name}", "{record}", description)
+        for name, description in (
+            ("acks", "Records that members acknowledged, by group"),
+            ("released", "Records that members returned without an attempt, by group"),
+            ("nacks", "Failed attempts that members reported, by group"),
+            ("expired", "Records whose ack timeout expired, by group"),
+            ("lost", "Records that were taken back because their member died or disconnected, by group"),
+            ("rejected", "Records that members rejected permanently, by group"),
+            ("parked", "Records that were parked, by group"),
+        )
+    }
+    dead = meter.create_counter(
+        "holdfast.dead_letters", "{record}", "Records that became dead letters, by group"
+    )
+
     def on_delivered(event: delivery.RecordsDelivered) -> None:
         labels = {"group": event.group, "topic": event.topic}
         delivered.add(event.records, labels)
         delivered_bytes.add(event.bytes, labels)
+
+    def on_heard(event: delivery.RecordsHeard) -> None:
+        labels = {"group": event.group}
+        if event.acked:
+            settle["acks"].add(event.acked, labels)
+        if event.released:
+            settle["released"].add(event.released, labels)
+
+    def on_group(event: GroupKnown) -> None:
+        for instrument in (dead, *settle.values()):
+            instrument.add(0, {"group": event.group})
+
+    return {
+        GroupKnown: on_group,
+        delivery.RecordsDelivered: on_delivered,
+        delivery.OffsetsCommitted: lambda e: acked.record(e.seconds, {"group": e.group}),
+        delivery.RecordsHeard: on_heard,
+        delivery.RecordsCharged: lambda e: settle[_CAUSES[e.cause]].add(e.records, {"group": e.group}),
+        delivery.RecordsDied: lambda e: dead.add(e.records, {"group": e.group}),
+    }
+
+
+def _groups(meter: Instruments) -> dict[type, Handler]:
+    """Count rebalances, filtered records and interruptions of groups."""
+    handovers = meter.create_counter(
+        "holdfast.group.handovers",
+        "{partition}",
+        "Partitions that moved away from a connected member, by group",
+    )
+    late = meter.create_counter(
+        "holdfast.group.handovers.timed_out",
+        "{partition}",
+        "Partitions that moved before their member had finished its work, by group",
+    )
+    rebalances = meter.create_counter(
+        "holdfast.group.rebalances",
+        "{rebalance}",
+        "Times that partitions were reassigned among members, by group",
+    )
+    skipped = meter.create_counter(
+        "holdfast.group.skipped",
+        "{record}",
+        "Records that a filter skipped, by group and reason (filtered, filter_error if the condition"
+        " failed, or failed_deletion if the handler failed on a tombstone)",
+    )
+    diverged = meter.create_counter(
+        "holdfast.group.disproved",
+        "{group}",
+        "Times that the leader reloaded a group because its state contradicted the log, by group and "
+        "reason. This is a bug in Holdfast: please report it",
+    )
+    pauses = meter.create_counter(
+        "holdfast.deliver.pauses",
+        "{pause}",
+        "Times that delivery paused at the limit of unsettled records, by group and topic",
+    )
 
     def on_rebalance(event: delivery.GroupRebalanced) -> None:
         labels = {"group": event.group}
@@ -410,17 +353,79 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         if event.timed_out:
             late.add(event.timed_out, labels)
 
-    def on_heard(event: delivery.RecordsHeard) -> None:
-        labels = {"group": event.group}
-        if event.acked:
-            settle["acks"].add(event.acked, labels)
-        if event.released:
-            settle["released"].add(event.released, labels)
+    return {
+        delivery.GroupRebalanced: on_rebalance,
+        delivery.RecordsSkipped: lambda e: skipped.add(e.records, {"group": e.group, "reason": e.reason}),
+        delivery.GroupDiverged: lambda e: diverged.add(1, {"group": e.group, "reason": e.reason}),
+        delivery.DeliveryPaused: lambda e: pauses.add(1, {"group": e.group, "topic": e.topic}),
+    }
+
+
+def _damage(meter: Instruments) -> dict[type, Handler]:
+    """Count the search for damaged rows, and their repair."""
+    damaged = meter.create_counter(
+        "holdfast.storage.damaged",
+        "{batch}",
+        "Stored batches that failed their checksum when they were read, by topic",
+    )
+    found = meter.create_counter(
+        "holdfast.storage.damage.found",
+        "{row}",
+        "Damaged rows that this broker found, by table and repairable (true or false)",
+    )
+    repaired = meter.create_counter(
+        "holdfast.storage.damage.repaired", "{row}", "Damaged rows repaired from another broker, by table"
+    )
+    failed = meter.create_counter(
+        "holdfast.storage.damage.failed", "{row}", "Damaged rows that no other broker could repair, by table"
+    )
+    scrubbed = meter.create_counter(
+        "holdfast.scrub.rows", "{row}", "Stored rows that the background check for damage has read"
+    )
+    scrubbed_bytes = meter.create_counter(
+        "holdfast.scrub.bytes", "By", "Stored bytes that the background check for damage has read"
+    )
+    passes = meter.create_counter(
+        "holdfast.scrub.passes", "{pass}", "Complete passes of the background check for damage"
+    )
 
     def on_scrub(event: engine.ScrubStepped) -> None:
         scrubbed.add(event.rows)
         scrubbed_bytes.add(event.bytes)
         passes.add(event.finished)
+
+    return {
+        engine.DamageFound: lambda e: found.add(1, {"table": e.table, "repairable": e.repairable}),
+        engine.RowRepaired: lambda e: repaired.add(1, {"table": e.table}),
+        engine.RepairFailed: lambda e: failed.add(1, {"table": e.table}),
+        engine.ScrubStepped: on_scrub,
+        delivery.BatchDamaged: lambda e: damaged.add(1, {"topic": e.topic}),
+    }
+
+
+def _transactions(meter: Instruments) -> dict[type, Handler]:
+    """Measure transactions, including those that redrive or discard dead letters."""
+    transacted = _latency(
+        meter, "holdfast.transact.duration", "Time from a transaction request to its commit"
+    )
+    transactions = meter.create_counter(
+        "holdfast.transactions", "{transaction}", "Transactions that were committed"
+    )
+    refusals = meter.create_counter(
+        "holdfast.transactions.refused", "{transaction}", "Transactions that were refused, by reason"
+    )
+    taken = {
+        "redriven": meter.create_counter(
+            "holdfast.redriven",
+            "{record}",
+            "Dead letters that were redriven, by topic (the dead-letter topic)",
+        ),
+        "discarded": meter.create_counter(
+            "holdfast.discarded",
+            "{record}",
+            "Dead letters that were discarded, by topic (the dead-letter topic)",
+        ),
+    }
 
     def on_transact(event: rpc.TransactHandled) -> None:
         if event.reason:
@@ -429,67 +434,169 @@ def handlers(meter: Instruments) -> dict[type, Handler]:
         transactions.add(1)
         transacted.record(event.seconds)
 
-    def on_group(event: GroupKnown) -> None:
-        for instrument in (dead, *settle.values()):
-            instrument.add(0, {"group": event.group})
-
-    def on_topic(event: TopicKnown) -> None:
-        for instrument in (published, published_bytes):
-            instrument.add(0, {"topic": event.topic})
-
     def on_dead_letter_topic(event: DeadLetterTopicKnown) -> None:
         for instrument in taken.values():
             instrument.add(0, {"topic": event.topic})
 
     return {
-        **dict.fromkeys(_STATE_CHANGES, on_change),
-        GroupKnown: on_group,
-        TopicKnown: on_topic,
         DeadLetterTopicKnown: on_dead_letter_topic,
-        rpc.PublishHandled: on_publish,
         rpc.TransactHandled: on_transact,
-        rpc.BackupSent: on_backup,
-        RouteStepped: lambda e: route_steps.add(1),
-        rpc.PublishShed: lambda e: shed.add(1, {"priority": e.priority, "cause": e.cause}),
-        rpc.ReservationEnded: lambda e: reservations.add(1, {"outcome": e.outcome}),
-        rpc.CallRefused: lambda e: rejections.add(1, {"call": "access", "reason": e.reason}),
         rpc.DeadLettersTaken: lambda e: taken[e.how].add(e.records, {"topic": e.topic}),
-        engine.ProposalTimings: on_entry,
-        engine.TurnCompleted: on_turn,
-        engine.ProposalRejected: lambda e: rejections.add(1, {"call": "propose", "reason": e.reason}),
-        engine.ElectionStarted: lambda e: elections.add(1, {"pre_vote": e.pre_vote}),
-        engine.LeaderChanged: lambda e: leaders.add(1) if e.leader_id else None,
-        engine.PeerLinkChanged: lambda e: links.add(1, {"peer": e.peer_id, "connected": e.connected}),
-        engine.FrameDropped: lambda e: frames.add(1, {"peer": e.peer_id, "reason": e.reason}),
-        engine.LogTruncated: lambda e: truncated.add(1),
-        engine.SnapshotSent: lambda e: snapshots.add(1, {"direction": "sent"}),
-        engine.SnapshotAborted: lambda e: snapshots.add(1, {"direction": "aborted"}),
-        engine.SnapshotInstalled: lambda e: snapshots.add(1, {"direction": "installed"}),
-        engine.DamageFound: lambda e: found.add(1, {"table": e.table, "repairable": e.repairable}),
-        engine.RowRepaired: lambda e: repaired.add(1, {"table": e.table}),
-        engine.RepairFailed: lambda e: failed.add(1, {"table": e.table}),
-        engine.ScrubStepped: on_scrub,
+    }
+
+
+def _backups(meter: Instruments) -> dict[type, Handler]:
+    """Count the backups that this broker sends."""
+    backups = meter.create_counter(
+        "holdfast.backups", "{backup}", "Complete backups that this broker has sent"
+    )
+    backup_bytes = meter.create_counter(
+        "holdfast.backup.bytes", "By", "Bytes of the complete backups that this broker has sent"
+    )
+
+    def on_backup(event: rpc.BackupSent) -> None:
+        backups.add(1)
+        backup_bytes.add(event.bytes)
+
+    return {
+        rpc.BackupSent: on_backup,
+    }
+
+
+def _unhandled_records(meter: Instruments) -> dict[type, Handler]:
+    """Count the expired records and the redriven copies that groups pass over."""
+    lost = meter.create_counter(
+        "holdfast.retention.unhandled",
+        "{record}",
+        "Records that retention removed before a group settled them, by group and topic. The group "
+        "_dead/TOPIC counts dead letters that nobody redrove or discarded",
+    )
+    copies = meter.create_counter(
+        "holdfast.redriven.skipped",
+        "{record}",
+        "Redriven copies that a group skipped, because they are for another group or it reads their"
+        " originals again, by group",
+    )
+
+    return {
+        delivery.RecordsLost: lambda e: lost.add(e.records, {"group": e.group, "topic": e.topic}),
+        delivery.CopiesSkipped: lambda e: copies.add(len(e.offsets), {"group": e.group}),
+    }
+
+
+def _state_changes(meter: Instruments) -> dict[type, Handler]:
+    """Count ended sessions, forgotten producers and the events without a metric of their own."""
+    ended = meter.create_counter(
+        "holdfast.sessions.ended",
+        "{session}",
+        "Consumer streams that ended, by reason. A normal end has an empty reason",
+    )
+    expired = meter.create_counter(
+        "holdfast.producers.expired",
+        "{producer}",
+        "Idempotent producers that the cluster forgot because they were idle",
+    )
+    changes = meter.create_counter(
+        "holdfast.state.changes",
+        "{change}",
+        "Other events on this broker, by kind, such as topic_deleted, link_refused or follower_paused",
+    )
+
+    def on_change(event: object) -> None:
+        changes.add(1, {"kind": _STATE_CHANGES[type(event)]})
+
+    return {
+        **dict.fromkeys(_STATE_CHANGES, on_change),
+        state.ProducersExpired: lambda e: expired.add(e.count),
+        delivery.SessionEnded: lambda e: ended.add(1, {"reason": e.reason}),
+    }
+
+
+def _timers(meter: Instruments) -> dict[type, Handler]:
+    """Measure delayed records and schedules."""
+    fired = meter.create_counter(
+        "holdfast.timers.fired",
+        "{record}",
+        "Delayed and scheduled records that were published, by topic and kind",
+    )
+    lateness = _latency(
+        meter,
+        "holdfast.timers.late",
+        "Lateness of the oldest record in each batch of delayed or scheduled records",
+    )
+    skips = meter.create_counter(
+        "holdfast.timers.skips", "{skip}", "Times that a schedule skipped missed ticks, by topic"
+    )
+    dropped = meter.create_counter(
+        "holdfast.timers.dropped",
+        "{record}",
+        "Delayed records that were dropped because their topic was deleted",
+    )
+
+    def on_fired(event: timers.TimersFired) -> None:
+        fired.add(event.records, {"topic": event.topic, "kind": event.kind})
+        lateness.record(event.late)
+
+    return {
         timers.TimersFired: on_fired,
         timers.TicksSkipped: lambda e: skips.add(1, {"topic": e.topic}),
         timers.DelayedDropped: lambda e: dropped.add(e.records),
+    }
+
+
+def _jobs(meter: Instruments) -> dict[type, Handler]:
+    """Count the work of erasures, routes and compaction."""
+    erased = meter.create_counter(
+        "holdfast.erase.records", "{record}", "Records and delayed records that were erased, by topic"
+    )
+    route_steps = meter.create_counter(
+        "holdfast.route.steps", "{step}", "Batches of routing work that this broker has stored"
+    )
+    removed = meter.create_counter(
+        "holdfast.rewrite.removed", "{record}", "Records that compaction or an erase has removed, by topic"
+    )
+    rewritten = meter.create_counter(
+        "holdfast.rewrite.bytes", "By", "Bytes of batches that were written again to free space, by topic"
+    )
+    rounds = meter.create_counter(
+        "holdfast.compaction.rounds",
+        "{round}",
+        "Rounds of compaction in a partition, by topic and outcome: complete, memory_limit or failed",
+    )
+    keyless = meter.create_counter(
+        "holdfast.compaction.keyless",
+        "{record}",
+        "Records that compaction kept because they have no key, by topic",
+    )
+
+    def on_round(event: RoundEnded) -> None:
+        rounds.add(1, {"topic": event.topic, "outcome": event.outcome})
+        keyless.add(event.keyless, {"topic": event.topic})
+
+    def on_rewrite(event: state.BatchesRewritten) -> None:
+        removed.add(event.removed_records, {"topic": event.topic})
+        rewritten.add(event.written_bytes, {"topic": event.topic})
+
+    return {
+        RouteStepped: lambda e: route_steps.add(1),
         RecordsErased: lambda e: erased.add(e.records, {"topic": e.topic}),
-        engine.ClockJumped: lambda e: clock.add(1),
         RoundEnded: on_round,
         state.BatchesRewritten: on_rewrite,
-        state.ProducersExpired: lambda e: expired.add(e.count),
-        state.OperationRefused: lambda e: rejections.add(1, {"call": "apply", "reason": e.reason}),
-        delivery.RecordsLost: lambda e: lost.add(e.records, {"group": e.group, "topic": e.topic}),
-        delivery.CopiesSkipped: lambda e: copies.add(len(e.offsets), {"group": e.group}),
-        delivery.SessionEnded: lambda e: ended.add(1, {"reason": e.reason}),
-        delivery.RecordsDelivered: on_delivered,
-        delivery.OffsetsCommitted: lambda e: acked.record(e.seconds, {"group": e.group}),
-        delivery.GroupRebalanced: on_rebalance,
-        delivery.RecordsHeard: on_heard,
-        delivery.RecordsCharged: lambda e: settle[_CAUSES[e.cause]].add(e.records, {"group": e.group}),
-        delivery.RecordsDied: lambda e: dead.add(e.records, {"group": e.group}),
-        delivery.RecordsSkipped: lambda e: skipped.add(e.records, {"group": e.group, "reason": e.reason}),
-        delivery.GroupDiverged: lambda e: diverged.add(1, {"group": e.group, "reason": e.reason}),
-        delivery.DeliveryPaused: lambda e: pauses.add(1, {"group": e.group, "topic": e.topic}),
-        delivery.AcksRefused: lambda e: rejections.add(1, {"call": "ack", "reason": e.reason}),
-        delivery.BatchDamaged: lambda e: damaged.add(1, {"topic": e.topic}),
     }
+
+
+#: The subjects, in the order of the metrics page.
+_SUBJECTS = (
+    _publishing,
+    _log_entries,
+    _consensus,
+    _deliveries,
+    _groups,
+    _damage,
+    _transactions,
+    _backups,
+    _unhandled_records,
+    _state_changes,
+    _timers,
+    _jobs,
+)
