@@ -1,4 +1,4 @@
-"""ChangeAccessOp: grants and tokens, given and taken away."""
+"""Applies ChangeAccessOp, which adds and removes grants and tokens."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ EVERYTHING = "*"
 _ACTIONS = frozenset((access_pb2.ACTION_PUBLISH, access_pb2.ACTION_CONSUME, access_pb2.ACTION_MANAGE))
 _HASH_BYTES = 32
 _MAX_NOTE = 1_000
-#: Tokens that each addition forgets, if so many have expired.
+#: The maximum number of expired tokens that are deleted when a token is added.
 _FORGOTTEN = 16
 #: Expired tokens are listed for another week, so that their users find out.
 _LISTED_US = 7 * 24 * 3600 * 1_000_000
 
 
 def change_access(context: EntryContext, op: log_pb2.ChangeAccessOp) -> log_pb2.OpResult:
-    """Give and take grants, add and revoke a token; what is so already stays.
+    """Add and remove grants, and add and revoke a token. Skip changes that are already in effect.
 
     Raises:
         HoldfastError: refused, nothing was written.
@@ -50,7 +50,7 @@ def change_access(context: EntryContext, op: log_pb2.ChangeAccessOp) -> log_pb2.
     for grant in given:
         access.write_grant(w, grant)
     revoked = bool(op.revoke_token) and access.delete_token(w, op.revoke_token)
-    # Also where nothing was there to be taken: what was to be given may be on its way.
+    # Note the change even if there was nothing to remove: a delayed call that adds it may still arrive.
     if gives:
         cursors.set_access_changed(w, context.index, gives=True)
     if takes:
@@ -66,7 +66,7 @@ def change_access(context: EntryContext, op: log_pb2.ChangeAccessOp) -> log_pb2.
 
 
 def _check_grants(context: EntryContext, op: log_pb2.ChangeAccessOp) -> tuple[list[GrantRow], list[GrantRow]]:
-    """What is to be given and is not there, and what is to be taken and is there."""
+    """Check the grants. Return the missing ones to add, and the existing ones to remove."""
     w, limits = context.w, context.limits
     named = len(op.allow) + len(op.disallow)
     if named > limits.max_grants_per_change:
@@ -92,7 +92,7 @@ def _check_grants(context: EntryContext, op: log_pb2.ChangeAccessOp) -> tuple[li
 
 
 def _rows(grants: Iterable[access_pb2.Grant]) -> dict[GrantRow, None]:
-    """Checked, each once, in their order."""
+    """Check the grants and return their rows in order, without duplicates."""
     rows: dict[GrantRow, None] = {}
     for grant in grants:
         if grant.action not in _ACTIONS:
@@ -108,14 +108,15 @@ def _rows(grants: Iterable[access_pb2.Grant]) -> dict[GrantRow, None]:
 def _check_administrators(
     r: Reader, op: log_pb2.ChangeAccessOp, given: Iterable[GrantRow], taken: Iterable[GrantRow]
 ) -> None:
-    """
+    """Check that the change does not remove the last administrator.
+
     Raises:
         FailedPreconditionError: nobody could manage the cluster any more.
     """
     leaving = {grant for grant in taken if _is_administrator(grant)}
     if not leaving or op.has_other_admins or any(map(_is_administrator, given)):
         return
-    # Looks at no more rows than are taken, and one.
+    # This stops at the first remaining administrator, so it reads at most len(leaving) + 1 rows.
     if all(grant in leaving for grant in access.grants_of(r, access_pb2.ACTION_MANAGE, EVERYTHING)):
         names = ", ".join(sorted(grant.identity for grant in leaving))
         raise FailedPreconditionError(
@@ -130,16 +131,16 @@ def _is_administrator(grant: GrantRow) -> bool:
 
 
 def _check_order(r: Reader, expected: int, *, gives: bool, takes: bool) -> None:
-    """Check that nobody can have undone what is asked for since the call arrived.
+    """Check that no opposite change was applied since the call arrived.
 
-    A client whose call breaks off asks another broker. The first one may go on, and come to the log after the
-    client has revoked the token that both have added: it must not come back.
+    A client whose call is interrupted retries at another broker. The first broker may still propose its
+    copy, even after the client has revoked the new token. That late copy must not restore the token.
 
     Args:
-        expected: the log index that was applied then; 0: not known.
+        expected: the applied log index when the call arrived, or 0 if it is unknown.
 
     Raises:
-        UnavailableError: somebody has taken something, or given something where it is to be taken.
+        UnavailableError: the call adds access and some was removed meanwhile, or the reverse.
     """
     if expected and (
         (gives and cursors.access_changed_at(r, gives=False) > expected)
@@ -149,7 +150,7 @@ def _check_order(r: Reader, expected: int, *, gives: bool, takes: bool) -> None:
 
 
 def _check_token(context: EntryContext, op: log_pb2.ChangeAccessOp) -> log_pb2.TokenRow | None:
-    """The row to write; None: it is there."""
+    """Check a new token and return its row, or None if the same token is already stored."""
     w, limits, wanted = context.w, context.limits, op.add_token
     if not tokens.is_id(wanted.id) or wanted.id == op.revoke_token:
         raise _invalid("id", f"of a token is {wanted.id[:64]!r}: 12 characters of a-z 2-7 are needed")
@@ -177,7 +178,7 @@ def _check_token(context: EntryContext, op: log_pb2.ChangeAccessOp) -> log_pb2.T
             f"{limits.max_tokens} tokens exist, which is the limit; revoke some: holdfast auth token revoke",
             metadata={"limit": str(limits.max_tokens)},
         )
-    # Field by field: what later levels add is not for this one to store.
+    # Copy field by field, so that fields of later feature levels are not stored.
     return log_pb2.TokenRow(
         id=wanted.id,
         secret_hash=wanted.secret_hash,
@@ -189,7 +190,7 @@ def _check_token(context: EntryContext, op: log_pb2.ChangeAccessOp) -> log_pb2.T
 
 
 def _find_expired(context: EntryContext) -> list[str]:
-    """Tokens to be forgotten when one is added: a few, so that they do not gather."""
+    """List a few expired tokens to delete when a token is added, so that they do not pile up."""
     w = context.w
     listed_us = 0 if access.count_tokens(w) >= context.limits.max_tokens else _LISTED_US
     return list(islice(access.expired_tokens(w, context.time_us - listed_us), _FORGOTTEN))

@@ -18,18 +18,18 @@ _NAMES: dict[int, str] = {
     access_pb2.ACTION_CONSUME: "consume",
     access_pb2.ACTION_MANAGE: "manage",
 }
-#: Answers kept in mind; beyond it all are worked out anew.
+#: The maximum number of cached answers. A full cache is emptied.
 _MAX_ANSWERS = 10_000
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Grant:
-    """What an identity may do.
+    """Describes what an identity may do.
 
     Attributes:
         action: publish, consume or manage.
-        pattern: a name of topics and groups; ``*`` stands for any characters. ``topic:`` or ``group:`` before
-            it: of these only.
+        pattern: a name of topics and groups, in which ``*`` stands for any characters. The prefix
+            ``topic:`` or ``group:`` restricts the pattern to that kind.
     """
 
     identity: str
@@ -38,17 +38,17 @@ class Grant:
 
 
 def read_grants(r: Reader) -> list[Grant]:
-    """All grants, sorted by identity, action and pattern."""
+    """Return all grants, sorted by identity, action and pattern."""
     return sorted(Grant(row.identity, _NAMES[row.action], row.pattern) for row in access.scan_grants(r))
 
 
 def read_tokens(r: Reader) -> list[log_pb2.TokenRow]:
-    """All tokens in the order of their ids, expired ones included."""
+    """Return all tokens in the order of their ids, expired ones included."""
     return [log_pb2.TokenRow.FromString(row) for _, row in access.scan_tokens(r)]
 
 
 def read_token(r: Reader, token_id: str) -> log_pb2.TokenRow | None:
-    """A token, be it expired; None: there is none of this id, or it was revoked."""
+    """Return a token, even an expired one, or None if the id is unknown or was revoked."""
     row = access.read_token(r, token_id)
     return None if row is None else log_pb2.TokenRow.FromString(row)
 
@@ -69,12 +69,12 @@ class Rules:
         self._answers: dict[tuple[str, str, str, str], Grant | None] = {}
 
     def allows(self, identity: str, action: str, kind: Kind, name: str) -> Grant | None:
-        """The grant by which an identity may do something; None: it may not.
+        """Return the grant that allows an action, or None if the action is not allowed.
 
-        Who may manage ``*`` may do everything. Nothing else opens the cluster itself.
+        An identity that may manage ``*`` may do everything. No other grant covers the cluster itself.
 
         Args:
-            name: of the topic or group; of the cluster it means nothing.
+            name: the name of the topic or group. It is ignored for the cluster.
         """
         asked = identity, action, kind, name
         try:
@@ -88,11 +88,11 @@ class Rules:
         return answer
 
     def allows_some(self, identity: str, kind: Kind, name: str) -> bool:
-        """Whether an identity may do anything at all with a topic or group, so that it may see its name."""
+        """Tell whether an identity has any right to a topic or group, and so may see its name."""
         return any(self.allows(identity, action, kind, name) is not None for action in _NAMES.values())
 
     def knows(self, identity: str) -> bool:
-        """Whether an identity has any grant."""
+        """Tell whether an identity has any grant."""
         return identity in self._identities
 
     def _find(self, identity: str, action: str, kind: Kind, name: str) -> Grant | None:
@@ -106,7 +106,7 @@ class Rules:
 
 
 class _Patterns:
-    """What one identity may do one thing with."""
+    """Holds the grants of one identity for one action."""
 
     __slots__ = ("_exact", "_wild", "everything")
 
@@ -136,9 +136,9 @@ class _Patterns:
 
 
 def _fits(parts: list[str], name: str) -> bool:
-    """Whether a name is these parts with any characters between them.
+    """Tell whether a name consists of these parts, with any characters between them.
 
-    Not by a regular expression: with many stars that takes longer than anybody waits.
+    A regular expression would backtrack for far too long on a pattern with many stars.
     """
     first, last = parts[0], parts[-1]
     if len(name) < len(first) + len(last) or not name.startswith(first) or not name.endswith(last):

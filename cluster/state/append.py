@@ -1,7 +1,7 @@
-"""AppendOp: batches into partitions of one topic, all or none.
+"""Applies AppendOp, which stores batches in the partitions of one topic atomically.
 
-In two steps, for operations that append beside other things: everything is
-checked before anything is stored.
+Checking and storing are separate steps, so that an operation which does more than append can finish all its
+checks before it writes.
 """
 
 from __future__ import annotations
@@ -29,11 +29,10 @@ _MAX_PRODUCER_ID = (1 << 63) - 1
 _hash_batch = xxhash.xxh3_128_intdigest
 
 
-#: A batch that may be stored, for nothing about it can be refused any more: where it starts within
-#: the entry, its partition's state, its producer, and where it is stored already. A plain
-#: tuple: an entry may hold a thousand.
+#: A checked batch, its start within the entry, its partition's state, its producer's row, and its earlier
+#: position if it is a duplicate. A plain tuple is cheap, and an entry may hold a thousand.
 _Batch = tuple[log_pb2.AppendBatch, int, PartitionState, ProducerRow | None, Duplicate | None]
-#: An append that nothing can be refused of any more; True: records of it have idempotency keys.
+#: The checked batches of an append, and whether any of their records has an idempotency key.
 Checked = tuple[list[_Batch], bool]
 
 
@@ -58,7 +57,7 @@ def store_append(
     checked: Checked,
     acks: RepeatedCompositeFieldContainer[bus_pb2.PartitionAck],
 ) -> None:
-    """Store what ``check_append`` let pass, and say in ``acks`` where each batch lies.
+    """Store the batches that ``check_append`` accepted, and add their positions to ``acks``.
 
     Other appends of the same operation may be stored in between, those to the
     same partitions included, as long as they have no producer.
@@ -90,7 +89,8 @@ def store_append(
             )
             continue
         place = (topic_id, partition)
-        state = states.get(place, known)  # ahead of it when another append of the operation came in between
+        # The cached state is newer than ``known`` if another append of this operation was stored since.
+        state = states.get(place, known)
         base_offset = state.next_offset
         after = partitions.append_batch(
             w,
@@ -111,7 +111,8 @@ def store_append(
         touch(place)
         context.stored += 1
         context.stored_weight += length + BATCH_OVERHEAD
-        stored_us = after.last_append_us  # the stamped time, or later: it never goes back
+        # This can be later than the entry's time, because append times never go back.
+        stored_us = after.last_append_us
         if producer_id:
             row = advance(producer, epoch, batch.base_sequence, count, base_offset, stored_us)
             producers.write(w, topic_id, partition, producer_id, row)
@@ -122,11 +123,11 @@ def store_append(
 
 
 def check_append(context: EntryContext, op: log_pb2.AppendOp, blob_start: int, blob_length: int) -> Checked:
-    """What ``store_append`` takes; nothing is written.
+    """Check an append without writing, and return the input for ``store_append``.
 
     Args:
-        blob_start: where the append's batches lie within the entry, one after the other.
-        blob_length: what they take; exactly so much.
+        blob_start: where the append's consecutive batches begin within the entry.
+        blob_length: the exact total length of the batches.
 
     Raises:
         HoldfastError: refused.

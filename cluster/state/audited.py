@@ -1,4 +1,4 @@
-"""AuditedOp: a change, and the record of who asked for it, by one log entry."""
+"""Applies AuditedOp, which makes a change and appends its audit record in one log entry."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ CarryOut = Callable[[EntryContext, log_pb2.Op, int, int], log_pb2.OpResult]
 def audited(
     carry_out: CarryOut, context: EntryContext, op: log_pb2.AuditedOp, blob_start: int, blob_length: int
 ) -> log_pb2.OpResult:
-    """Carry out an operation, if there is one, and append its record unless every row stayed as it was.
+    """Apply the inner operation, if any, and append the audit record unless that changed no row.
 
-    Once the operation is done nothing can refuse the record: it has no producer and no idempotency key, the
-    topic's own limits are not asked, and the topic is made even where there are as many as there may be. It
-    goes to partition 0, whatever others there are, so that all records are in order.
+    Nothing can refuse the record after the operation: the record has no producer and no idempotency key,
+    the topic's limits are not checked, and the topic is created even at the limit of topics. All records go
+    to partition 0, so that they stay in order.
 
     Raises:
         HoldfastError: refused, nothing was written.
@@ -41,7 +41,8 @@ def audited(
         return log_pb2.OpResult()
     if inner.WhichOneof("op") == "audited":
         raise InvalidArgumentError("an audited operation within another one")
-    context.count_references()  # of others: they are no change of this one
+    # Write the references of earlier operations now, so that they do not count as a change by this one.
+    context.count_references()
     noting = _NotingWriter(context.w)
     context.w = noting
     try:
@@ -61,7 +62,7 @@ def _append(context: EntryContext, start: int, length: int, timestamp_us: int) -
 
 
 class _NotingWriter(Writer):
-    """The open transaction, which notes whether a row becomes another one, cursors aside."""
+    """Wraps the open transaction, and notes whether a row changes. Writing a cursor does not count."""
 
     __slots__ = ("changed", "w")
 
@@ -70,7 +71,7 @@ class _NotingWriter(Writer):
         self.changed = False
 
     def put(self, table: Table, key: bytes, value: bytes) -> None:
-        # Where work goes on is nothing that anybody asked for.
+        # A cursor is internal bookkeeping, not a change that the caller asked for.
         self.changed = self.changed or (table is not Table.CURSORS and self.w.get(table, key) != value)
         self.w.put(table, key, value)
 

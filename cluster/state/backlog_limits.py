@@ -18,23 +18,23 @@ _FIELD = "limits.backlog"
 
 
 class BacklogLimit(msgspec.Struct, frozen=True):
-    """One group's limits; one of the two may be 0, which is none."""
+    """Holds one group's limits. One of the two may be 0, which means no limit."""
 
     group: str
     max_records: int
     max_lag_ms: int
 
     def used(self, records: int, lag_ms: float) -> float:
-        """Return which share of the limits is used, that of the one that is used more."""
+        """Return the used fraction of the record limit or of the lag limit, whichever is greater."""
         of_records = records / self.max_records if self.max_records else 0.0
         return max(of_records, lag_ms / self.max_lag_ms if self.max_lag_ms else 0.0)
 
 
 def check(wanted: Sequence[topics_pb2.BacklogLimit], most: int) -> None:
-    """Check what a topic is to be given. Whether the groups exist is not looked at: they may be made later.
+    """Check a topic's new backlog limits. The groups need not exist, as they may be created later.
 
     Raises:
-        InvalidArgumentError: they are too many, a group comes twice, or a limit cannot be.
+        InvalidArgumentError: there are too many limits, a group is named twice, or a limit is invalid.
     """
     if len(wanted) > most:
         raise _invalid(f"backlog limits for {len(wanted)} groups; at most {most} are allowed")
@@ -56,8 +56,8 @@ def check(wanted: Sequence[topics_pb2.BacklogLimit], most: int) -> None:
 
 
 def to_stored(wanted: Iterable[topics_pb2.BacklogLimit]) -> bytes:
-    """Return checked limits as a topic's row has them; empty: there are none."""
-    # Field by field, because what later levels add is not for this one to store.
+    """Encode checked limits for a topic's row. Without limits, the result is empty."""
+    # Copy field by field, so that fields of later feature levels are not stored.
     kept = [(each.group, each.max_records, each.max_lag_ms) for each in wanted]
     message = topics_pb2.TopicLimits()
     for group, max_records, max_lag_ms in sorted(kept):
@@ -72,7 +72,7 @@ def from_stored(stored: bytes) -> tuple[BacklogLimit, ...]:
 
 
 def to_messages(stored: bytes) -> Sequence[topics_pb2.BacklogLimit]:
-    """Return the same as messages."""
+    """Return the limits in a topic's row as protobuf messages."""
     return topics_pb2.TopicLimits.FromString(stored).backlog if stored else ()
 
 

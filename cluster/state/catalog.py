@@ -9,7 +9,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.producers import ProducerRow
 from holdfast.storage.topics import TopicRow
 
-#: Producers kept in mind, of each partition they write to; beyond it all are read anew.
+#: The maximum number of cached rows, one per producer and partition. A full cache is emptied.
 _MAX_PRODUCERS = 8192
 
 
@@ -32,10 +32,10 @@ class Catalog:
         self.producers: dict[tuple[int, int, int], ProducerRow] = {}
 
     def topic(self, r: Reader, topic_id: int) -> TopicRow:
-        """The topic of this id.
+        """Return the topic with this id.
 
         Raises:
-            UnknownTopicError: it never was, or was deleted.
+            UnknownTopicError: the topic never existed, or was deleted.
         """
         row = self._rows.get(topic_id)
         if row is None:
@@ -48,12 +48,12 @@ class Catalog:
         return row
 
     def producer(self, r: Reader, topic_id: int, partition: int, producer_id: int) -> ProducerRow | None:
-        """None when the producer is not known in the partition."""
+        """Return a producer's row, or None if the partition does not know the producer."""
         known = self.producers.get((topic_id, partition, producer_id))
         return known or producers.read(r, topic_id, partition, producer_id)
 
     def remember_producer(self, topic_id: int, partition: int, producer_id: int, row: ProducerRow) -> None:
-        """An append has written the row."""
+        """Cache a producer's row that an append has written."""
         if len(self.producers) >= _MAX_PRODUCERS:
             self.producers.clear()
         self.producers[topic_id, partition, producer_id] = row
@@ -68,7 +68,8 @@ class Catalog:
 
 
 def check_partition(topic: TopicRow, partition: int) -> None:
-    """
+    """Check that a topic has this partition.
+
     Raises:
         UnknownPartitionError: the topic has fewer partitions.
     """
@@ -84,7 +85,7 @@ def no_such_partition(topic: TopicRow, partition: int) -> UnknownPartitionError:
 
 
 def partition_state(r: Reader, topic: TopicRow, partition: int) -> PartitionState:
-    """The state of a partition the topic has.
+    """Return the state of an existing partition.
 
     Raises:
         StorageError: its row is missing: the store is damaged.

@@ -49,9 +49,9 @@ class EntryContext:
     stored_weight: int = 0
 
     def count_references(self) -> None:
-        """Write what ``stored`` holds: once for a run of appends, and before
+        """Add the batches in ``stored`` to the entry's reference count.
 
-        anything that may drop batches of this very entry.
+        Call this once after a series of appends, and before anything that may drop this entry's batches.
         """
         if self.stored:
             size = len(self.entry) if self.level >= MEASURING.level else 0

@@ -13,7 +13,7 @@ from holdfast.v1 import cluster_pb2
 
 
 def read_digests(r: Reader, topic: str = "") -> list[cluster_pb2.PartitionDigest]:
-    """The digest of each partition of a topic, or of all topics by name when empty.
+    """Return the digest of each partition of a topic, or of all topics if ``topic`` is empty.
 
     A digest chains every batch ever appended: what retention has dropped since
     does not change it. Neither do compaction and erase, which a second digest chains.

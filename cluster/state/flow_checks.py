@@ -1,4 +1,4 @@
-"""What operations of groups check about the partitions they name."""
+"""Checks the partitions and offsets that operations on groups name."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Place(Protocol):
 
 
 def check_places(context: EntryContext, places: Collection[Place], field: str) -> list[TopicRow]:
-    """That these partitions are there and each is named once; their topics.
+    """Check that each partition exists and is named once, and return the topic of each.
 
     Raises:
         UnknownTopicError, UnknownPartitionError: one is not there.
@@ -44,7 +44,7 @@ def check_places(context: EntryContext, places: Collection[Place], field: str) -
 
 
 def check_position(context: EntryContext, topic: TopicRow, start: log_pb2.FlowStart) -> int:
-    """The offset, raised to the first one kept: what lies before it was trimmed meanwhile.
+    """Check an offset and return it, or the partition's start if the offset was trimmed meanwhile.
 
     Raises:
         OffsetOutOfRangeError: it is negative or lies past the end.
@@ -65,7 +65,8 @@ def check_position(context: EntryContext, topic: TopicRow, start: log_pb2.FlowSt
 
 
 def check_within(topic: TopicRow, partition: int, state: PartitionState, offset: int) -> None:
-    """
+    """Check that an offset is not past the end of its partition.
+
     Raises:
         OffsetOutOfRangeError: the offset is past the end of the partition.
     """
@@ -83,7 +84,7 @@ def check_within(topic: TopicRow, partition: int, state: PartitionState, offset:
 
 
 def check_flow_room(context: EntryContext, group: str, places: Collection[Place]) -> None:
-    """That the flows of these partitions fit beside those of all groups.
+    """Check that new flow rows for these partitions stay within the cluster's limit.
 
     Raises:
         LimitExceededError: there would be too many.
@@ -99,7 +100,7 @@ def too_many(what: str, most: int) -> LimitExceededError:
 
 
 def too_large(found: int, what: str, limit: int) -> InvalidArgumentError:
-    """More of something than one operation may hold."""
+    """Build the error for an operation that holds too many items."""
     return InvalidArgumentError(
         f"{found} {what} in one operation; {limit} are allowed",
         metadata={"field": "flows", "limit": str(limit)},

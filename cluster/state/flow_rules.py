@@ -1,12 +1,12 @@
-"""A group in one partition as an operation changes it: its floor, what is settled above, what waits.
+"""Changes a flow: the state of one group in one partition.
 
-Every operation that moves a floor or settles records goes this way: open, say
-what is wanted, ``close``, and once nothing can be refused any more, ``write``.
+A flow has a floor (its first unsettled offset), bits for the settled records above the floor, and retry
+rows. Every operation that raises a floor or settles records opens a ``FlowEdit``, requests its changes,
+calls ``close``, and calls ``write`` once all checks have passed.
 
-* A record is settled once, however often that is said. Settled are those below
-  the floor and those whose bit is set.
-* The floor moves up only, and on through whatever is settled.
-* What a step leaves below the floor, bits and waiting records, means nothing; later steps delete it.
+* A record is settled if it lies below the floor or its bit is set. Settling it again changes nothing.
+* The floor only rises, and it passes all settled records directly above it.
+* Bits and retry rows that a bounded step leaves below the floor are ignored. Later steps delete them.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ Range = tuple[int, int]
 
 
 class FlowEdit:
-    """What an operation does to one flow; nothing is written before ``write``.
+    """Collects an operation's changes to one flow. Nothing is written before ``write``.
 
     Attributes:
-        key: what the keys of the flow's rows start with.
-        row: the flow's, as it was found.
-        state: of the partition.
-        floor: as far as it has been moved.
+        key: the key prefix of the flow's rows.
+        row: the flow's row before the edit.
+        state: the state of the partition.
+        floor: the floor, including the changes so far.
     """
 
     __slots__ = (
@@ -81,27 +81,27 @@ class FlowEdit:
         self._committed = groups.committed(context.w, group, topic.id, partition)
         self.floor = self._committed or 0
         self._asked = False
-        self._chunks: dict[int, int] = {}  # as they are to be
+        self._chunks: dict[int, int] = {}  # These include the changes of this edit.
         self._dirty: set[int] = set()
-        self._added = 0  # bits set here
+        self._added = 0  # This counts the bits that this edit has set.
         self._above = self.row.settled_above
-        self._ranges: list[Range] = []  # settled here, above the floor of that moment
+        self._ranges: list[Range] = []  # This edit settled these ranges while they were above the floor.
         self._found: dict[int, RetryRow | None] = {}
         self._planned: dict[int, RetryRow] = {}
-        self._new = 0  # rows of records that had none
+        self._new = 0  # This counts the retry rows that this edit creates.
         self._outcomes: list[tuple[bool, int, int]] = []  # The entries are (handled, chunk, bits).
 
-    # -- what is wanted -----------------------------------------------------
+    # -- requesting changes -------------------------------------------------
 
     def settle(self, ranges: Iterable[Range], *, coming: int = 0) -> int:
-        """Settle records; the ranges ascend and do not overlap. How many chunks of bits that concerned.
+        """Settle ascending, disjoint ranges, and return how many chunks of bits they touch.
 
         Args:
-            coming: to where the operation will raise the floor afterwards.
+            coming: the offset to which the operation will raise the floor afterwards.
 
         Raises:
-            LimitExceededError: too far above the floor.
-            InvalidArgumentError: more chunks than an operation may concern.
+            LimitExceededError: a range lies too far above the floor.
+            InvalidArgumentError: the ranges touch more chunks than one operation may.
         """
         above = []
         for first, end in ranges:
@@ -126,7 +126,7 @@ class FlowEdit:
         return concerned
 
     def raise_floor(self, offset: int) -> None:
-        """Everything below ``offset`` is settled; the floor does not go back."""
+        """Settle all records below ``offset``. The floor never moves back."""
         self._asked = True
         self.floor = max(self.floor, offset)
 
@@ -137,11 +137,11 @@ class FlowEdit:
                 self._outcomes.append((handled, chunk, self._unsettled(chunk, value)))
 
     def put_retry(self, offset: int, row: RetryRow) -> None:
-        """A record that is not settled waits, or waits otherwise."""
+        """Create or replace the retry row of an unsettled record."""
         self.retry(offset)
         self._planned[offset] = row
 
-    # -- what is so, and what of it is wanted already -----------------------
+    # -- queries, which include the requested changes -----------------------
 
     def is_settled(self, offset: int) -> bool:
         if offset < self.floor:
@@ -161,7 +161,7 @@ class FlowEdit:
         return (value & ~self._chunk(chunk)) >> below << below
 
     def first_settled(self, ranges: Iterable[Range]) -> int | None:
-        """The first of these records that is settled; None: none is."""
+        """Return the first settled offset in these ranges, or None."""
         for first, end in ranges:
             if first < min(end, self.floor):
                 return first
@@ -171,7 +171,7 @@ class FlowEdit:
         return None
 
     def retry(self, offset: int) -> RetryRow | None:
-        """The row of a record that waits; None: it is settled, or has none."""
+        """Return a record's retry row, or None if the record is settled or has no row."""
         if self.is_settled(offset):
             return None
         planned = self._planned.get(offset)
@@ -183,10 +183,10 @@ class FlowEdit:
             self._found[offset] = retries.read(self._context.w, self.key, offset) if waits else None
         return self._found[offset]
 
-    # -- the end ------------------------------------------------------------
+    # -- finishing ----------------------------------------------------------
 
     def close(self) -> None:
-        """Everything is said: the floor goes on through what is settled."""
+        """Finish the edit by moving the floor past the settled records directly above it."""
         before = self._committed or 0
         self._above = self.row.settled_above + self._added
         if self._above:
@@ -198,17 +198,17 @@ class FlowEdit:
 
     @property
     def new_flows(self) -> int:
-        """1 when the flow is to have a row and has none."""
+        """Return 1 if the edit creates the flow's row, else 0."""
         return int(self.row == flows.EMPTY and bool(self._above or self._new))
 
     @property
     def new_offsets(self) -> int:
-        """1 when the group is to have an offset in the partition and has none."""
+        """Return 1 if the edit creates the group's offset in the partition, else 0."""
         changed = self._asked or self.floor or self._above or self._new
         return int(self._committed is None and bool(changed))
 
     def write(self) -> None:
-        """Make it so, after ``close``. At most a step of what lies below the floor is deleted."""
+        """Write a closed edit, and delete at most ``step_rows`` rows per table below the floor."""
         w, group, topic_id, partition = self._context.w, self.group, self.topic.id, self.partition
         before = self._committed or 0
         if (self._outcomes or before < self.state.start_offset) and (replay := replay_of(group)):
@@ -224,7 +224,7 @@ class FlowEdit:
             groups.commit_offset(w, group, topic_id, partition, self.floor)
 
     def _count_for(self, replay: ReplayId, before: int) -> None:
-        """Store the outcomes. Records without one that the floor passes after retention are missed."""
+        """Store a replay's outcomes. Trimmed records that the floor passes without one count as missed."""
         w, removed_below = self._context.w, min(self.floor, self.state.start_offset)
         missed, counts = 0, {True: 0, False: 0}
         if before < removed_below:
@@ -241,13 +241,13 @@ class FlowEdit:
     def _chunk(self, chunk: int) -> int:
         value = self._chunks.get(chunk)
         if value is None:
-            # With nothing settled above the floor no chunk has a bit that means anything.
+            # If nothing is settled above the floor, all stored bits are obsolete.
             value = acks.read(self._context.w, self.key, chunk) if self.row.settled_above else 0
             self._chunks[chunk] = value
         return value
 
     def _held(self, low: int, high: int) -> dict[int, int]:
-        """The chunks from ``low`` to ``high`` that have bits, however far these lie apart."""
+        """Return the existing chunks from ``low`` to ``high``, without visiting each number between."""
         if low == high:
             return {low: self._chunk(low)}
         stored = acks.scan(self._context.w, self.key, low, high + 1) if self.row.settled_above else ()
@@ -255,7 +255,7 @@ class FlowEdit:
         return dict(stored) | known
 
     def _first_bit(self, first: int, end: int) -> int | None:
-        """The first bit that is set from ``first`` up to ``end``."""
+        """Return the first offset in ``[first, end)`` whose bit is set, or None."""
         if first >= end or not (self.row.settled_above or self._added):
             return None
         held = self._held(first // bits.CHUNK_BITS, (end - 1) // bits.CHUNK_BITS)
@@ -292,7 +292,7 @@ class FlowEdit:
                 return
 
     def _count(self, first: int, end: int) -> int:
-        """Bits that are set from ``first``, where the floor was, up to ``end``; none is set below."""
+        """Count the set bits from the old floor ``first`` up to ``end``. No bit below ``first`` is set."""
         low = first // bits.CHUNK_BITS
         high, high_bit = divmod(end, bits.CHUNK_BITS)
         total = 0
@@ -319,7 +319,7 @@ class FlowEdit:
     # -- records that wait --------------------------------------------------
 
     def _write_retries(self) -> int:
-        """How many rows there are more, or fewer."""
+        """Write and delete retry rows, and return the net change in their number."""
         w, limits = self._context.w, self._context.limits
         gone = 0
         if self.row.retrying:
@@ -332,7 +332,7 @@ class FlowEdit:
         return self._new - gone
 
     def _settled_rows(self, limit: int) -> list[int]:
-        """Offsets of up to ``limit`` rows of records that have been settled here."""
+        """List up to ``limit`` offsets that this edit has settled and that still have retry rows."""
         w, ranges = self._context.w, self._ranges
         if not ranges:
             return []
@@ -347,13 +347,14 @@ class FlowEdit:
 def open_flow(
     context: EntryContext, group: str, topic_id: int, partition: int, fence: int | None = None
 ) -> FlowEdit | None:
-    """A flow to be changed; None: the topic or the partition is gone.
+    """Begin an edit of a flow. Return None if the topic or the partition no longer exists.
 
     Args:
-        fence: under which the caller was handed its records, 0 before the first one; None: not compared.
+        fence: the fence under which the caller got its records, or 0 if the flow had none yet. None skips
+            the comparison.
 
     Raises:
-        FencedError: it has another one now.
+        FencedError: the flow has a different fence now.
     """
     try:
         topic = context.catalog.topic(context.w, topic_id)
@@ -373,11 +374,11 @@ def open_flow(
 
 
 def ranges_of(edit: FlowEdit, base: int, runs: Sequence[int]) -> list[Range]:
-    """Runs of offsets, gap and length in turn from ``base`` on, as ranges that ascend.
+    """Convert runs, which are pairs of a gap and a length from ``base`` on, to ascending ranges.
 
     Raises:
-        InvalidArgumentError: they are no such runs.
-        OffsetOutOfRangeError: they reach past the end of the partition.
+        InvalidArgumentError: the runs are malformed.
+        OffsetOutOfRangeError: the runs reach past the end of the partition.
     """
     if base < 0 or len(runs) % 2:
         raise InvalidArgumentError(
@@ -397,10 +398,10 @@ def ranges_of(edit: FlowEdit, base: int, runs: Sequence[int]) -> list[Range]:
 
 
 def check_room(context: EntryContext, edits: Iterable[FlowEdit]) -> None:
-    """Whether the rows that closed edits make may be made.
+    """Check that the rows which these closed edits create stay within the limit.
 
     Raises:
-        LimitExceededError: as many partitions are read by groups as there may be.
+        LimitExceededError: groups would read more than ``max_flows`` partitions.
     """
     edits = list(edits)
     w, limit = context.w, context.limits.max_flows
@@ -416,7 +417,7 @@ def check_room(context: EntryContext, edits: Iterable[FlowEdit]) -> None:
 
 
 def _or_none(row: FlowRow) -> FlowRow:
-    """The row, or none when all it has to say is a time."""
+    """Return the row, or ``flows.EMPTY`` if the row holds nothing but a time."""
     return (
         row
         if row.settled_above

@@ -1,4 +1,4 @@
-"""PutGroupOp and DeleteGroupOp: groups come, are redefined, and go."""
+"""Applies PutGroupOp and DeleteGroupOp, which create, redefine and delete groups."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ from holdfast.storage.port import Reader, Table, Writer
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: What a dead letter may have beyond its record: headers that say where it came from and why it died.
+#: The bytes that a dead letter may add to its record, for headers with its origin and its errors.
 DEAD_LETTER_ROOM = 16 << 10
 
 
 def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult:
-    """Make a group, or redefine it; what it holds of partitions stays.
+    """Create or redefine a group. The group keeps its state in all partitions.
 
-    A subscription that defines nothing (``implicit``) changes no definition that
-    somebody gave. A definition that says nothing of a filter keeps the group's.
+    A subscription without a definition (``implicit``) never replaces an explicit definition. A definition
+    that omits the filter keeps the group's filter.
 
     Raises:
         HoldfastError: refused, nothing was written.
@@ -100,11 +100,11 @@ def delete_group(context: EntryContext, op: log_pb2.DeleteGroupOp) -> log_pb2.Op
 
 
 def check_dead_letter_topic(r: Reader, definition: Definition, default_bytes: int = 0) -> None:
-    """That the dead-letter topic is there and takes whatever the group reads now, with what is added to it.
+    """Check that the dead-letter topic exists, and accepts the group's largest records plus headers.
 
     Args:
-        default_bytes: the largest record of a topic that sets no limit of its
-            own, where that is known; two topics without one go together.
+        default_bytes: the record limit of a topic that sets none, or 0 if it is unknown. If neither the
+            source nor the dead-letter topic sets a limit, the pair is accepted.
 
     Raises:
         UnknownTopicError, InvalidArgumentError: field ``dead_letter_topic``.
@@ -124,19 +124,20 @@ def check_dead_letter_topic(r: Reader, definition: Definition, default_bytes: in
 
 
 def _forget_flows(w: Writer, group: str, step: int) -> bool:
-    """Delete what a group holds beside members and offsets, ``step`` rows of a table; True when all is gone.
+    """Delete a group's flows, acks and retries in steps of ``step`` rows. Return True when done.
 
-    One flow after the other, its row last: members may come before the next step, and go by what it counts.
+    Flows are cleared one at a time, and each flow's own row is deleted last, because members may join
+    before the next step and rely on the counts in that row.
     """
     left = step
     held = list(islice(flows.scan(w, group), step))
     for topic_id, partition, _ in held:
-        if topics.read(w, topic_id) is not None:  # or else nobody will
+        if topics.read(w, topic_id) is not None:  # No member relies on the counts of a deleted topic.
             left -= clear_flow(w, group, topic_id, partition, left)
             if left <= 0:
                 return False
         flows.write(w, group, topic_id, partition, flows.EMPTY)
-    # Of topics that are gone, and what steps have left below floors.
+    # Delete the rows of deleted topics, and the rows that earlier steps left below floors.
     prefix = flow_keys.group_prefix(group)
     rest = [flow_keys.drop(w, table, prefix, step) < step for table in (Table.RETRIES, Table.ACKS)]
     return len(held) < step and all(rest)
@@ -162,14 +163,15 @@ def _check_change(
     wanted: Definition,
     has: Definition,
 ) -> None:
-    """
+    """Check that the group's definition may change from ``has`` to ``wanted``.
+
     Raises:
         GroupConflictError: the group cannot become this.
     """
     if op.create_only:
         error = group_definition.difference(wanted, has)
     elif about.implicit and not flow_keys.holds(context.w, Table.MEMBERS, flow_keys.group_prefix(op.group)):
-        error = None  # nobody relies on what nobody asked for
+        error = None  # Nobody relies on an implicit definition while the group has no members.
     else:
         error = group_definition.fixed_conflict(wanted, has)
     if error is not None:

@@ -1,4 +1,4 @@
-"""Groups as messages, from their rows: what operations give back, and what the Groups service shows."""
+"""Builds group messages from stored rows, for results of operations and for the Groups service."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ CAVEATS_SINCE_LEVEL = 5
 def group_message(
     reader: Reader, name: str, *, members: bool = True, partitions: bool = True
 ) -> groups_pb2.Group:
-    """A group as its rows have it.
+    """Build the message that describes a group.
 
     Args:
-        members: with its members, by id.
-        partitions: with what it holds of partitions, by topic and number; what
-            it still has of topics that are gone is left out.
+        members: include the members, sorted by id.
+        partitions: include the state in each partition, sorted by topic and number. Deleted topics are left
+            out.
 
     Raises:
         UnknownGroupError: there is none of this name.
@@ -37,7 +37,7 @@ def group_message(
     found = groups_pb2.Group(
         name=name,
         generation=row.generation,
-        # What only ever committed offsets was made by a subscription, too.
+        # A group that has only committed offsets was also created by a subscription.
         implicit=about.implicit or not about.HasField("definition"),
         created_at_us=about.created_at_us,
     )
@@ -53,7 +53,7 @@ def group_message(
 
 
 def stored(row: GroupRow) -> log_pb2.GroupRow:
-    """What a group's row has behind its counts; empty when the group was never defined.
+    """Parse the protobuf part of a group's row. It is empty if the group was never defined.
 
     Raises:
         StorageError: it does not parse.
@@ -65,7 +65,7 @@ def stored(row: GroupRow) -> log_pb2.GroupRow:
 
 
 def definition_of(row: GroupRow) -> Definition | None:
-    """A group's definition; None when it was never defined.
+    """Return a group's definition, or None if the group was never defined.
 
     Raises:
         StorageError: it does not parse.
@@ -119,7 +119,7 @@ def _add_partitions(reader: Reader, found: groups_pb2.Group) -> None:
 
 
 def _waiting(reader: Reader, group: str, key: tuple[int, int], floor: int, row: FlowRow) -> int:
-    """Records that wait; rows that a bounded step has left below the floor are none."""
+    """Count a flow's retry rows, except those that a bounded step has left below the floor."""
     if not row.retrying:
         return 0
     left = retries.offsets(reader, flow_keys.flow_key(group, *key), 0, floor)

@@ -1,7 +1,7 @@
-"""Operations and fields that came after the first feature level: below their level they mean nothing.
+"""Hides operations and fields from the state machine until the cluster reaches their feature level.
 
-Brokers that do not know a field skip it, and call an operation that they do not know an error. Those that
-know it have to do the same until the level says otherwise. So it is cleared before the rules see it.
+An older broker skips an unknown field and refuses an unknown operation. A newer broker must behave the same
+until the level rises, so it clears such fields before it applies an operation.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ PARTIAL_UPDATES = Feature(4, "partial updates need", "unchanged")
 #: Groups that are sent only the records that match a condition.
 FILTERS = Feature(4, "filters of groups need", "where", ("",))
 
-#: The feature of each, by the full name of the field. Operations declare theirs in ``operations.py``.
+#: The feature of each later field, by its full name. Operations declare theirs in ``operations.py``.
 SINCE: Mapping[str, Feature] = {
     **{f"holdfast.v1.Op.{name}": each.since for name, each in OPERATIONS.items() if each.since},
     "holdfast.v1.Op.principal": Feature(2, "principals need"),
@@ -57,12 +57,12 @@ SINCE: Mapping[str, Feature] = {
 
 
 class _Later(NamedTuple):
-    """What came after a level.
+    """Lists the fields that were added after a feature level.
 
     Attributes:
-        of_op: fields of ``Op`` itself; unknown operations are among them.
-        fields: all of them, by full name.
-        holders: types of messages that may hold one of them anywhere.
+        of_op: the later fields of ``Op`` itself, which include later operations.
+        fields: the full names of all later fields.
+        holders: the message types that may contain a later field at any depth.
     """
 
     of_op: tuple[str, ...]
@@ -71,7 +71,7 @@ class _Later(NamedTuple):
 
 
 def forget_later(op: log_pb2.Op, level: int) -> None:
-    """Clear whatever of an operation a level does not know."""
+    """Clear the fields of an operation that were added after a feature level."""
     if level == LATEST:
         return
     later = _later(level)
@@ -105,7 +105,7 @@ def check_level(message: Message, level: int) -> None:
 
 
 def messages_below(root: Descriptor, without: Container[str] = ()) -> Iterator[Descriptor]:
-    """The types of messages that one of a type may hold, itself first; not by way of ``without``."""
+    """Yield ``root`` and all message types nested in it, skipping the fields in ``without``."""
     seen = {root.full_name}
     waiting = [root]
     while waiting:
@@ -135,7 +135,7 @@ def _later(level: int) -> _Later:
     of_op = tuple(field.name for field in root.fields if field.full_name in fields)
     holders = frozenset(
         message.full_name
-        for message in messages_below(root, fields)  # what an unknown operation holds goes with it
+        for message in messages_below(root, fields)  # A later operation is cleared with all its contents.
         if message is not root
         and any(field.full_name in fields for below in messages_below(message) for field in below.fields)
     )

@@ -96,8 +96,8 @@ class StateLimits:
     scan_rows: int = 1000
 
 
-#: What a release has used never changes; another number takes another level. Whoever proposes operations
-#: keeps them within ``StateLimits()``, which every level allows.
+#: Released limits never change: a different value needs a new feature level. Proposers keep their
+#: operations within ``StateLimits()``, which every level allows.
 _OF_LEVEL: Mapping[int, StateLimits] = {
     1: StateLimits(),
     2: StateLimits(),
@@ -108,5 +108,5 @@ _OF_LEVEL: Mapping[int, StateLimits] = {
 
 
 def limits_of(level: int) -> StateLimits:
-    """The limits of a feature level from the first to the latest."""
+    """Return the limits of a known feature level."""
     return _OF_LEVEL[level]

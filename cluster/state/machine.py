@@ -64,9 +64,9 @@ class StateMachine:
         self._level: int | None = None
 
     def reset(self) -> None:
-        """Forget what was read from a transaction that was dropped or replaced.
+        """Clear the caches after the transaction was aborted or replaced.
 
-        After a configuration was applied, too: the rules may be others from now on.
+        Also call this after applying a configuration, because the feature level may have changed.
         """
         self._catalog.clear()
         self._level = None
@@ -89,8 +89,7 @@ class StateMachine:
             w,
             index,
             level,
-            # Times before 1970 have no place in the rows; a leader whose clock
-            # says so stamps the epoch.
+            # Rows cannot store times before 1970, so such a time becomes 0.
             max(time_us, 0),
             memoryview(entry),
             self._catalog,
@@ -123,7 +122,7 @@ class StateMachine:
 
 
 def _undecodable(entry: bytes, error: StorageError) -> list[log_pb2.OpResult]:
-    """An error for each operation the entry says it holds, at least one."""
+    """Return an error for each operation that the entry claims to hold, and at least one."""
     count = 1
     if len(entry) >= ENTRY_OVERHEAD:
         (claimed,) = _OP_COUNT.unpack_from(entry, _OP_COUNT_AT)

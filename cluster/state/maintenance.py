@@ -66,7 +66,7 @@ def expire_producers(context: EntryContext, op: log_pb2.ExpireProducersOp) -> lo
 
 
 def purge_topic(w: Writer, topic: TopicRow, step: int) -> None:
-    """The first step of a deletion: of a small topic it leaves nothing.
+    """Run the first step of a topic's deletion, which removes a small topic completely.
 
     Stops at about ``step`` batches or 16 partitions that were ever written.
     """

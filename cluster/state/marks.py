@@ -27,11 +27,11 @@ from holdfast.storage.marks import DIGEST_BYTES, NO_DIGEST, Mark
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: Offset of a repeat of a key that the same operation brings for the first time.
+#: The offset reported for a key whose first occurrence is in the same operation.
 NOT_STORED_YET = -1
 
-#: Expired marks an operation deletes beside the ones it writes, so that a busy topic
-#: cleans up after itself, whatever its rate: so many for each, and so many in any case.
+#: An operation that writes marks also deletes expired ones, so that cleanup keeps up with any rate. It
+#: deletes up to ``_PURGED_PER_MARK`` for each new mark, plus ``_PURGED_BESIDE``.
 _PURGED_PER_MARK = 2
 _PURGED_BESIDE = 8
 _FULL_RETRY_MS = 1000
@@ -51,7 +51,7 @@ class RepeatedKeysError(DuplicateKeysError):
 
 
 def check_marks(context: EntryContext, topic: TopicRow, op: log_pb2.AppendOp) -> None:
-    """Whether everything of an append that has keys is new, and may be remembered.
+    """Check that all idempotency keys of an append are new, and that there is room to store them.
 
     Raises:
         RepeatedKeysError: a key is known.
@@ -86,10 +86,10 @@ def check_marks(context: EntryContext, topic: TopicRow, op: log_pb2.AppendOp) ->
 
 
 def check_room(context: EntryContext, topic_id: int, wanted: int) -> None:
-    """Whether so many more marks of a topic may be written, given what ``make_room`` deletes.
+    """Check that ``wanted`` more marks fit, counting those that ``make_room`` will delete.
 
     Raises:
-        OverloadedError: no; expiry makes room.
+        OverloadedError: the marks do not fit until others expire.
     """
     w, limits = context.w, context.limits
     of_topic = cursors.marks_of(w, topic_id) + wanted - limits.max_marks_per_topic
@@ -110,7 +110,7 @@ def check_room(context: EntryContext, topic_id: int, wanted: int) -> None:
 def store_marks(
     context: EntryContext, topic: TopicRow, op: log_pb2.AppendOp, acks: Iterable[bus_pb2.PartitionAck]
 ) -> None:
-    """Remember where the records of an append lie that have keys; ``acks`` are those of its batches."""
+    """Store the position of each record with an idempotency key. ``acks`` has one item per batch."""
     w, topic_id = context.w, topic.id
     expires_us = context.time_us + topic.idempotency_ttl_ms * 1000
     new = [
@@ -129,7 +129,7 @@ def make_room(context: EntryContext, wanted: int) -> None:
 
 
 def expire_marks(context: EntryContext, op: log_pb2.ExpireMarksOp) -> log_pb2.OpResult:
-    """Forget marks whose time is over, at most ``step_rows``; for topics that nothing is written to."""
+    """Delete up to ``step_rows`` expired marks. Idle topics need this, as no append cleans them up."""
     _forget(context, min(op.limit, context.limits.step_rows))
     left = next(marks.expired(context.w, context.time_us), None)
     return log_pb2.OpResult(more=left is not None)
@@ -154,7 +154,7 @@ def _forget(context: EntryContext, limit: int) -> None:
 
 
 def _digests(batch: log_pb2.AppendBatch) -> Iterator[tuple[int, bytes]]:
-    """Index and digest of each record that has a key.
+    """Yield the index and the digest of each record that has an idempotency key.
 
     Raises:
         MalformedBatchError: not one digest per record.

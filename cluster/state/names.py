@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from holdfast.errors import InvalidArgumentError
 
-#: Made by the first record. Users may change and delete it like any other; the record of that is in it, too.
+#: The first audit record creates this topic. Changing or deleting the topic is audited in it, too.
 AUDIT_TOPIC = "holdfast.audit"
 
 MAX_NAME = 249
@@ -17,7 +17,7 @@ _MEMBER_ID = re.compile(rf"[A-Za-z0-9._-]{{1,{MAX_MEMBER_ID}}}")
 
 
 def check_name(name: str, *, what: str, field: str) -> str:
-    """The name, when it is 1 to 249 of [A-Za-z0-9._-] and not "." or "..".
+    """Return the name if it has 1 to 249 characters of [A-Za-z0-9._-] and is not "." or "..".
 
     Raises:
         InvalidArgumentError: it is not; ``metadata["field"]`` is ``field``.
@@ -36,7 +36,7 @@ HIDDEN_PREFIX = "_dead/"
 
 
 def check_group_name(name: str, *, field: str = "group") -> str:
-    """A group's name inside the log: as ``check_name``, or that of a dead-letter topic's hidden group.
+    """Return the name if it is valid for a user's group or a dead-letter topic's hidden group.
 
     Users cannot make a name with a slash: services call ``check_name``.
 
@@ -86,7 +86,7 @@ def live_group(group: str) -> str:
 
 
 def check_replay_name(name: str, *, field: str = "name") -> str:
-    """Return the name of a replay, if it is one.
+    """Return the name of a replay if it is valid.
 
     Raises:
         InvalidArgumentError: it is not; ``metadata["field"]`` is ``field``.
@@ -100,7 +100,7 @@ def check_replay_name(name: str, *, field: str = "name") -> str:
 
 
 def check_member_id(member: str, *, field: str = "member_id") -> str:
-    """A member's id, when it is 1 to 64 of [A-Za-z0-9._-].
+    """Return a member's id if it has 1 to 64 characters of [A-Za-z0-9._-].
 
     Raises:
         InvalidArgumentError: it is not; ``metadata["field"]`` is ``field``.
@@ -117,7 +117,7 @@ _PATTERN = re.compile(rf"(?:topic:|group:)?[A-Za-z0-9._*-]{{1,{MAX_NAME}}}")
 
 
 def check_pattern(pattern: str, *, field: str = "pattern") -> str:
-    """What a grant is for: a name of topics and groups in which ``*`` stands for any characters.
+    """Return a grant's pattern if it is valid: a name in which ``*`` stands for any characters.
 
     Raises:
         InvalidArgumentError: it is not; ``metadata["field"]`` is ``field``.

@@ -14,11 +14,10 @@ from holdfast.v1 import log_pb2
 
 
 def commit_offsets(context: EntryContext, op: log_pb2.CommitOffsetsOp) -> log_pb2.OpResult:
-    """Move a group's offsets forward; the group is created by its first commit.
+    """Move a group's offsets forward. The first commit creates the group.
 
-    An offset lower than the committed one changes nothing and is no error:
-    commits of one group may pass each other on the way. But none may pass a seek:
-    it would undo it, so that one which does not know the seek's fence is refused.
+    An offset below the committed one is ignored, because commits may arrive out of order. A commit from
+    before a seek would undo the seek, so a commit without the seek's fence is refused.
 
     Raises:
         HoldfastError: refused, nothing was written.

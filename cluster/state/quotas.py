@@ -34,7 +34,7 @@ def change_quota(context: EntryContext, op: log_pb2.ChangeQuotaOp) -> log_pb2.Op
             f"{context.limits.max_quotas} quotas exist, which is the limit; one for {EACH} covers all",
             metadata={"limit": str(context.limits.max_quotas)},
         )
-    # Field by field: what later levels add is not for this one to store.
+    # Copy field by field, so that fields of later feature levels are not stored.
     row = quotas_pb2.Quota(
         identity=wanted.identity,
         topic=wanted.topic,
@@ -49,7 +49,7 @@ def change_quota(context: EntryContext, op: log_pb2.ChangeQuotaOp) -> log_pb2.Op
 
 
 def read_quotas(r: Reader) -> list[quotas_pb2.Quota]:
-    """All quotas, by identity and topic."""
+    """Return all quotas, sorted by identity and topic."""
     found = map(quotas_pb2.Quota.FromString, quotas.scan(r))
     return sorted(found, key=lambda each: (each.identity, each.topic))
 

@@ -19,11 +19,10 @@ from holdfast.v1 import log_pb2
 
 
 def reshape(context: EntryContext, op: log_pb2.ReshapeOp) -> log_pb2.OpResult:
-    """Take members and owners in and out; the group's generation is this entry's from now on.
+    """Change a group's members and partition owners, and begin a new generation.
 
-    Who leaves goes before who joins, so an id may do both. A partition whose owner is
-    named, the same one again included, is fenced by the new generation; the others
-    keep their fences.
+    Leaves are applied before joins, so one id may do both. Each partition in ``op.owners`` gets the new
+    generation as its fence, even if its owner stays the same. Other partitions keep their fences.
 
     Raises:
         StaleGroupError: it was worked out from another generation.
@@ -67,7 +66,8 @@ def reshape(context: EntryContext, op: log_pb2.ReshapeOp) -> log_pb2.OpResult:
 
 
 def _check_members(context: EntryContext, op: log_pb2.ReshapeOp) -> None:
-    """
+    """Check the members that the group will have after the operation.
+
     Raises:
         InvalidArgumentError: an id that is none, an owner that is no member.
         LimitExceededError: too many members.
@@ -96,7 +96,8 @@ def _check_members(context: EntryContext, op: log_pb2.ReshapeOp) -> None:
 
 
 def _check_owners(context: EntryContext, op: log_pb2.ReshapeOp, ordering: Ordering) -> None:
-    """
+    """Check that the named partitions can have owners.
+
     Raises:
         HoldfastError: partitions that cannot be owned, or too many.
     """
@@ -110,10 +111,10 @@ def _check_owners(context: EntryContext, op: log_pb2.ReshapeOp, ordering: Orderi
 
 
 def _opened(context: EntryContext, op: log_pb2.ReshapeOp) -> list[CommittedOffset]:
-    """The first positions of those partitions that have none; a position that is there stays.
+    """Return the first positions for the partitions in which the group has no position yet.
 
     Raises:
-        HoldfastError: one that cannot be, or too many.
+        HoldfastError: a position is invalid, or there would be too many.
     """
     w, most = context.w, context.limits.max_flows
     opened: list[CommittedOffset] = []
@@ -136,7 +137,7 @@ def _note_restarts(context: EntryContext, group: str, opened: list[CommittedOffs
 
 
 def _see(context: EntryContext, about: log_pb2.GroupRow, op: log_pb2.ReshapeOp) -> None:
-    """Note the topics the group has met; those that are gone are forgotten, for ids do not come again."""
+    """Add to the topics that the group has seen. Drop deleted topics, as ids are never reused."""
     known = set(about.topics_seen)
     met = known.union(op.topics_seen)
     if met != known:

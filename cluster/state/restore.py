@@ -17,7 +17,7 @@ _PARKED = frozenset((State.PARKED, State.PARKED_FOR_GOOD))
 
 
 def restore(context: EntryContext, op: log_pb2.RestoreOp) -> log_pb2.OpResult:
-    """Take the parked ones out of the records that are named; attempts and errors stay.
+    """Unpark or settle those of the named records that are parked. Unparking keeps attempts and errors.
 
     The result names those it took, at most ``max_settle_retries``. When it says
     ``more``, others are left: repeat the operation.

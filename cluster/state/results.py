@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def error_message(error: HoldfastError) -> errors_pb2.Error:
-    """An error in the form that travels inside results and streams."""
+    """Convert an error to the message that results and streams carry."""
     return errors_pb2.Error(
         reason=error.reason,
         message=error.message,
@@ -31,7 +31,7 @@ def error_result(error: HoldfastError) -> log_pb2.OpResult:
 
 
 def topic_message(row: TopicRow) -> topics_pb2.Topic:
-    """A topic's definition; ``partition_info`` is for the caller to add."""
+    """Build a topic's message. The caller adds ``partition_info``."""
     return topics_pb2.Topic(
         name=row.name,
         id=row.id,

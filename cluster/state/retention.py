@@ -1,4 +1,4 @@
-"""What to forget: proposals of the leader for retention and deletion.
+"""Plans the operations that the leader proposes for retention and deletion.
 
 Pure functions of the state and a stamped time. The leader calls them from time
 to time and proposes what they return; the operations do a bounded step each,
@@ -30,16 +30,16 @@ def plan_trims(
     max_ops: int = MAX_OPS,
     limits: StateLimits | None = None,
 ) -> list[log_pb2.Op]:
-    """TrimOps for partitions over their retention, or whose topic is gone.
+    """Plan TrimOps for partitions that exceed their retention, or whose topic was deleted.
 
-    Looks at every partition: some 20 ms for 10,000, so not on an event loop.
+    This reads every partition (about 20 ms for 10,000), so do not call it on an event loop.
 
     Args:
-        now_us: microseconds since the Unix epoch, of the leader's wall clock.
-        log_us: the time along the log, which may be ahead of it.
-        after: (topic id, partition) to begin after, going round; pass the last
-            one of the plan before, so that each gets its turn.
-        max_ops: at most so many.
+        now_us: the leader's wall clock, in microseconds since the Unix epoch.
+        log_us: the log clock, which may be ahead of the wall clock.
+        after: the (topic id, partition) after which the search begins; it wraps around. Pass the last one
+            of the previous plan, so that each partition gets its turn.
+        max_ops: the maximum number of operations.
     """
     step = (limits or StateLimits()).step_rows
     rows = {row.id: row for row in topics.scan(r)}
@@ -66,7 +66,7 @@ def plan_trims(
 def plan_expiry(
     r: Reader, now_us: int, *, idle_us: int, limits: StateLimits | None = None
 ) -> log_pb2.Op | None:
-    """An ExpireProducersOp for producers idle for ``idle_us``; None when there are no producers.
+    """Plan the expiry of producers idle for ``idle_us``. Return None if there are no producers.
 
     Each looks at the next ``scan_rows`` producers. Propose one now and then.
     """
@@ -80,9 +80,9 @@ def plan_expiry(
 def plan_mark_expiry(
     r: Reader, now_us: int, *, max_ops: int = MAX_OPS, limits: StateLimits | None = None
 ) -> list[log_pb2.Op]:
-    """ExpireMarksOps for the marks whose time is over, as many as it takes; at most ``max_ops``.
+    """Plan enough ExpireMarksOps to delete the expired marks, but at most ``max_ops``.
 
-    ``now_us`` is the time along the log, by which the operations themselves go.
+    ``now_us`` must come from the log clock, because the operations use that clock.
     """
     step = (limits or StateLimits()).step_rows
     expired = sum(1 for _ in islice(marks.expired(r, now_us), step * max_ops))
@@ -114,7 +114,7 @@ def _before_by_time(
 
 
 def _before_by_size(r: Reader, topic: TopicRow, partition: int, state: PartitionState, step: int) -> int:
-    """Up to where batches must go for the partition to be within its size, as far as one step gets."""
+    """Return the offset to trim to for the topic's size limit, passing at most ``step`` batches."""
     excess = state.bytes - topic.retention_bytes
     if not topic.retention_bytes or excess <= 0:
         return 0

@@ -16,19 +16,20 @@ PARK = log_pb2.RETRY_CAUSE_PARK
 REJECT = log_pb2.RETRY_CAUSE_REJECT
 LET_GO = log_pb2.RETRY_CAUSE_LET_GO
 
-#: What costs the record an attempt.
+#: The causes that count as an attempt.
 _CHARGED = frozenset((NACK, EXPIRED, LOST, REJECT))
 _KNOWN = _CHARGED | {PARK, LET_GO}
 
 _OFFSET = struct.Struct(">Q")
-#: Attempts beyond these are not counted: what a row has room for.
+#: The largest count that a retry row can store.
 _MAX_COUNT = 0xFFFF
-#: The latest time something is due at all.
+#: The latest due time that does not mean "never".
 _LAST_US = NEVER_US - 1
 
 
 def check_cause(item: log_pb2.RetryItem) -> None:
-    """
+    """Check that the cause of a retry is known.
+
     Raises:
         InvalidArgumentError: a cause that this version does not know.
     """
@@ -41,15 +42,15 @@ def check_cause(item: log_pb2.RetryItem) -> None:
 def next_row(
     before: RetryRow | None, item: log_pb2.RetryItem, definition: Definition, flow: bytes, now_us: int
 ) -> tuple[RetryRow, bool]:
-    """The row of the record from now on, and whether that was its last attempt.
+    """Return a record's new retry row, and whether the record has used its last attempt.
 
-    One that had its last attempt is due at once: it is handed to nobody, but
-    proposed as a dead letter.
+    After its last attempt a record is due at once, so that the leader proposes it as a dead letter instead
+    of delivering it.
 
     Args:
-        before: its row; None: it has none.
-        flow: what the keys of its flow's rows start with.
-        now_us: stamped time.
+        before: the record's current row, if it has one.
+        flow: the key prefix of the flow's rows.
+        now_us: the time of the log entry.
     """
     was = before or RetryRow(0, 0, State.WAITING, now_us, now_us)
     attempts = min(was.attempts + (item.cause in _CHARGED), _MAX_COUNT)
@@ -71,7 +72,7 @@ def next_row(
 
 
 def is_last(cause: int, attempts: int, definition: Definition) -> bool:
-    """Whether a record is to become a dead letter. A park is asked for, and holds whatever the attempts."""
+    """Tell whether a record becomes a dead letter. An explicit park overrides the limit of attempts."""
     if cause == PARK:
         return False
     if cause == REJECT:

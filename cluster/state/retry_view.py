@@ -35,7 +35,7 @@ class Page(NamedTuple):
     """Records in order of their places."""
 
     found: list[Waiting]
-    #: Where to go on, in a topic that is there; None: that was all.
+    #: The place after which the next page begins, always in an existing topic. None on the last page.
     after: Place | None
 
 
@@ -48,10 +48,10 @@ def waiting(
     parked_only: bool = False,
     max_rows: int = MAX_ROWS,
 ) -> Page:
-    """Up to ``limit`` records behind ``after``.
+    """Return up to ``limit`` waiting records that follow ``after``.
 
-    What lies below a committed offset, was trimmed, or belongs to a topic that is
-    gone is left out: its row goes with a later step.
+    Records below the committed offset, trimmed records and records of deleted topics are left out. A later
+    step deletes their rows.
     """
     found: list[Waiting] = []
     floors: dict[tuple[int, int], int] = {}
@@ -81,7 +81,7 @@ def waiting(
 
 
 def _floor(reader: Reader, group: str, topic_id: int, partition: int) -> int:
-    """Below it everything is settled, or gone."""
+    """Return the offset below which all records are settled or trimmed."""
     state = partitions.read_state(reader, topic_id, partition)
     start = 0 if state is None else state.start_offset
     return max(groups.committed(reader, group, topic_id, partition) or 0, start)

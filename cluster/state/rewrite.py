@@ -27,7 +27,7 @@ _MAX_TOMBSTONE_TIMES = 64
 
 
 class _Checked(NamedTuple):
-    """Holds the changes of one partition, of which nothing can be refused any more."""
+    """Holds the changes of one partition that have passed all checks."""
 
     topic: TopicRow
     partition: int

@@ -1,4 +1,4 @@
-"""SeekGroupOp: a group goes on elsewhere, and forgets what it had settled and put off there."""
+"""Applies SeekGroupOp, which moves a group and clears its acks and retries in the moved partitions."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ class _Goal(NamedTuple):
 
 
 def seek_group(context: EntryContext, op: log_pb2.SeekGroupOp) -> log_pb2.OpResult:
-    """Set positions; what was settled above them or waits is forgotten, and members are fenced out.
+    """Set a group's positions, clear its acks and retries there, and fence its members.
 
-    In steps of ``step_rows`` partitions and rows of a table, partition by partition:
-    the result's ``group.partitions`` are those that are done, and with ``more`` the
-    others are to be sought again. One amid its steps is fenced, and keeps its position.
+    One step handles up to ``step_rows`` partitions and rows per table. The result lists the finished
+    partitions in ``group.partitions``. If it says ``more``, repeat the seek for the others. A partly
+    cleared partition is already fenced, but keeps its old position.
 
     Raises:
         HoldfastError: refused, nothing was written.
@@ -75,7 +75,8 @@ def seek_group(context: EntryContext, op: log_pb2.SeekGroupOp) -> log_pb2.OpResu
 
 
 def _goals(context: EntryContext, op: log_pb2.SeekGroupOp) -> list[_Goal]:
-    """
+    """Check the target positions of a seek, and return them.
+
     Raises:
         HoldfastError: a partition or an offset that is not there.
     """
@@ -88,7 +89,7 @@ def _goals(context: EntryContext, op: log_pb2.SeekGroupOp) -> list[_Goal]:
 
 
 def _fence(w: Writer, group: str, goal: _Goal, generation: int, **changes: int) -> None:
-    """The owner keeps the partition, and what it says under its old fence is refused."""
+    """Set a new fence. The owner keeps the partition, but its requests with the old fence fail."""
     flow = flows.read(w, group, goal.topic_id, goal.partition)
     flows.write(w, group, goal.topic_id, goal.partition, replace(flow, fence=generation, **changes))
 
@@ -109,9 +110,10 @@ def note_restart(context: EntryContext, group: str, start: CommittedOffset) -> N
 
 
 def clear_flow(w: Writer, group: str, topic_id: int, partition: int, limit: int) -> int:
-    """Forget what is settled above the floor and what waits, ``limit`` rows of each; fewer: all is gone.
+    """Delete up to ``limit`` ack chunks and ``limit`` retry rows, and return the larger count.
 
-    For whoever moves a floor: what was left below it would mean something again.
+    A count below ``limit`` means that none is left. Call this before moving a floor back, or obsolete rows
+    below the floor would take effect again.
     """
     key = flow_keys.flow_key(group, topic_id, partition)
     row = flows.read(w, group, topic_id, partition)

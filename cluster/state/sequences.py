@@ -22,7 +22,7 @@ class Duplicate(NamedTuple):
 
 
 def check_sequence(row: ProducerRow | None, epoch: int, base: int, count: int) -> Duplicate | None:
-    """None when the batch is the next one; where it lies when it was stored before.
+    """Return None if the batch is next in sequence, or its stored position if it is a duplicate.
 
     Raises:
         ProducerFencedError: a higher epoch has written already.
@@ -56,7 +56,7 @@ def check_sequence(row: ProducerRow | None, epoch: int, base: int, count: int) -
 def advance(
     row: ProducerRow | None, epoch: int, base: int, count: int, base_offset: int, append_time_us: int
 ) -> ProducerRow:
-    """The producer's row after its batch was stored at ``base_offset``."""
+    """Return the producer's row after its batch was stored at ``base_offset``."""
     known = b"" if row is None or row.epoch != epoch else row.packed
     packed = pack_next(known, base, count, base_offset, append_time_us)
     return ProducerRow(epoch, base + count - 1, append_time_us, packed)

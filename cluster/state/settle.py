@@ -35,10 +35,10 @@ from holdfast.v1 import bus_pb2, log_pb2
 def settle(
     context: EntryContext, op: log_pb2.SettleOp, blob_start: int, blob_length: int
 ) -> log_pb2.OpResult:
-    """Settle records of a group, and note what others wait for; dead letters lie in the entry's blob.
+    """Settle records of a group, store retries, and append the dead letters in the entry's blob.
 
-    What concerns partitions that are gone is skipped, and said with a floor of -1.
-    Acks and floors may be repeated; a retry counts each time.
+    A deleted partition is skipped, and reported with a floor of -1. Repeating an ack or a floor is
+    harmless, but a retry counts each time.
 
     Raises:
         HoldfastError: refused, nothing was written. STALE_GROUP: the leader was
@@ -69,7 +69,8 @@ def settle(
 
 
 def find_group(context: EntryContext, name: str) -> GroupRow:
-    """
+    """Return the row of a group.
+
     Raises:
         UnknownGroupError: there is no such group.
     """
@@ -94,7 +95,8 @@ def check_not_erased(context: EntryContext, op: log_pb2.SettleOp) -> None:
 
 
 def check_size(flows: Sequence[log_pb2.FlowSettle], limits: StateLimits) -> None:
-    """
+    """Check that the flows fit into one operation, and name each partition once.
+
     Raises:
         InvalidArgumentError: more than one operation may hold, or a partition twice.
     """
@@ -114,7 +116,7 @@ def add_state(
     edit: FlowEdit | None,
     offsets: Iterable[int],
 ) -> None:
-    """Say what has become of a flow, and of records in it."""
+    """Add a flow's new floor, and the retry state of the given offsets, to the result."""
     floor = -1 if edit is None else edit.floor
     state = result.flows.add(topic_id=wanted.topic_id, partition=wanted.partition, floor=floor)
     if edit is None:
@@ -169,10 +171,10 @@ def _floor(edit: FlowEdit, wanted: log_pb2.FlowSettle) -> int:
 def charge_record(
     context: EntryContext, edit: FlowEdit, item: log_pb2.RetryItem, definition: Definition, room: int
 ) -> int:
-    """Do as the item says; how many rows it adds.
+    """Apply one retry item to the edit, and return the number of rows that it adds.
 
-    Without room for its row the record is left as it is: the leader finds it without a state, and
-    hands it out again as if nothing had been said of it.
+    If there is no room for a new row, the record stays unchanged. The leader then finds no retry state, and
+    delivers the record again as if the item had not been sent.
     """
     offset = item.offset
     check_cause(item)
@@ -233,7 +235,7 @@ def _check_destination(context: EntryContext, append: log_pb2.AppendOp, definiti
         )
     if append.topic_id != topic.id:
         raise _stale(f"the dead-letter topic is {name!r}, which is another one")
-    # Either could leave a letter out that was stored before, while its record leaves the group.
+    # Deduplication by producer or key could skip a dead letter although its record gets settled.
     if append.producer_id or any(batch.marks for batch in append.batches):
         raise InvalidArgumentError(
             "dead letters have neither a producer nor idempotency keys", metadata={"field": "dead"}
@@ -242,7 +244,7 @@ def _check_destination(context: EntryContext, append: log_pb2.AppendOp, definiti
 
 @lru_cache(maxsize=1024)
 def _definition(stored: bytes) -> Definition:
-    """As a group's row has it; of a group that was never defined, the defaults."""
+    """Parse a stored definition. Return the defaults for a group that was never defined."""
     return definition_of(GroupRow(definition=stored)) or Definition()
 
 

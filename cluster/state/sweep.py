@@ -15,11 +15,11 @@ from holdfast.storage import cursors, flow_keys, groups, topics
 from holdfast.storage.port import Reader, Table, Writer
 from holdfast.v1 import log_pb2
 
-#: In this order. A place among them is the table's number in a byte, then a key.
+#: The tables in the order of the sweep. A cursor is one byte with the table's index, followed by a key.
 _TABLES = (Table.OFFSETS, Table.FLOWS, Table.ACKS, Table.RETRIES)
 _BEGINNING = b"\0"
 
-#: Groups' topics a look for something to sweep takes in, some 5 us each.
+#: How many pairs of a group and a topic one ``plan_sweep`` checks. Each takes about 5 microseconds.
 _LOOKED_AT = 4_000
 
 
@@ -37,7 +37,7 @@ def sweep(context: EntryContext, op: log_pb2.SweepOp) -> log_pb2.OpResult:
             break
         if _is_gone(w, group, prefix):
             left -= _drop(w, table, group, prefix, left)
-            if left <= 0:  # more of this may be left
+            if left <= 0:  # Rows with this prefix may remain.
                 break
     else:
         place = b""
@@ -48,10 +48,9 @@ def sweep(context: EntryContext, op: log_pb2.SweepOp) -> log_pb2.OpResult:
 def plan_sweep(
     r: Reader, after: bytes = b"", *, limits: StateLimits | None = None
 ) -> tuple[log_pb2.Op | None, bytes]:
-    """A SweepOp when there is something to sweep, else None, and what to pass as ``after`` the next time.
+    """Return a SweepOp, or None if no obsolete row was found, and the ``after`` for the next call.
 
-    Looks at a bounded number of rows, so not at all of them in one call; propose
-    one after the other while their results say ``more``.
+    One call checks a bounded number of rows. Propose the operation again while its result says ``more``.
     """
     for looked, (table, group, prefix) in enumerate(_portions(r, after or _BEGINNING)):
         if looked >= _LOOKED_AT:
@@ -63,9 +62,9 @@ def plan_sweep(
 
 
 def _portions(r: Reader, place: bytes) -> Iterator[tuple[Table, str, bytes]]:
-    """What each table holds of each group and topic, from a place on: ``(table, group, prefix of the keys)``.
+    """Yield ``(table, group, key prefix)`` for each group and topic in each table, from ``place`` on.
 
-    The table may be written between one and the next.
+    The caller may write to the table between items.
     """
     start = place[1:]
     for table in _TABLES[place[0] :]:

@@ -22,7 +22,7 @@ from holdfast.v1 import log_pb2, records_pb2, topics_pb2
 #: A second to a week, in milliseconds.
 _SHORTEST_TTL_MS = 1_000
 _LONGEST_TTL_MS = 604_800_000
-#: A later release may know more: only these mean something at the levels that this one knows.
+#: The priorities that are valid at this release's feature levels. A later release may add more.
 _PRIORITIES = frozenset(range(records_pb2.PRIORITY_BULK + 1))
 
 #: The limits that an update can leave unchanged. The list is a rule of feature level 4, so it is written out.
@@ -36,7 +36,7 @@ _CAN_STAY = (
     "compact_after_ms",
     "tombstone_ttl_ms",
 )
-#: A day, and the maximum of both times of compaction: a hundred years.
+#: Tombstones are kept for a day by default. Both compaction times are limited to a hundred years.
 _DEFAULT_TOMBSTONE_TTL_MS = 86_400_000
 _MAX_COMPACTION_MS = 36_500 * 86_400_000
 
@@ -72,7 +72,7 @@ def create_topic(context: EntryContext, op: log_pb2.CreateTopicOp) -> log_pb2.Op
 def define_topic(
     context: EntryContext, name: str, count: int, limits: topics_pb2.TopicLimits | None = None
 ) -> TopicRow:
-    """Make a topic of a name that is free; nothing is checked."""
+    """Create a topic without any checks. The name must be unused."""
     w = context.w
     row = _row(topics.take_id(w), name, count, limits or topics_pb2.TopicLimits(), context.time_us)
     topics.write(w, row)
@@ -128,7 +128,7 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
     if delayed.totals(context.w, row.id).records:
         context.touched.add(TIMERS_CHANGED)  # The leader's job drops them.
     context.catalog.forget(row.id)
-    # Nobody redrives from it any more. What the group held goes by sweeps.
+    # Nobody can redrive from a deleted topic, so delete its hidden group. Sweeps delete the group's rows.
     groups.forget(context.w, HIDDEN_PREFIX + row.name)
     purge_topic(context.w, row, context.limits.step_rows)
     context.emit(TopicDeleted(row.id, row.name))

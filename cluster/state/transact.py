@@ -1,9 +1,8 @@
-"""TransactOp: batches into several topics and records out of several groups, all or nothing.
+"""Applies TransactOp, which appends to several topics and settles records of several groups atomically.
 
-What makes it exactly once is that a record is settled once: an operation that
-consumes one that somebody has settled is refused whole, whoever leads and
-whatever was tried before. Fences are for consumers with state: from the moment
-a partition has a new owner, nothing that its old one proposes lands.
+Processing is exactly once because a transaction that consumes an already settled record is refused whole,
+whichever broker leads and whatever was tried before. Fences protect consumers with state: once a partition
+has a new owner, the transactions of its old owner are refused.
 """
 
 from __future__ import annotations
@@ -100,7 +99,8 @@ def _check_bounds(context: EntryContext, op: log_pb2.TransactOp, blob_length: in
 def _check_appends(
     context: EntryContext, op: log_pb2.TransactOp, blob_start: int, blob_length: int
 ) -> list[_Append]:
-    """
+    """Check all appends of a transaction, and return them ready to be stored.
+
     Raises:
         RepeatedKeysError: records of any of the appends are stored; batches are counted through all of them.
     """
@@ -166,7 +166,7 @@ def _check_consumption(context: EntryContext, op: log_pb2.TransactOp) -> list[Fl
 
 
 def _check_flow(context: EntryContext, group: str, flow: log_pb2.FlowSettle) -> tuple[FlowEdit, int]:
-    """What happens to the flow, and how many chunks of bits that concerns.
+    """Return the closed edit that settles a flow's records, and the number of chunks that it touches.
 
     Raises:
         AlreadySettledError: one of the records is settled.
@@ -195,7 +195,7 @@ def _check_flow(context: EntryContext, group: str, flow: log_pb2.FlowSettle) -> 
         )
     edit.note_outcome(ranges, handled=True)
     if edit.state.start_offset > edit.floor:
-        # What retention has taken is settled by that: it must not hold the floor.
+        # Records that retention has removed count as settled, so that they do not hold the floor back.
         edit.raise_floor(edit.state.start_offset)
     concerned = edit.settle(ranges)
     edit.close()
@@ -211,7 +211,7 @@ def _store(
 ) -> log_pb2.OpResult:
     w = context.w
     result = log_pb2.OpResult()
-    # Not empty even when nothing was appended: that is how a transaction's answer is told from none.
+    # Set the field even if nothing was appended, because its presence marks a transaction's result.
     result.transact.SetInParent()
     for append, checked in appends:
         done = result.transact.appends.add(topic=context.catalog.topic(w, append.topic_id).name)
@@ -222,7 +222,7 @@ def _store(
             context.emit(GroupCreated(edit.group))
         edit.write()
         if op.unleased and _is_defined(context, edit.group):
-            # Others have no leases that would have to be read anew.
+            # A group without a definition has no leases, so it needs no reload.
             context.groups_changed.add(edit.group)
     store_delays(context, op.delays, delayed_start, result.transact)
     for each in op.routed:
