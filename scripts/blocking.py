@@ -96,9 +96,11 @@ def _homes(tree: ast.Module, module: str) -> Iterator[tuple[str, str]]:
 
 
 def _names(method: ast.AsyncFunctionDef) -> set[str]:
-    """Return the names that the annotations and defaults of a method use."""
+    """Return the names that the decorators, annotations and defaults of a method use."""
     assert method.returns is not None
-    nodes = (*ast.walk(method.args), *ast.walk(method.returns))
+    nodes = [
+        node for part in (method.args, method.returns, *method.decorator_list) for node in ast.walk(part)
+    ]
     return {node.id for node in nodes if isinstance(node, ast.Name)}
 
 
@@ -120,8 +122,10 @@ def _blocking(method: ast.AsyncFunctionDef, source: str) -> str:
             result, body = ast.unparse(returns), f"return self._inner.run({call})"
     if ast.get_docstring(method) is None:
         raise SystemExit(f"Client.{method.name} has no docstring")
+    decorators = map(ast.unparse, method.decorator_list)
+    deprecation = "".join(f"    @{each}\n" for each in decorators if each.startswith("deprecated("))
     return (
-        f"    def {method.name}({ast.unparse(parameters)}) -> {result}:\n"
+        f"{deprecation}    def {method.name}({ast.unparse(parameters)}) -> {result}:\n"
         f"        {ast.get_source_segment(source, method.body[0])}\n"
         f"        {body}\n"
     )

@@ -149,18 +149,18 @@ class Operator(Actor):
             return
         if rng.random() < 0.5:
             notes = self._all(discard=discard)
-            await self._noted(notes, bus.restore(group, discard=discard))
+            await self._noted(notes, bus.restore_parked(group, discard=discard))
             return
         some = rng.sample(parked, rng.randint(1, len(parked)))
         notes = [
             Restored(self.name, group, each.topic, each.partition, self.now, each.offset, discard)
             for each in some
         ]
-        await self._noted(notes, bus.restore(group, some, discard=discard))
+        await self._noted(notes, bus.restore_parked(group, some, discard=discard))
 
     async def _release(self, bus: Client) -> None:
         if await bus.retries(self.work.group, parked=True, limit=1):
-            await self._noted(self._all(discard=False), bus.restore(self.work.group))
+            await self._noted(self._all(discard=False), bus.restore_parked(self.work.group))
 
     async def _redrive(self, bus: Client) -> None:
         rng = self.rng

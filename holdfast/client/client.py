@@ -192,10 +192,7 @@ class Client(
             A future that completes when a majority of the brokers has the record on disk. It fails with
             ``OverloadedError`` if the buffer is full; ``drain`` prevents that. After
             ``DeadlineExceededError`` or ``OutcomeUnknownError``, the record may or may not be stored.
-            fails with ``OverloadedError`` when ``max_buffered_bytes`` wait
-            already (``await bus.drain()`` between publishes), with
-            ``DeadlineExceededError`` or ``OutcomeUnknownError`` when the record
-            may or may not be stored, else with what the brokers refused it for.
+            If the brokers refuse the record, the future fails with their error.
 
         Raises:
             InvalidArgumentError: an argument has the wrong type, or a value has no form in JSON.

@@ -13,10 +13,11 @@ import sys
 from collections.abc import Iterator
 from functools import cache
 from importlib import import_module
-from typing import Any
+from typing import Any, NamedTuple
 
 from holdfast import Client, HoldfastError, SyncClient
 from scripts.reference import markdown
+from scripts.reference.subjects import SUBJECTS, Subject, subject_of
 
 _MODULES = ("holdfast", "holdfast.testing", "holdfast.inbox", "holdfast.outbox", "holdfast.backup")
 _INTRODUCTION = """# Python
@@ -38,22 +39,67 @@ _INTERNAL = re.compile(
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
-def page() -> str:
-    found = {module: list(_public(module)) for module in _MODULES}
-    parts = [
-        f"* `{module}`: " + ", ".join(f"[{name}](#{name.lower()})" for name, _ in names)
-        for module, names in found.items()
-    ]
-    parts.append("")
-    for module, names in found.items():
-        parts.append(f"## Module {module}\n")
-        parts += [_describe(name, value) + "\n" for name, value in names]
-    return _INTRODUCTION + "\n".join(parts)
+class _Entry(NamedTuple):
+    """Holds the description of a function, a class, or a call of the client."""
+
+    name: str
+    subject: Subject
+    text: str
+
+
+def index() -> str:
+    """Return the list of all names. Each has an anchor, so that links to a name work without its subject."""
+    parts = []
+    for subject in SUBJECTS:
+        path = f"python/{subject.page}.md"
+        links = [
+            f'<a id="{_anchor(entry.name)}"></a>[{entry.name}]({path}#{_anchor(entry.name)})'
+            for entry in _entries_of(subject)
+        ]
+        parts += [f"## [{subject.title}]({path})", ",\n".join(links)]
+    return _INTRODUCTION + _join(*parts)
+
+
+def page(subject: Subject) -> str:
+    """Return the page of a subject."""
+    entries = _entries_of(subject)
+    links = ",\n".join(f"[{entry.name}](#{_anchor(entry.name)})" for entry in entries)
+    contents = f"This page of the [Python reference](../python.md) describes\n{links}."
+    return _join(f"# {subject.title}", contents, *(entry.text for entry in entries))
+
+
+def _anchor(name: str) -> str:
+    return name.lower().replace(".", "")
+
+
+def _entries_of(subject: Subject) -> list[_Entry]:
+    """Return the calls and functions of a subject, and then its classes."""
+    rank = {name: number for number, name in enumerate(subject.names.split())}
+    return sorted(
+        (entry for entry in _entries() if entry.subject is subject),
+        key=lambda entry: (entry.name.rpartition(".")[2][0].isupper(), rank.get(entry.name, len(rank))),
+    )
+
+
+@cache
+def _entries() -> list[_Entry]:
+    entries = []
+    for name, method in _methods(_bases(Client)).items():
+        owner = next(base for base in Client.__mro__ if name in vars(base))
+        title = f"Client.{name}"
+        text = _join(f"## {title}", _signature(method, name), _doc(method))
+        entries.append(_Entry(title, subject_of(title, owner.__module__), text))
+    for module in _MODULES:
+        for name, value in _public(module):
+            home = "" if module == "holdfast" else f"Import it from `{module}`."
+            text = _join(f"## {name}", home, _describe(name, value))
+            entries.append(_Entry(name, subject_of(name, value.__module__), text))
+    return entries
 
 
 def _public(module_name: str) -> Iterator[tuple[str, Any]]:
     module = import_module(module_name)
-    for name in sorted(module.__all__, key=lambda name: (name not in ("connect", "Client"), name.lower())):
+    for name in sorted(module.__all__, key=str.lower):
         value = getattr(module, name)
         if inspect.isclass(value) and issubclass(value, HoldfastError):
             continue
@@ -64,21 +110,29 @@ def _public(module_name: str) -> Iterator[tuple[str, Any]]:
 def _describe(name: str, value: Any) -> str:
     node = _definition(value)
     if not isinstance(node, ast.ClassDef):
-        return _join(f"### {name}", _signature(node, name), _doc(node))
-    bases = [base for base in value.__mro__ if base.__module__.startswith("holdfast")]
-    if value is SyncClient:
-        return _join(f"### {name}", _doc(node))
-    if value is not Client:
-        bases = [base for base in bases if base not in Client.__mro__]
-    methods: dict[str, _Function] = {}
-    for base in reversed(bases):
-        methods |= {each.name: each for each in _definition(base).body if _is_documented(each)}
-    fields = "" if value is Client else "".join(line for base in reversed(bases) for line in _fields(base))
-    parts = [f"### {name}", fields and f"```python\n{fields}```", _doc(node)]
-    for method_name, method in sorted(methods.items()):
+        return _join(_signature(node, name), _doc(node))
+    if value in (Client, SyncClient):
+        return _doc(node)
+    bases = [base for base in _bases(value) if base not in Client.__mro__]
+    fields = "".join(line for base in reversed(bases) for line in _fields(base))
+    parts = [fields and f"```python\n{fields}```", _doc(node)]
+    for method_name, method in sorted(_methods(bases).items()):
         if not _INTERNAL.fullmatch(title := f"{name}.{method_name}"):
-            parts += [f"#### {title}", _signature(method, method_name), _doc(method)]
+            parts += [f"### {title}", _signature(method, method_name), _doc(method)]
     return _join(*parts)
+
+
+def _bases(kind: type) -> list[type]:
+    return [base for base in kind.__mro__ if base.__module__.startswith("holdfast")]
+
+
+def _methods(bases: list[type]) -> dict[str, _Function]:
+    """Return the documented methods in the order of the source. The first class that has a name wins."""
+    methods: dict[str, _Function] = {}
+    for base in bases:
+        own = {each.name: each for each in _definition(base).body if _is_documented(each)}
+        methods |= {name: method for name, method in own.items() if name not in methods}
+    return methods
 
 
 def _is_documented(node: ast.stmt) -> bool:

@@ -11,5 +11,7 @@ NOT_LISTED = {"README.md", "security.md"}
 
 def test_every_page_is_in_the_index():
     linked = set(re.findall(r"\]\(([^)#]+)", (DOCS / "README.md").read_text()))
+    subjects = re.findall(r"\]\((python/[^)#]+)", (DOCS / "reference" / "python.md").read_text())
+    linked |= {f"reference/{page}" for page in subjects}
     pages = {page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")}
     assert pages - linked == NOT_LISTED

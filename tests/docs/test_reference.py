@@ -8,7 +8,7 @@ import typer.main
 import holdfast
 from holdfast.cli.app import app
 from scripts import reference
-from scripts.reference import markdown
+from scripts.reference import markdown, subjects
 
 
 @pytest.mark.parametrize("name", reference.PAGES)
@@ -19,9 +19,14 @@ def test_the_page_is_what_the_code_generates(name):
 
 
 def test_every_call_of_the_client_is_described():
-    page = (reference.FOLDER / "python.md").read_text(encoding="utf-8")
+    page = "".join(path.read_text(encoding="utf-8") for path in reference.FOLDER.glob("python/*.md"))
     calls = [name for name, _ in inspect.getmembers(holdfast.Client, inspect.isfunction) if name[0] != "_"]
-    assert [name for name in calls if f"#### Client.{name}\n" not in page] == []
+    assert [name for name in calls if page.count(f"## Client.{name}\n") != 1] == []
+
+
+def test_a_module_without_a_subject_is_named():
+    with pytest.raises(LookupError, match="'labels', to a subject in scripts/reference/subjects"):
+        subjects.subject_of("Client.set_label", "holdfast.client.calls.labels")
 
 
 def test_every_command_is_described():

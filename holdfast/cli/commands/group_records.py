@@ -147,7 +147,7 @@ def restore(
 
     count = with_client(
         endpoints,
-        lambda bus: bus.restore(name, places or None, discard=discard, replay=replay, timeout=timeout),
+        lambda bus: bus.restore_parked(name, places or None, discard=discard, replay=replay, timeout=timeout),
     )
     done = "discarded" if discard else "restored"
     if as_json:

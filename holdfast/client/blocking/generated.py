@@ -7,6 +7,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from datetime import datetime, timedelta, tzinfo
 from typing import TYPE_CHECKING
 
+from typing_extensions import deprecated
+
 from holdfast.client.blocking.threaded import ThreadedClient
 from holdfast.client.calls.dead_letter_requests import (
     EVERY,
@@ -871,7 +873,22 @@ class BlockingCalls:
         """List the named replays of one group or of all, by name. Finished ones stay until cancelled."""
         return self._inner.run(self._client.replays(group, timeout=timeout))
 
+    @deprecated("use restore_parked; this call does not restore a backup", category=None)
     def restore(
+        self,
+        group: str,
+        places: Iterable[RecordPlace] | None = None,
+        *,
+        discard: bool = False,
+        replay: str | None = None,
+        timeout: float | timedelta | None = None,
+    ) -> int:
+        """Call ``restore_parked``. This name is deprecated, because the call does not restore a backup."""
+        return self._inner.run(
+            self._client.restore(group, places, discard=discard, replay=replay, timeout=timeout)
+        )
+
+    def restore_parked(
         self,
         group: str,
         places: Iterable[RecordPlace] | None = None,
@@ -891,14 +908,13 @@ class BlockingCalls:
         Returns:
             The number of parked records that were affected. It may be too low if the client had to retry the
             call.
-            failed try of the call it may be fewer than were restored.
 
         Raises:
             UnknownGroupError, UnknownTopicError, UnknownPartitionError: the group, topic or partition does
                 not exist.
         """
         return self._inner.run(
-            self._client.restore(group, places, discard=discard, replay=replay, timeout=timeout)
+            self._client.restore_parked(group, places, discard=discard, replay=replay, timeout=timeout)
         )
 
     def resume_replay(
@@ -1329,6 +1345,7 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.transfer_leadership(node_id, timeout=timeout))
 
+    @deprecated("use change_topic, which keeps the settings that are not named", category=None)
     def update_topic(
         self,
         name: str,
@@ -1345,8 +1362,8 @@ class BlockingCalls:
     ) -> TopicInfo:
         """Replace all settings of a topic: those that are not named go back to their defaults.
 
-        A warning is logged when that clears a setting. Prefer ``change_topic``, which takes the same
-        arguments and keeps what is not named. Only the two settings of compaction stay unless they are named.
+        This call is deprecated: ``change_topic`` takes the same arguments and keeps what is not named. Here,
+        only the two settings of compaction are kept. A warning is logged when another setting is cleared.
 
         Raises:
             UnknownTopicError: the topic does not exist.

@@ -6,6 +6,8 @@ import logging
 from collections.abc import Collection, Iterable
 from datetime import timedelta
 
+from typing_extensions import deprecated
+
 from holdfast.client.calls.base import Calls
 from holdfast.client.calls.lag import PartitionLag, read_lags
 from holdfast.client.calls.replays import check_replay_exists
@@ -55,7 +57,7 @@ _RESTORE: Method[groups_pb2.RestoreRequest, groups_pb2.RestoreResponse] = Method
     "Groups", "Restore", groups_pb2.RestoreResponse
 )
 
-#: Records one answer of ``retries`` has at most, and one request of ``restore`` names.
+#: Records one answer of ``retries`` has at most, and one request of ``restore_parked`` names.
 _PAGE = 1_000
 
 
@@ -266,7 +268,7 @@ class GroupCalls(Calls):
             request.idempotency_key = to_idempotency_key(idempotency_key)
         return from_found(await self._connected.call(_FIND_RECORD, request, timeout))
 
-    async def restore(
+    async def restore_parked(
         self,
         group: str,
         places: Iterable[RecordPlace] | None = None,
@@ -286,7 +288,6 @@ class GroupCalls(Calls):
         Returns:
             The number of parked records that were affected. It may be too low if the client had to retry the
             call.
-            failed try of the call it may be fewer than were restored.
 
         Raises:
             UnknownGroupError, UnknownTopicError, UnknownPartitionError: the group, topic or partition does
@@ -300,6 +301,19 @@ class GroupCalls(Calls):
         for at in range(0, len(named), _PAGE):
             restored += await self._restore(group, named[at : at + _PAGE], discard, replay, timeout)
         return restored
+
+    @deprecated("use restore_parked; this call does not restore a backup", category=None)
+    async def restore(
+        self,
+        group: str,
+        places: Iterable[RecordPlace] | None = None,
+        *,
+        discard: bool = False,
+        replay: str | None = None,
+        timeout: float | timedelta | None = None,
+    ) -> int:
+        """Call ``restore_parked``. This name is deprecated, because the call does not restore a backup."""
+        return await self.restore_parked(group, places, discard=discard, replay=replay, timeout=timeout)
 
     async def _put_group(
         self, name: str, definition: GroupDefinition, *, create_only: bool, timeout: float | timedelta | None

@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import timedelta
 from typing import Any
 
+from typing_extensions import deprecated
+
 from holdfast.client.calls.topic_requests import Admin
 from holdfast.client.model.backlog import BacklogLimit, to_limits
 from holdfast.client.model.compaction import CompactionProgress
@@ -146,6 +148,7 @@ class TopicCalls:
         self._forget(name)
         return updated
 
+    @deprecated("use change_topic, which keeps the settings that are not named", category=None)
     async def update_topic(
         self,
         name: str,
@@ -162,8 +165,8 @@ class TopicCalls:
     ) -> TopicInfo:
         """Replace all settings of a topic: those that are not named go back to their defaults.
 
-        A warning is logged when that clears a setting. Prefer ``change_topic``, which takes the same
-        arguments and keeps what is not named. Only the two settings of compaction stay unless they are named.
+        This call is deprecated: ``change_topic`` takes the same arguments and keeps what is not named. Here,
+        only the two settings of compaction are kept. A warning is logged when another setting is cleared.
 
         Raises:
             UnknownTopicError: the topic does not exist.

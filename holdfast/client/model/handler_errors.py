@@ -21,7 +21,7 @@ class ParkRecord(Exception):
     In an ordered group, later records of its key or partition wait too.
 
     Args:
-        delay: the seconds until it is delivered again. With None, it waits for ``Client.restore``.
+        delay: the seconds until it is delivered again. With None, it waits for ``Client.restore_parked``.
         reason: kept with the record.
 
     Raises:

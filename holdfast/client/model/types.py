@@ -189,7 +189,7 @@ class Record(NamedTuple):
         """Set the record aside without using an attempt.
 
         Args:
-            delay: the seconds until it is delivered again. With None, it waits for ``Client.restore``.
+            delay: the seconds until it is delivered again. With None, it waits for ``Client.restore_parked``.
 
         Raises:
             FailedPreconditionError: see ``nack``.

@@ -63,5 +63,5 @@ async def confirm_parked(request: Request, name: str, form: Form) -> Response:
 async def settle_parked(bus: Bus, name: str, form: Form) -> Response:
     """Deliver a parked record again, or discard it."""
     discard = bool(form["discard"])
-    changed = await bus.restore(name, [(form["topic"], *form.place())], discard=discard)
+    changed = await bus.restore_parked(name, [(form["topic"], *form.place())], discard=discard)
     return finish("unchanged" if not changed else "discarded" if discard else "restored", "groups", name)

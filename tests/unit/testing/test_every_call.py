@@ -70,6 +70,7 @@ async def groups(test, bus):
     assert (await bus.activity()).samples == ()
     assert not await bus.retries("g")
     await bus.restore("g")
+    await bus.restore_parked("g")
     await bus.delete_group("g")
     (received,) = await bus.receive("by-calls", definition=definition)
     assert await bus.settle([received.token]) == {}

@@ -109,3 +109,9 @@ def test_there_is_one_list_of_parameters() -> None:
     for owner in (holdfast.Client, holdfast.SyncClient, TestBus):
         assert _parameters(owner.subscriber)[1:] == own
         assert inspect.signature(owner.subscriber).return_annotation == "Subscribe"
+
+
+@pytest.mark.parametrize("client", [holdfast.Client, holdfast.SyncClient])
+def test_a_deprecated_call_names_its_replacement(client: Any) -> None:
+    assert "use change_topic" in client.update_topic.__deprecated__
+    assert "use restore_parked" in client.restore.__deprecated__
