@@ -16,7 +16,7 @@ from holdfast.storage.port import Reader, Table, Writer
 # The tables are empty below feature level 3.
 _DIGEST_BYTES = 16
 _U64 = struct.Struct(">Q")
-_SEPARATOR = b"\0"  # no name holds it
+_SEPARATOR = b"\0"  # No name contains this byte.
 
 
 class GrantRow(msgspec.Struct, frozen=True, gc=False):
@@ -28,46 +28,46 @@ class GrantRow(msgspec.Struct, frozen=True, gc=False):
 
 
 def has_grant(r: Reader, grant: GrantRow) -> bool:
-    """Whether it was given."""
+    """Tell whether a grant is stored."""
     return r.get(Table.GRANTS, _key(grant)) is not None
 
 
 def write_grant(w: Writer, grant: GrantRow) -> None:
-    """Give it."""
+    """Store a grant."""
     w.put(Table.GRANTS, _key(grant), _SEPARATOR.join((grant.identity.encode(), grant.pattern.encode())))
 
 
 def delete_grant(w: Writer, grant: GrantRow) -> bool:
-    """Take it away; False: it was not given."""
+    """Delete a grant, and tell whether it existed."""
     return w.delete(Table.GRANTS, _key(grant))
 
 
 def scan_grants(r: Reader) -> Iterator[GrantRow]:
-    """All of them, in no order that means anything."""
+    """Yield all grants, in no particular order."""
     for key, value in r.scan(Table.GRANTS):
         yield _decode(key, value)
 
 
 def grants_of(r: Reader, action: int, pattern: str) -> Iterator[GrantRow]:
-    """Those of every identity for one action on exactly this pattern."""
+    """Yield the grants of all identities for one action on exactly this pattern."""
     prefix = _prefix(action, pattern)
     for key, value in r.scan(Table.GRANTS, prefix, prefix + b"\xff" * (_DIGEST_BYTES + 1)):
         yield _decode(key, value)
 
 
 def count_grants(r: Reader) -> int:
-    """How many there are."""
+    """Count the grants."""
     return r.count(Table.GRANTS)
 
 
 def read_token(r: Reader, token_id: str) -> bytes | None:
-    """A token's row; None: there is none, or it was revoked."""
+    """Return a token's row, or None if the id is unknown or was revoked."""
     value = r.get(Table.TOKENS, token_id.encode()) if token_id else None
     return None if value is None else value[_U64.size :]
 
 
 def write_token(w: Writer, token_id: str, row: bytes, expires_us: int = 0) -> None:
-    """Add a token; ``expires_us`` 0: it does not expire."""
+    """Store a token. If ``expires_us`` is 0, the token never expires."""
     key = token_id.encode()
     w.put(Table.TOKENS, key, _U64.pack(expires_us) + row)
     if expires_us:
@@ -75,7 +75,7 @@ def write_token(w: Writer, token_id: str, row: bytes, expires_us: int = 0) -> No
 
 
 def delete_token(w: Writer, token_id: str) -> bool:
-    """Forget a token; False: it was not known."""
+    """Delete a token, and tell whether it existed."""
     key = token_id.encode()
     value = w.get(Table.TOKENS, key)
     if value is None:
@@ -86,19 +86,19 @@ def delete_token(w: Writer, token_id: str) -> bool:
 
 
 def scan_tokens(r: Reader) -> Iterator[tuple[str, bytes]]:
-    """Ids and rows, in the order of ids."""
+    """Yield the id and the row of each token, sorted by id."""
     for key, value in r.scan(Table.TOKENS):
         yield key.decode(), value[_U64.size :]
 
 
 def expired_tokens(r: Reader, before_us: int) -> Iterator[str]:
-    """Ids of those that have expired by a time, the oldest first."""
+    """Yield the ids of the tokens that have expired by ``before_us``, earliest expiry first."""
     for key in r.scan_keys(Table.TOKEN_AGES, stop=_U64.pack(max(before_us, 0) + 1)):
         yield key[_U64.size :].decode()
 
 
 def count_tokens(r: Reader) -> int:
-    """How many there are, expired ones included."""
+    """Count the tokens, including expired ones."""
     return r.count(Table.TOKENS)
 
 

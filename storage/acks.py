@@ -1,7 +1,7 @@
-"""What a group has settled above its floor, one bit per record.
+"""Stores which records a group has settled above its floor, with one bit per record.
 
-Bounded by the records between the floor and the last one handed out, whatever
-the order in which they were settled; ranges would not be.
+The size of a bitmap is bounded by the distance from the floor to the last delivered record. The size of a
+list of ranges would depend on the order in which the records were settled.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ _CHUNK = struct.Struct(">Q")
 
 
 def read(r: Reader, flow: bytes, chunk: int) -> int:
-    """A chunk's bits; 0 without a row. ``flow`` is ``flow_keys.flow_key`` of it."""
+    """Return a chunk's bits, or 0 if it has no row. ``flow`` comes from ``flow_keys.flow_key``."""
     value = r.get(Table.ACKS, flow + _CHUNK.pack(chunk))
     return 0 if value is None else _unpack(value)
 
 
 def write(w: Writer, flow: bytes, chunk: int, value: int) -> None:
-    """Set a chunk; one without bits has no row."""
+    """Store a chunk, or delete its row if no bit is set."""
     key = flow + _CHUNK.pack(chunk)
     if value:
         w.put(Table.ACKS, key, bits.pack(value))
@@ -32,21 +32,21 @@ def write(w: Writer, flow: bytes, chunk: int, value: int) -> None:
 
 
 def scan(r: Reader, flow: bytes, start: int = 0, end: int | None = None) -> Iterator[tuple[int, int]]:
-    """The chunks of a flow with ``start <= chunk < end``, ascending: ``(chunk, bits)``."""
+    """Yield ``(chunk, bits)`` for a flow's chunks with ``start <= chunk < end``, in order."""
     stop = flow_keys.after(flow) if end is None else flow + _CHUNK.pack(end)
     for key, value in r.scan(Table.ACKS, flow + _CHUNK.pack(start), stop):
         yield _CHUNK.unpack_from(key, len(flow))[0], _unpack(value)
 
 
 def scan_group(r: Reader, group: str) -> Iterator[tuple[int, int, int, int]]:
-    """The chunks of all flows of a group: ``(topic id, partition, chunk, bits)``."""
+    """Yield ``(topic id, partition, chunk, bits)`` for all chunks of a group."""
     for key, value in flow_keys.scan_prefix(r, Table.ACKS, flow_keys.group_prefix(group)):
         _, topic_id, partition, rest = flow_keys.split(key)
         yield topic_id, partition, _CHUNK.unpack(rest)[0], _unpack(value)
 
 
 def drop(w: Writer, flow: bytes, limit: int, below: int | None = None) -> int:
-    """Delete up to ``limit`` chunks, those below chunk ``below``; how many."""
+    """Delete up to ``limit`` chunks, only those before ``below`` if given, and return their number."""
     before = None if below is None else flow + _CHUNK.pack(below)
     keys = flow_keys.first_keys(w, Table.ACKS, flow, limit, before)
     for key in keys:

@@ -14,7 +14,7 @@ FULL = (1 << CHUNK_BITS) - 1
 
 
 def pack(bits: int) -> bytes:
-    """A chunk as it is stored."""
+    """Encode a chunk for storage."""
     return bits.to_bytes(CHUNK_BYTES, "little")
 
 
@@ -24,17 +24,17 @@ def pack_short(bits: int) -> bytes:
 
 
 def unpack(stored: bytes) -> int:
-    """A chunk from what is stored."""
+    """Decode a stored chunk."""
     return int.from_bytes(stored, "little")
 
 
 def span(first: int, end: int) -> int:
-    """A chunk whose bits from ``first`` up to, not including, ``end`` are set."""
+    """Return a chunk whose bits from ``first`` up to, not including, ``end`` are set."""
     return (1 << end) - (1 << first)
 
 
 def chunks_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
-    """Ranges of offsets, ``(first, end)`` with the end not in it, as chunks."""
+    """Convert half-open ranges of offsets, ``(first, end)``, to bits by chunk number."""
     found: dict[int, int] = {}
     for first, end in ranges:
         at = first
@@ -47,7 +47,7 @@ def chunks_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
 
 
 def count_chunks(ranges: Iterable[tuple[int, int]]) -> int:
-    """In how many chunks these ranges lie, which ascend and of which none is empty."""
+    """Count the chunks that these ascending, non-empty ranges touch."""
     count, last = 0, -1
     for first, end in ranges:
         low, high = first // CHUNK_BITS, (end - 1) // CHUNK_BITS
@@ -57,7 +57,7 @@ def count_chunks(ranges: Iterable[tuple[int, int]]) -> int:
 
 
 def ranges_of(chunk: int, bits: int) -> Iterator[tuple[int, int]]:
-    """The runs of set bits of a chunk as ranges of offsets, ascending."""
+    """Yield the runs of set bits of a chunk as ranges of offsets, ascending."""
     base = chunk * CHUNK_BITS
     at = 0
     while bits:
@@ -70,12 +70,12 @@ def ranges_of(chunk: int, bits: int) -> Iterator[tuple[int, int]]:
 
 
 def trailing_ones(bits: int) -> int:
-    """How many bits from the lowest on are set."""
+    """Count the consecutive set bits from the lowest bit on."""
     return (~bits & (bits + 1)).bit_length() - 1
 
 
 def trailing_zeros(bits: int) -> int:
-    """How many bits from the lowest on are clear; ``bits`` is not 0."""
+    """Count the consecutive clear bits from the lowest bit on. ``bits`` must not be 0."""
     return (bits & -bits).bit_length() - 1
 
 

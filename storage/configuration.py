@@ -1,8 +1,8 @@
-"""Where configurations are kept: the applied one as part of the state, those of the log beside the log.
+"""Stores the cluster's applied configuration, and copies of the configurations in the log.
 
-The row in ``CLUSTER`` is replicated: snapshots carry it. The notes in ``META`` are the node's own. They hold
-the configurations of the log that this node has, the newest of which counts though it may not be committed
-yet; so no start has to search the log for them, or depends on a row that may be damaged.
+The applied configuration is a replicated row in ``CLUSTER``, so snapshots carry it. The copies, called
+notes, are local rows in ``META``. The newest one is in effect even before it is committed. With the notes,
+a starting node neither searches the log nor depends on a log row that may be damaged.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class StoredConfiguration(msgspec.Struct, frozen=True, gc=False):
 
 
 def read_applied(r: Reader) -> StoredConfiguration | None:
-    """The last configuration that was applied; None at the first feature level."""
+    """Return the last applied configuration, or None at feature level 1."""
     value = r.get(Table.CLUSTER, _APPLIED)
     return None if value is None else StoredConfiguration(_U64.unpack_from(value)[0], value[_U64.size :])
 
@@ -41,7 +41,7 @@ def write_applied(w: Writer, configuration: StoredConfiguration) -> None:
 
 
 def read_notes(r: Reader) -> list[StoredConfiguration]:
-    """The configurations of the log that still matter, oldest first.
+    """Return the configurations of the log that still matter, oldest first.
 
     Raises:
         StorageError: the notes are damaged.
@@ -60,7 +60,7 @@ def read_notes(r: Reader) -> list[StoredConfiguration]:
 
 
 def write_notes(w: Writer, configurations: Iterable[StoredConfiguration]) -> None:
-    """Replace the notes."""
+    """Replace the stored copies of the log's configurations."""
     value = b"".join(_NOTE.pack(c.index, len(c.content)) + c.content for c in configurations)
     if value:
         w.put(Table.META, _NOTES, value)
@@ -69,14 +69,15 @@ def write_notes(w: Writer, configurations: Iterable[StoredConfiguration]) -> Non
 
 
 def read_founders(r: Reader) -> tuple[str, ...] | None:
-    """The members that the settings named when the data directory was first used.
+    """Return the members that the settings named when the data directory was first used.
 
-    None at all in one that waited to be added to a cluster; None for one that the first release has filled.
+    The tuple is empty if the broker waited to be added to a cluster. The result is None for a directory
+    that release 0.1 created.
     """
     value = r.get(Table.META, _FOUNDERS)
     return None if value is None else tuple(filter(None, value.decode().split("\n")))
 
 
 def write_founders(w: Writer, node_ids: Iterable[str]) -> None:
-    """Remember them; see ``read_founders``."""
+    """Store the ids of the founding members; see ``read_founders``."""
     w.put(Table.META, _FOUNDERS, "\n".join(sorted(node_ids)).encode())

@@ -1,4 +1,7 @@
-"""Where work done in bounded steps goes on, and counts: part of the state, so that replicas go on alike."""
+"""Stores counters, and the positions at which stepwise work continues.
+
+These rows are replicated, so that all replicas continue from the same position.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +18,12 @@ _U64 = struct.Struct(">Q")
 
 
 def sweep_at(r: Reader) -> bytes:
-    """Where the next sweep goes on; empty: at the beginning."""
+    """Return the position at which the next sweep continues. Empty means the beginning."""
     return r.get(Table.CURSORS, _SWEEP) or b""
 
 
 def set_sweep(w: Writer, key: bytes) -> None:
-    """The next sweep goes on at ``key``."""
+    """Store the position at which the next sweep continues."""
     if key:
         w.put(Table.CURSORS, _SWEEP, key)
     else:
@@ -28,12 +31,12 @@ def set_sweep(w: Writer, key: bytes) -> None:
 
 
 def topic_after(r: Reader, topic_id: int) -> str:
-    """Groups up to this one hold nothing more of a topic that is being deleted; empty: not known of any."""
+    """Return the last group whose offsets in a deleted topic were removed, or "" if there is none."""
     return (r.get(Table.CURSORS, _OF_TOPIC.pack(b"topic", topic_id)) or b"").decode()
 
 
 def set_topic(w: Writer, topic_id: int, group: str) -> None:
-    """See ``topic_after``; empty: the topic is gone."""
+    """Store the cursor that ``topic_after`` returns. An empty ``group`` deletes the cursor."""
     key = _OF_TOPIC.pack(b"topic", topic_id)
     if group:
         w.put(Table.CURSORS, key, group.encode())
@@ -42,13 +45,13 @@ def set_topic(w: Writer, topic_id: int, group: str) -> None:
 
 
 def marks_of(r: Reader, topic_id: int) -> int:
-    """Idempotency keys a topic remembers; of topic 0: transactions."""
+    """Return the number of a topic's stored idempotency keys. Topic 0 counts transactions."""
     value = r.get(Table.CURSORS, _OF_TOPIC.pack(b"marks", topic_id))
     return 0 if value is None else _U64.unpack(value)[0]
 
 
 def add_marks(w: Writer, topic_id: int, n: int) -> None:
-    """Count ``n`` more, or fewer."""
+    """Add ``n``, which may be negative, to a topic's count of marks."""
     key = _OF_TOPIC.pack(b"marks", topic_id)
     total = marks_of(w, topic_id) + n
     if total:
@@ -58,13 +61,13 @@ def add_marks(w: Writer, topic_id: int, n: int) -> None:
 
 
 def access_changed_at(r: Reader, *, gives: bool) -> int:
-    """The log index of the last operation that was to give grants or tokens, or to take some; 0: none."""
+    """Return the log index of the last request to add (``gives``) or remove access, or 0."""
     value = r.get(Table.CURSORS, _GIVEN if gives else _TAKEN)
     return 0 if value is None else _U64.unpack(value)[0]
 
 
 def set_access_changed(w: Writer, index: int, *, gives: bool) -> None:
-    """See ``access_changed_at``."""
+    """Store the log index that ``access_changed_at`` returns."""
     w.put(Table.CURSORS, _GIVEN if gives else _TAKEN, _U64.pack(index))
 
 

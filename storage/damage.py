@@ -36,6 +36,6 @@ class DamagedRowError(StorageError):
 
 
 def damaged_row(table: Table, key: bytes) -> DamagedRowError:
-    """A row whose seal does not match."""
+    """Build the error for a row whose seal (its checksum) does not match."""
     what = f"the row {key.hex()} of table {table.value} is damaged on this broker"
     return DamagedRowError(table, key, what if table in REPAIRABLE else f"{what}: {START_OVER}")

@@ -40,12 +40,12 @@ class DataDirectory(Housing):
     """An exclusively locked data directory.
 
     Args:
-        path: made when missing.
-        restoring: a backup is restored into it, and what an earlier restore has left is removed: no
-            broker starts there before ``finish_restore``.
+        path: the directory, which is created if it is missing.
+        restoring: prepare for restoring a backup. This removes the remains of an earlier restore, and no
+            broker can start here before ``finish_restore``.
 
     Raises:
-        DataDirectoryError: it cannot be made or read, another process uses it, or it is not whole.
+        DataDirectoryError: the directory cannot be created or read, is in use, or is incomplete.
     """
 
     def __init__(self, path: Path, *, restoring: bool = False) -> None:
@@ -72,7 +72,7 @@ class DataDirectory(Housing):
             raise
 
     def current(self) -> Path | None:
-        """The environment in use; None in a new directory.
+        """Return the environment in use, or None in a new directory.
 
         Raises:
             DataDirectoryError: CURRENT is damaged, or names what is not there.
@@ -97,7 +97,7 @@ class DataDirectory(Housing):
             _remove_environment(path)
 
     def _named(self) -> Path | None:
-        """The environment that CURRENT names, whatever is there."""
+        """Return the path that CURRENT names, without checking that it exists."""
         try:
             name = (self.path / _CURRENT).read_text(errors="replace").strip()
         except OSError:
@@ -105,12 +105,12 @@ class DataDirectory(Housing):
         return self.path / name if _ENVIRONMENT.fullmatch(name) else None
 
     def environments(self) -> list[Path]:
-        """Every environment there is, in use or not, by number."""
+        """List all environments, in use or not, sorted by number."""
         found = [p for p in self.path.iterdir() if _ENVIRONMENT.fullmatch(p.name) and p.is_dir()]
         return sorted(found, key=lambda p: int(p.name[4:]))
 
     def tidy(self) -> None:
-        """Remove what CURRENT does not name. Only once CURRENT is there and good."""
+        """Remove the environments that CURRENT does not name, provided that CURRENT is valid."""
         current = self.current()
         if current is None:
             return
@@ -153,12 +153,12 @@ class DataDirectory(Housing):
             raise StorageError(f"cannot switch to the environment {path}: {error}") from error
 
     def remove(self, path: Path) -> None:
-        # What resists is removed at the next start.
+        # If the removal fails, the next start tries again.
         with suppress(OSError):
             _remove_environment(path)
 
     def closed(self) -> None:
-        """Give the directory back."""
+        """Note a clean stop, unless a restore is in progress, and release the lock."""
         lock, self._lock = self._lock, None
         if lock is not None:
             if not self._restoring:
@@ -167,7 +167,7 @@ class DataDirectory(Housing):
 
 
 def finish_restore(path: Path) -> None:
-    """Let brokers start in a directory: what was restored into it is whole.
+    """Mark a restore as complete, so that a broker may start in the directory.
 
     Raises:
         DataDirectoryError: another process uses it.

@@ -17,7 +17,7 @@ from holdfast.storage import partitions
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 
-#: Of a partition that nothing was ever appended to.
+#: The digest of a partition before its first batch.
 EMPTY_DIGEST = bytes(16)
 
 
@@ -36,7 +36,7 @@ class Recomputed(NamedTuple):
 
 
 def digest_before(r: Reader, topic_id: int, partition: int, state: PartitionState) -> bytes:
-    """The partition's digest before the first batch that is kept; empty: not known.
+    """Return the partition's digest before its first remaining batch. It is empty if unknown.
 
     Raises:
         DamagedRowError: the batch's index row is damaged or missing.

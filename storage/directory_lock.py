@@ -39,7 +39,7 @@ _GET_GENERATION = 0x80087601
 
 
 class DirectoryLock:
-    """The lock of one directory, held from the beginning.
+    """Locks a data directory from construction until ``release``.
 
     Raises:
         DataDirectoryError: another process holds it, or the file cannot be used.
@@ -56,7 +56,8 @@ class DirectoryLock:
                 "check that it is a directory this user may write"
             ) from error
         try:
-            # An open file's lock, so that a second broker in this process is refused too.
+            # flock belongs to the open file, not the process, so it also refuses a second broker in this
+            # process.
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
             holder = os.pread(self._file, _HOLDER_BYTES, 0).decode(errors="replace").strip()
@@ -71,7 +72,7 @@ class DirectoryLock:
             inherit_owner(self._path)
 
     def check(self, environment: Path | None) -> None:
-        """Refuse a directory that is not whole.
+        """Refuse a directory that is partly restored, or was copied while its broker ran.
 
         Args:
             environment: the one in use, if there is one.
@@ -86,7 +87,8 @@ class DirectoryLock:
             )
         copied = state[:1] == ["running"] and state[1:] != self._inode()
         if state[:1] == ["stopped"] and environment is not None:
-            # Every start changes the line first: its broker was started or stopped while it was copied.
+            # A broker rewrites the state before it writes any data. So a different transaction number means
+            # that the broker started or stopped while the directory was being copied.
             last = _last_transaction(environment)
             copied = last is not None and str(last) != state[1]
         if copied:
@@ -97,7 +99,7 @@ class DirectoryLock:
             )
 
     def running(self) -> None:
-        """Say that a broker uses the directory; durable on return.
+        """Record durably that a broker uses the directory.
 
         Raises:
             DataDirectoryError: it cannot be written.
@@ -109,7 +111,7 @@ class DirectoryLock:
             raise DataDirectoryError(f"cannot write {self._path}: {error.strerror}") from error
 
     def begin_restore(self) -> None:
-        """Say that what is there is not whole yet; durable on return.
+        """Record durably that a restore is in progress.
 
         Raises:
             DataDirectoryError: it cannot be written.
@@ -121,34 +123,35 @@ class DirectoryLock:
             raise DataDirectoryError(f"cannot write {self._path}: {error.strerror}") from error
 
     def stopped(self, environment: Path | None) -> None:
-        """Say that nobody uses the directory any more."""
+        """Record that the directory is no longer in use."""
         last = None if environment is None else _last_transaction(environment)
-        with suppress(OSError):  # it goes on saying "running" then, which is as good here
+        # After a failure the file still says "running", which does not prevent a restart in place.
+        with suppress(OSError):
             self._write("" if last is None else f"stopped {last}")
             flush_file(self._file)
 
     def release(self) -> None:
-        """Give the directory back."""
+        """Release the lock."""
         os.close(self._file)
 
     def _state(self) -> list[str]:
         return _parse(os.pread(self._file, _HOLDER_BYTES + _STATE_BYTES, 0))
 
     def _write(self, state: str) -> None:
-        # In place, and never shorter: a full disk has room for nothing else.
+        # Overwrite in place with a fixed length, so that this works on a full disk.
         line = str(os.getpid()).ljust(_HOLDER_BYTES) + state.ljust(_STATE_BYTES - 1) + "\n"
         os.pwrite(self._file, line.encode(), 0)
 
     def _inode(self) -> list[str]:
         generation = bytearray(8)
         if sys.platform == "linux":
-            with suppress(OSError):  # the file system has none
+            with suppress(OSError):  # Some file systems have no inode generations.
                 fcntl.ioctl(self._file, _GET_GENERATION, generation)
         return [str(os.fstat(self._file).st_ino), str(struct.unpack("=Q", generation)[0])]
 
 
 def holds_restore(folder: Path) -> bool:
-    """Whether a restore into a directory has begun and not ended."""
+    """Tell whether a restore into a directory has begun and not ended."""
     try:
         return _parse((folder / LOCK_NAME).read_bytes()) == ["restoring"]
     except OSError:
@@ -156,7 +159,7 @@ def holds_restore(folder: Path) -> bool:
 
 
 def _parse(content: bytes) -> list[str]:
-    """The words of the state; none when it is not known."""
+    """Return the words of the stored state, or an empty list if the state is not recognised."""
     words = content[_HOLDER_BYTES:].decode("ascii", errors="replace").split()
     lengths = {"running": 3, "stopped": 2, "restoring": 1}
     known = bool(words) and len(words) == lengths.get(words[0])
@@ -164,7 +167,7 @@ def _parse(content: bytes) -> list[str]:
 
 
 def _last_transaction(environment: Path) -> int | None:
-    """The number of an environment's last transaction; None when it does not open."""
+    """Return the id of an environment's last transaction, or None if it cannot be opened."""
     try:
         env = lmdb.open(str(environment), readonly=True, lock=False, create=False)
     except lmdb.Error:

@@ -67,7 +67,7 @@ class Environment:
             raise StorageError(f"cannot open the environment {path}: {error}{cure}") from error
 
     def enter(self) -> bool:
-        """Count one reader in; False when the environment is on its way out."""
+        """Register a reader. Return False if the environment is retired or closed."""
         with self._lock:
             if self._closing is not None or self._closed:
                 return False
@@ -75,7 +75,7 @@ class Environment:
             return True
 
     def leave(self) -> None:
-        """Count one reader out, and close when it was the last of a retired environment."""
+        """Unregister a reader. The last reader of a retired environment closes it."""
         with self._lock:
             self._users -= 1
             last = self._users == 0 and self._closing is not None

@@ -1,7 +1,7 @@
-"""Keys of what a group holds of a partition: its flow.
+"""Builds the keys of flows. A flow is the state of one group in one partition.
 
-Length of the group's name, name, topic, partition: the length keeps one name
-from being another's prefix, so that a scan finds the rows of one group.
+A key holds the length of the group's name, the name, the topic id and the partition. The length keeps one
+group's prefix from matching another group, so a prefix scan finds exactly one group's rows.
 """
 
 from __future__ import annotations
@@ -20,23 +20,23 @@ MAX_GROUP_BYTES = 400
 
 
 def group_prefix(group: str) -> bytes:
-    """What the keys of all rows of a group start with."""
+    """Return the key prefix of all rows of a group."""
     name = group.encode()
     return _U16.pack(min(len(name), 0xFFFF)) + name
 
 
 def topic_prefix(group: str, topic_id: int) -> bytes:
-    """What the keys of a group's rows in one topic start with."""
+    """Return the key prefix of a group's rows in one topic."""
     return group_prefix(group) + _TOPIC.pack(topic_id)
 
 
 def flow_key(group: str, topic_id: int, partition: int) -> bytes:
-    """The key of a flow, and what those of its further rows start with."""
+    """Return the key of a flow, which is also the prefix of its ack and retry rows."""
     return group_prefix(group) + _PARTITION.pack(topic_id, partition)
 
 
 def split(key: bytes) -> tuple[str, int, int, bytes]:
-    """Group, topic, partition and what follows them in a key."""
+    """Split a key into the group, the topic id, the partition and the remaining bytes."""
     (length,) = _U16.unpack_from(key)
     at = _U16.size + length
     topic_id, partition = _PARTITION.unpack_from(key, at)
@@ -44,20 +44,20 @@ def split(key: bytes) -> tuple[str, int, int, bytes]:
 
 
 def after(prefix: bytes) -> bytes | None:
-    """The first key behind all that start with ``prefix``; None: there is no such key."""
+    """Return the smallest key above all keys with this prefix, or None if there is none."""
     head = prefix.rstrip(b"\xff")
     return head[:-1] + bytes((head[-1] + 1,)) if head else None
 
 
 def scan_prefix(r: Reader, table: Table, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """The rows whose keys start with ``prefix``."""
+    """Yield the rows whose keys start with ``prefix``."""
     return r.scan(table, prefix, after(prefix))
 
 
 def first_keys(
     r: Reader, table: Table, prefix: bytes, limit: int, before: bytes | None = None
 ) -> list[bytes]:
-    """Up to ``limit`` keys that start with ``prefix``, those before ``before``."""
+    """List up to ``limit`` keys with this prefix, stopping at the key ``before`` if it is given."""
     keys: list[bytes] = []
     if limit > 0:
         for key in r.scan_keys(table, prefix, after(prefix) if before is None else before):
@@ -68,7 +68,7 @@ def first_keys(
 
 
 def drop(w: Writer, table: Table, prefix: bytes, limit: int) -> int:
-    """Delete up to ``limit`` rows whose keys start with ``prefix``; how many."""
+    """Delete up to ``limit`` rows with this key prefix, and return their number."""
     keys = first_keys(w, table, prefix, limit)
     for key in keys:
         w.delete(table, key)
@@ -76,5 +76,5 @@ def drop(w: Writer, table: Table, prefix: bytes, limit: int) -> int:
 
 
 def holds(r: Reader, table: Table, prefix: bytes) -> bool:
-    """Whether there is a row whose key starts with ``prefix``."""
+    """Tell whether there is a row whose key starts with ``prefix``."""
     return bool(first_keys(r, table, prefix, 1))

@@ -1,7 +1,6 @@
-"""Who owns a group's share of a partition, and what of it is settled or waits.
+"""Stores flows: a group's owner, fence and counts of settled and waiting records in one partition.
 
-The committed offset, the floor, is in ``groups``: a flow has a row of its own
-only once there is more to say.
+The committed offset (the floor) is stored by ``groups``. A flow with nothing but a floor has no row.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ _DISCARDED = struct.Struct(">qq")
 class FlowRow(msgspec.Struct, frozen=True, gc=False):
     """One group in one partition; all zero is the same as no row."""
 
-    fence: int = 0  # generation since which the owner owns; 0: nobody ever has
+    fence: int = 0  # The generation of the last assignment or seek, or 0 if there was none.
     settled_above: int = 0  # records settled above the floor
     retrying: int = 0  # rows in ``retries``
     settled_at_us: int = 0  # stamped time of the last settling
@@ -44,13 +43,13 @@ EMPTY = FlowRow()
 
 
 def read(r: Reader, group: str, topic_id: int, partition: int) -> FlowRow:
-    """The row; EMPTY when there is none."""
+    """Return a flow's row, or ``EMPTY`` if none is stored."""
     value = r.get(Table.FLOWS, flow_keys.flow_key(group, topic_id, partition))
     return EMPTY if value is None else _decode(value)
 
 
 def write(w: Writer, group: str, topic_id: int, partition: int, row: FlowRow) -> None:
-    """Set the row; an EMPTY one is none."""
+    """Store a flow's row, or delete the stored row if ``row`` equals ``EMPTY``."""
     key = flow_keys.flow_key(group, topic_id, partition)
     if row == EMPTY:
         w.delete(Table.FLOWS, key)
@@ -63,14 +62,14 @@ def write(w: Writer, group: str, topic_id: int, partition: int, row: FlowRow) ->
 
 
 def scan(r: Reader, group: str) -> Iterator[tuple[int, int, FlowRow]]:
-    """A group's rows by topic and partition: ``(topic id, partition, row)``."""
+    """Yield ``(topic id, partition, row)`` for each flow of a group, in that order."""
     for key, value in flow_keys.scan_prefix(r, Table.FLOWS, flow_keys.group_prefix(group)):
         _, topic_id, partition, _ = flow_keys.split(key)
         yield topic_id, partition, _decode(value)
 
 
 def count(r: Reader) -> int:
-    """Rows of all groups."""
+    """Count the flow rows of all groups."""
     return r.count(Table.FLOWS)
 
 

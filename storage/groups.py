@@ -36,7 +36,7 @@ _LENGTHS = struct.Struct(">II")
 class GroupRow(msgspec.Struct, frozen=True, gc=False):
     """One group."""
 
-    held: int = 0  # offsets it has committed
+    held: int = 0  # The number of partitions in which the group has an offset.
     generation: int = 0  # log index of the last change of its definition, members or owners
     definition: bytes = b""  # a serialised GroupRow of log.proto; empty: not defined yet
 
@@ -50,7 +50,7 @@ class CommittedOffset(msgspec.Struct, frozen=True, gc=False):
 
 
 def read(r: Reader, group: str) -> GroupRow | None:
-    """A group; None when there is none."""
+    """Return a group's row, or None if the group does not exist."""
     value = r.get(Table.GROUPS, group.encode())
     if value is None:
         return None
@@ -70,7 +70,7 @@ def write(w: Writer, group: str, row: GroupRow) -> None:
 
 
 def commit_offset(w: Writer, group: str, topic_id: int, partition: int, offset: int) -> None:
-    """Set a group's offset; the group comes into being with its first."""
+    """Set a group's offset. The first offset creates the group."""
     key = flow_keys.flow_key(group, topic_id, partition)
     if w.get(Table.OFFSETS, key) is None:
         _add_held(w, group, 1)
@@ -95,13 +95,13 @@ def set_generation(w: Writer, group: str, generation: int) -> None:
 
 
 def committed(r: Reader, group: str, topic_id: int, partition: int) -> int | None:
-    """A group's offset in a partition; None when it has none."""
+    """Return a group's offset in a partition, or None if it has none."""
     value = r.get(Table.OFFSETS, flow_keys.flow_key(group, topic_id, partition))
     return None if value is None else _OFFSET.unpack(value)[0]
 
 
 def offsets(r: Reader, group: str, topic_id: int | None = None) -> Iterator[CommittedOffset]:
-    """A group's offsets, of one topic or of all, by topic and partition."""
+    """Yield a group's offsets, of one topic or of all, by topic and partition."""
     prefix = flow_keys.group_prefix(group) if topic_id is None else flow_keys.topic_prefix(group, topic_id)
     for key, value in flow_keys.scan_prefix(r, Table.OFFSETS, prefix):
         topic, partition = _PARTITION.unpack(key[-8:])
@@ -109,12 +109,12 @@ def offsets(r: Reader, group: str, topic_id: int | None = None) -> Iterator[Comm
 
 
 def exists(r: Reader, group: str) -> bool:
-    """True when the group was defined or has committed an offset, and was not deleted since."""
+    """Tell whether a group was defined or has committed an offset, and was not deleted since."""
     return r.get(Table.GROUPS, group.encode()) is not None
 
 
 def list_groups(r: Reader, after: str = "", limit: int | None = None) -> list[str]:
-    """Names in byte order, those after ``after``."""
+    """List up to ``limit`` group names that sort after ``after``, in byte order."""
     names: list[str] = []
     start = after.encode() + b"\x00" if after else b""
     for key in r.scan_keys(Table.GROUPS, start):
@@ -125,12 +125,12 @@ def list_groups(r: Reader, after: str = "", limit: int | None = None) -> list[st
 
 
 def count(r: Reader) -> int:
-    """How many groups there are."""
+    """Count the groups."""
     return r.count(Table.GROUPS)
 
 
 def delete_group(w: Writer, group: str, limit: int) -> bool:
-    """Delete a group's offsets, ``limit`` a call, then the group; True when it is gone."""
+    """Delete up to ``limit`` offsets, and the group once none is left. Return True when done."""
     done = drop_offsets(w, group, flow_keys.group_prefix(group), limit) < limit
     if done:
         w.delete(Table.GROUPS, group.encode())
@@ -138,15 +138,16 @@ def delete_group(w: Writer, group: str, limit: int) -> bool:
 
 
 def forget(w: Writer, group: str) -> None:
-    """Delete a group at once, whatever it holds: that is swept."""
+    """Delete only a group's own row. Later sweeps delete its other rows."""
     w.delete(Table.GROUPS, group.encode())
 
 
 def delete_topic(w: Writer, topic_id: int, limit: int, looks: int = 1_000) -> bool:
-    """Delete all groups' offsets in a topic, ``limit`` of them, of ``looks`` groups, a call; True when done.
+    """Run one step of deleting all groups' offsets in a topic. Return True when done.
 
-    The next call goes on where this one stops, until ``cursors.set_topic`` forgets where that was. A group
-    left without offsets stays: its members may come back.
+    A step deletes up to ``limit`` offsets and visits up to ``looks`` groups. The next call continues from a
+    stored cursor, until ``cursors.set_topic`` clears it. A group without offsets is kept, because its
+    members may come back.
     """
     left = limit
     after = cursors.topic_after(w, topic_id)
@@ -161,7 +162,7 @@ def delete_topic(w: Writer, topic_id: int, limit: int, looks: int = 1_000) -> bo
 
 
 def drop_offsets(w: Writer, group: str, prefix: bytes, limit: int) -> int:
-    """Delete up to ``limit`` offsets of a group, whose keys start with ``prefix``; how many."""
+    """Delete up to ``limit`` of a group's offsets with this key prefix, and return their number."""
     doomed = flow_keys.first_keys(w, Table.OFFSETS, prefix, limit)
     for key in doomed:
         w.delete(Table.OFFSETS, key)
@@ -171,7 +172,7 @@ def drop_offsets(w: Writer, group: str, prefix: bytes, limit: int) -> int:
 
 
 def digest(r: Reader) -> bytes:
-    """XXH3-128 over every row of groups, idempotency keys and transactions.
+    """Hash all rows of groups, idempotency keys and transactions with XXH3-128.
 
     Equal on replicas that have applied the same entries. Reads everything: for tests and drills.
     """

@@ -20,14 +20,14 @@ from holdfast.storage.write_ahead import RELEASE
 #: From there on each feature level has the next number (``cluster/levels.py``), and a store that of the
 #: highest level in its log.
 FORMAT_VERSION = 4
-#: The highest that this program can follow.
+#: The newest format that this release can open.
 NEWEST_FORMAT = 8
-#: Migrated when they are opened.
+#: The format without seals. Opening such a store seals its rows.
 _BEFORE_SEALS = 1
-#: In these nothing but the number changes.
+#: Migrating these formats changes only the format number.
 _SEALED = frozenset((2, 3))
 
-#: Kept on the disk beyond the data: many commits without records.
+#: The disk space reserved beyond the data. It is enough for many commits that hold no records.
 AHEAD_BYTES = 16 << 20
 
 _FORMAT = b"format"
@@ -45,15 +45,17 @@ def write_identity(w: Writer, cluster_id: str, node_id: str) -> None:
 
 
 def format_of_level(level: int) -> int:
-    """The format of a store with this feature level in its log."""
+    """Return the format of a store with this feature level in its log."""
     return FORMAT_VERSION + level - 1
 
 
 def set_format(w: Writer, version: int, release: str = "") -> None:
-    """Say which programs may open the store from this transaction on; see ``cluster.levels.mark_store``.
+    """Set the format, which decides which releases may open the store.
+
+    See ``cluster.levels.mark_store``.
 
     Args:
-        release: the first one that knows the format; named to whoever starts an older one.
+        release: the first release that knows the format. Older releases name it in their error.
     """
     w.put(Table.META, _FORMAT, _U32.pack(version))
     if version > FORMAT_VERSION and release:
@@ -63,7 +65,7 @@ def set_format(w: Writer, version: int, release: str = "") -> None:
 
 
 def read_identity(r: Reader) -> tuple[int, str, str] | None:
-    """(format version, cluster id, node id); None in a store that has none."""
+    """Return ``(format version, cluster id, node id)``, or None if the store has no identity."""
     version = r.get(Table.META, _FORMAT)
     if version is None:
         return None
@@ -167,7 +169,7 @@ def open_store(
 
 @contextmanager
 def open_existing(data_dir: Path) -> Iterator[tuple[LmdbStore, str, str]]:
-    """The store of a stopped broker, whoever it is, with the ids of its cluster and its node.
+    """Open the store of any stopped broker, and yield it with its cluster id and node id.
 
     Raises:
         DataDirectoryError: there is none, it is in use, or of a format that this program does not know.
@@ -199,9 +201,9 @@ def open_existing(data_dir: Path) -> Iterator[tuple[LmdbStore, str, str]]:
 def _begin(directory: DataDirectory, cluster_id: str, node_id: str, map_size: int) -> Path:
     """Set up a new directory: the environment first, then CURRENT.
 
-    A crash in between leaves an environment without CURRENT. It holds an
-    identity at most and is begun again; one that holds more was in use, its
-    CURRENT has been lost, and data is never dropped on a guess.
+    A crash in between leaves an environment with at most an identity, which is replaced. An environment
+    with more data was in use and has lost its CURRENT file. That is an error, because data is never deleted
+    on a guess.
     """
     for path in directory.environments():
         if (path / "data.mdb").exists() and not _is_blank(path, map_size):
@@ -222,13 +224,13 @@ def _begin(directory: DataDirectory, cluster_id: str, node_id: str, map_size: in
 
 
 def _migrate(store: LmdbStore, cluster_id: str, node_id: str, where: str) -> None:
-    """Bring a format from before the first release to its own, in one transaction: a crash leaves either.
+    """Migrate a store of format 1, 2 or 3 to ``FORMAT_VERSION`` in one atomic transaction.
 
     There is no way back: programs of these formats do not know the tables that are written from now on.
     """
     version = store.stored(Table.META, _FORMAT)
     if version is None:
-        return  # not set up: said when it is read
+        return  # ``check_identity`` reports the missing identity.
     if len(version) != _U32.size:
         with store.read() as r:
             sealed = read_identity(r)

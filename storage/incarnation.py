@@ -1,9 +1,8 @@
-"""Which data directory this is, and what is known of those of other brokers.
+"""Stores the identity of this data directory, and the last seen identities of other brokers' directories.
 
-A broker is trusted to remember what it promised because of its data directory. So the directory has a name of
-its own, drawn when a broker first starts on it, and counts the starts. Whoever comes back with an emptied
-directory has another name; whoever comes back with an old copy has a count that went back, as the others
-notice that have noted it.
+A broker's votes and confirmations last only as long as its data directory. So each directory gets a random
+name at its first start, and counts its starts. Other brokers recognise an emptied directory by its new
+name, and an old copy by a count below the one that they have stored.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ class Incarnation(msgspec.Struct, frozen=True, gc=False):
 
 
 def read(r: Reader) -> Incarnation | None:
-    """The directory's own name; None before its first start with this release.
+    """Return this directory's incarnation, or None if none was written yet.
 
     Raises:
         StorageError: the row is damaged.
@@ -53,18 +52,18 @@ def read(r: Reader) -> Incarnation | None:
 
 
 def write(w: Writer, own: Incarnation) -> None:
-    """Name the directory, or count a start."""
+    """Store this directory's name and its count of starts."""
     w.put(Table.META, _OWN, _ROW.pack(own.directory, own.starts, own.made_at_level))
 
 
 def read_seen(r: Reader) -> dict[str, Incarnation]:
-    """What other brokers came with last, by node id."""
+    """Return the incarnation that each other broker last reported, by node id."""
     value = r.get(Table.META, _SEEN)
     return {} if value is None else msgspec.msgpack.decode(value, type=dict[str, Incarnation])
 
 
 def write_seen(w: Writer, seen: dict[str, Incarnation]) -> None:
-    """Remember what other brokers came with."""
+    """Store the incarnations that other brokers have reported."""
     w.put(Table.META, _SEEN, msgspec.msgpack.encode(seen))
 
 
@@ -99,10 +98,10 @@ def write_removed(w: Writer, directory: bytes) -> None:
 
 
 def read_able_since(r: Reader) -> int:
-    """Wall time in microseconds since when all members know the next feature level; 0: they do not."""
+    """Return the wall time since which all members support the next feature level, or 0."""
     return int.from_bytes(r.get(Table.META, _ABLE) or b"", "big")
 
 
 def write_able_since(w: Writer, time_us: int) -> None:
-    """See ``read_able_since``."""
+    """Store the time, in microseconds, that ``read_able_since`` returns."""
     w.put(Table.META, _ABLE, time_us.to_bytes(8, "big"))

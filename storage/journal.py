@@ -34,7 +34,9 @@ class EntryKind(IntEnum):
     COMMAND = 0  # an entry of operations
     NO_OP = 1  # a new leader's first entry; empty
     CONFIGURATION = 4  # members and feature level
-    STRIPPED = 5  # an applied entry without what nobody wants (cluster/erasure/stripping.py); never shipped
+    # An applied entry whose unused bytes were removed (cluster/erasure/stripping.py). It is never
+    # replicated.
+    STRIPPED = 5
 
 
 # Row value: CRC-32C, term, kind, then the command. The CRC covers the command,
@@ -56,7 +58,7 @@ _RUNS = b"raft.runs"  # of the live log: first index and term of each run of equ
 _SWEPT = b"raft.swept"  # up to here rows nobody refers to have been deleted
 _VACUUMED = b"raft.vacuumed"  # the files hold no byte of what was removed up to here
 _STAMP_KEY = b"raft.stamp"  # an applied index, then the time of the newest command up to it
-#: What META holds about the log; with another log it means nothing.
+#: The keys in META that describe the log. They become invalid when the log is replaced.
 META_KEYS = frozenset((_VOTE, _COMMIT, _APPLIED, _BASE_KEY, _RUNS, _SWEPT, _VACUUMED, _STAMP_KEY))
 
 #: The log of a fresh store ends here: the entry before the first row.
@@ -93,7 +95,7 @@ class Stamp(msgspec.Struct, frozen=True, gc=False):
 
 
 def row_key(index: int) -> bytes:
-    """Key of the entry at ``index``, in ``JOURNAL`` and in ``REFS``."""
+    """Return the key of the entry at ``index``, in ``JOURNAL`` and in ``REFS``."""
     return _U64.pack(index)
 
 
@@ -111,7 +113,7 @@ def append(w: Writer, index: int, term: int, kind: int, command: bytes) -> None:
 
 
 def read(r: Reader, index: int) -> JournalRow | None:
-    """The entry at ``index``; None when there is no such row.
+    """Return the entry at ``index``, or None if there is no such row.
 
     A row at or below the base may or may not be there still.
 
@@ -123,7 +125,7 @@ def read(r: Reader, index: int) -> JournalRow | None:
 
 
 def expect(r: Reader, index: int) -> JournalRow:
-    """The entry at ``index``, which has to be there.
+    """Return the entry at ``index``, which must exist.
 
     Raises:
         DamagedRowError: it is damaged, or missing.
@@ -135,7 +137,7 @@ def expect(r: Reader, index: int) -> JournalRow:
 
 
 def missing(index: int) -> DamagedRowError:
-    """A row that has to be there is not."""
+    """Build the error for a log entry that should exist but does not."""
     return DamagedRowError(
         Table.JOURNAL,
         _U64.pack(index),
@@ -145,7 +147,7 @@ def missing(index: int) -> DamagedRowError:
 
 
 def verified_value(r: Reader, key: bytes) -> bytes:
-    """A row's value as stored, its CRC checked.
+    """Return a row's stored value after checking its CRC.
 
     Raises:
         DamagedRowError: it is damaged, or missing.
@@ -159,9 +161,9 @@ def verified_value(r: Reader, key: bytes) -> bytes:
 
 
 def read_values(r: Reader, first: int, last: int, max_bytes: int) -> list[tuple[int, bytes]]:
-    """(index, value as stored) of the rows from ``first`` to ``last``, their CRCs checked.
+    """List ``(index, stored value)`` for the rows from ``first`` to ``last``, checking each CRC.
 
-    Ends with the row that brings it to ``max_bytes``.
+    The list ends with the row that brings the total size to ``max_bytes``.
 
     Raises:
         DamagedRowError: the first of them is damaged; a later one ends the list.
@@ -184,7 +186,8 @@ def read_values(r: Reader, first: int, last: int, max_bytes: int) -> list[tuple[
 
 
 def check_value(key: bytes, value: bytes) -> None:
-    """
+    """Check the CRC of a row's stored value.
+
     Raises:
         DamagedRowError: the CRC of a row's value does not match.
     """
@@ -192,7 +195,7 @@ def check_value(key: bytes, value: bytes) -> None:
 
 
 def verified_term(r: Reader, index: int) -> int | None:
-    """``read_term``, with the row's CRC checked: its term is covered.
+    """Return an entry's term like ``read_term``, but check the row's CRC, which covers the term.
 
     Raises:
         DamagedRowError: the row is damaged.
@@ -202,7 +205,7 @@ def verified_term(r: Reader, index: int) -> int | None:
 
 
 def index_of(key: bytes) -> int:
-    """The log index of a row's key."""
+    """Return the log index of a row's key."""
     index: int = _U64.unpack(key)[0]
     return index
 
@@ -225,7 +228,7 @@ def value_of(row: JournalRow) -> bytes:
 
 
 def parse_value(index: int, value: bytes) -> JournalRow:
-    """The entry of a row's value as stored.
+    """Decode a row's stored value into a log entry.
 
     Raises:
         DamagedRowError: its CRC does not match.
@@ -249,7 +252,7 @@ def _damaged(index: int, what: str) -> DamagedRowError:
 
 
 def read_term(r: Reader, index: int) -> int | None:
-    """Term of the entry at ``index``, the base included; None when not known."""
+    """Return the term of the entry or the base at ``index``, or None if it is unknown."""
     head = r.get_slice(Table.JOURNAL, _U64.pack(index), 0, ROW_HEADER)
     if head is not None:
         return _term_of(head, index)
@@ -258,7 +261,7 @@ def read_term(r: Reader, index: int) -> int | None:
 
 
 def scan_terms(r: Reader, first: int, last: int) -> Iterator[tuple[int, int]]:
-    """(index, term) of the rows from ``first`` to ``last``, both inclusive."""
+    """Yield (index, term) of the rows from ``first`` to ``last``, both inclusive."""
     for key in r.scan_keys(Table.JOURNAL, _U64.pack(first), _U64.pack(last + 1)):
         head = r.get_slice(Table.JOURNAL, key, 0, ROW_HEADER)
         (index,) = _U64.unpack(key)
@@ -322,7 +325,7 @@ def trim_to(w: Writer, base_index: int, base_term: int, limit: int) -> int:
 
 
 def read_meta(r: Reader) -> RaftMeta:
-    """All of it; the commit index never exceeds what the log holds."""
+    """Return the stored Raft state, with the commit index capped at the end of the log."""
     vote = r.get(Table.META, _VOTE)
     term, voted_for = 0, None
     if vote is not None:
@@ -355,23 +358,23 @@ def set_term_and_vote(w: Writer, term: int, vote: str | None) -> None:
 
 
 def is_blank(r: Reader) -> bool:
-    """Whether the node has never had a term or an entry."""
+    """Tell whether the node has never had a term or an entry."""
     meta = read_meta(r)
     return meta.term == 0 and meta.last_index == meta.base_index == FIRST_BASE_INDEX
 
 
 def read_term_runs(r: Reader) -> list[tuple[int, int]] | None:
-    """(first index, term) of the runs of equal terms above the base, as last written.
+    """Return the stored ``(first index, term)`` of each run of entries with the same term.
 
-    Later entries continue the last run; the first ones may be below the base by now.
-    None in a store that was filled without them.
+    Later entries continue the last run, and the first runs may lie below the base by now. The result is
+    None if the runs were never stored.
     """
     value = r.get(Table.META, _RUNS)
     return None if value is None else list(_BASE.iter_unpack(value))
 
 
 def set_term_runs(w: Writer, runs: Iterable[tuple[int, int]]) -> None:
-    """Remember where terms begin: so that no term is ever taken from a row that may be damaged."""
+    """Store where each term begins, so that no term has to be read from a possibly damaged row."""
     w.put(Table.META, _RUNS, b"".join(_BASE.pack(start, term) for start, term in runs))
 
 
@@ -425,7 +428,7 @@ def set_base(w: Writer, index: int, term: int) -> None:
 
 
 def drop_unreferenced(w: Writer, index: int) -> None:
-    """The state's last reference to a row is gone: delete it if the log let it go too."""
+    """Delete an entry that the state no longer refers to, if the log is trimmed past it."""
     if index <= _read_base(w)[0]:
         w.delete(Table.JOURNAL, _U64.pack(index))
 
@@ -446,7 +449,7 @@ def _read_base(r: Reader) -> tuple[int, int]:
 
 
 def _read_u64(r: Reader, key: bytes) -> int:
-    """A stored index; everything starts at the first base."""
+    """Return a stored index, or ``FIRST_BASE_INDEX`` if none is stored."""
     value = r.get(Table.META, key)
     return FIRST_BASE_INDEX if value is None else _U64.unpack(value)[0]
 

@@ -37,7 +37,7 @@ logger = logging.getLogger(__name__)
 DEFAULT_MAP_SIZE = 1 << 40
 
 
-#: Each is as long as a commit at least.
+#: The attempts to begin a read. An attempt fails only if the writer commits during it.
 _TRIES = 1000
 
 
@@ -50,7 +50,7 @@ class _Snapshot:
         self._store = store
         self._environment: Environment | None = None
         self._txn: Any = None
-        #: Of LMDB alone.
+        #: The view of LMDB without the overlay.
         self.base: View
 
     def __enter__(self) -> Reader:
@@ -69,7 +69,7 @@ class _Snapshot:
         return OverlaidView(self.base, overlay, version) if version else self.base
 
     def _begin(self, side: WriteSide) -> Overlay:
-        """Begin a transaction; the overlay of the commit that it sees.
+        """Begin a read transaction, and return the overlay for the commit that it sees.
 
         Raises:
             StorageError: it sees a commit that this process has not made.
@@ -81,7 +81,7 @@ class _Snapshot:
             for overlay in overlays:
                 if overlay is not None and overlay.epoch_row == epoch_row:
                     return overlay
-            # Two commits since the look at the overlays.
+            # The writer has committed since ``overlays`` was read, so try again.
             txn.abort()
         self._txn = None
         raise StorageError(f"another process has written {side.environment.path}; {START_OVER}")
@@ -91,18 +91,18 @@ class _Snapshot:
     ) -> None:
         assert self._environment is not None
         self._txn.abort()
-        # py-lmdb gives the slot in the reader table back when the transaction object
-        # goes, and the caller may keep the view: a coroutine that waits does.
+        # py-lmdb frees the reader slot only when the transaction object is collected. The caller may keep
+        # the view, as a waiting coroutine does, so the view must drop its references.
         self.base.let_go()
         self._txn = None
         self._environment.leave()
 
 
 class Housing:
-    """Where a store's environments live; ``identity.DataDirectory`` is the real one."""
+    """Manages the folders of a store's environments. Brokers use ``data_directory.DataDirectory``."""
 
     def fresh(self) -> Path:
-        """Path of a new environment that no restart would open."""
+        """Return the path for a new environment, which a restart ignores until ``switch``."""
         raise StorageError("this store has no data directory to stage a snapshot in")
 
     def switch(self, path: Path) -> None:
@@ -110,10 +110,10 @@ class Housing:
         raise StorageError("this store has no data directory to install a snapshot in")
 
     def remove(self, path: Path) -> None:
-        """An environment is closed and not wanted any more."""
+        """Delete a closed environment that is no longer needed."""
 
     def closed(self) -> None:
-        """The store is closed and its files are no longer in use."""
+        """Release the directory after the store has closed its files."""
 
 
 class LmdbStore:
@@ -154,7 +154,7 @@ class LmdbStore:
 
     @property
     def path(self) -> Path:
-        """Directory of the environment in use."""
+        """Return the directory of the environment in use."""
         return self._side.environment.path
 
     @property
@@ -206,7 +206,7 @@ class LmdbStore:
         return Usage(used, self._quota, self._disk_free(), max(0, extent - used))
 
     def stored(self, table: Table, key: bytes) -> bytes | None:
-        """The bytes of a row as they lie there, seal included and not looked at."""
+        """Return a row's committed bytes, including the seal, without checking them."""
         with (snapshot := _Snapshot(self)):
             return snapshot.base.raw(table, key)
 
@@ -240,16 +240,16 @@ class LmdbStore:
         while True:
             side = self._side
             if side.failed is not None:
-                # For whoever reads here: others serve what this one cannot any more.
+                # This error sends the reader to another broker, which can still serve it.
                 raise UnavailableError(f"the broker is ending; use another one: {side.failed}")
             if side.environment.enter():
                 return side
             if self._closed:
                 raise ClosedError("the store is closed")
-            # A snapshot took over between the two lines above: enter that one.
+            # A snapshot replaced the environment meanwhile, so retry with the new one.
 
     def _reserve_ahead(self) -> None:
-        """Terms, votes, deletions and acks go on being written when the disk is full to the last byte."""
+        """Reserve disk space, so that terms, votes, deletions and acks can be written on a full disk."""
         if not self._ahead or self._side.commits == self._reserved_after:
             return
         self._reserved_after = self._side.commits
@@ -262,13 +262,13 @@ class LmdbStore:
         except OSError as error:
             # Without it the store works as well, until the disk is full.
             logger.debug("no space reserved beyond the data: %s", error)
-            # Not with every commit: again when about as much has been written.
+            # Do not retry at every commit, but only after the file has grown by another MiB.
             self._reserved_to = extent + self._ahead // 2 + (1 << 20)
         else:
             self._reserved_to = extent + self._ahead
 
     def _disk_free(self) -> int:
-        # Not remembered: a fast writer fills what was free a moment ago.
+        # This is not cached, because a fast writer soon makes the value wrong.
         try:
             stat = os.statvfs(self.path)
         except OSError as error:

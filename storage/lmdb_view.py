@@ -13,7 +13,7 @@ from holdfast.storage.environment import Database
 from holdfast.storage.port import Reader, Table
 from holdfast.storage.seal import SEAL_BYTES, SEED, seal, unsealed
 
-#: Its rows carry a CRC of their own, because they are read in slices.
+#: The table without seals. Its rows carry their own CRC, because they are read in slices.
 UNSEALED = Table.JOURNAL
 
 
@@ -35,7 +35,7 @@ class View(Reader):
         self._stat = txn.stat
 
     def let_go(self) -> None:
-        """The transaction is over: hold on to nothing of it."""
+        """Drop all references to the transaction, which has ended."""
         self._get = self._cursor = self._stat = _over
 
     def get(self, table: Table, key: bytes) -> bytes | None:
@@ -50,7 +50,7 @@ class View(Reader):
         stored = bytes(value)
         if table is UNSEALED:
             return stored
-        # As ``unsealed``, without the call: apply reads often.
+        # This inlines ``unsealed`` for speed, because applying entries reads many rows.
         content = stored[:-SEAL_BYTES]
         if seal(key + content, SEED[table]) != stored[-SEAL_BYTES:]:
             raise damaged_row(table, key)
@@ -69,11 +69,11 @@ class View(Reader):
         return None if value is None else bytes(value[start : start + length])
 
     def has(self, table: Table, key: bytes) -> bool:
-        """Whether there is such a row; it is not looked at."""
+        """Tell whether a row exists, without checking its seal."""
         return self.raw(table, key) is not None
 
     def raw(self, table: Table, key: bytes) -> bytes | None:
-        """The row as it lies there."""
+        """Return a row's stored bytes, including the seal, without checking them."""
         try:
             value = self._get(key, None, self._dbs[table])
         except lmdb.Error as error:
@@ -139,7 +139,7 @@ class View(Reader):
             raise read_error(table, error) from error
 
     def _placed(self, table: Table, start: bytes, stop: bytes | None, reverse: bool) -> Any | None:
-        """A cursor on the first row of a scan, or None when there is none."""
+        """Return a cursor on the first row of a scan, or None when there is none."""
         cursor = self._cursor(self._dbs[table])
         if not reverse:
             found = cursor.set_range(start) if start else cursor.first()

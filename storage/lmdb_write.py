@@ -78,13 +78,13 @@ class LmdbWriter(View, Writer):
         self.changed = False
         #: The bytes of the log entries that the transaction has deleted.
         self.freed = 0
-        #: Since the last record of the write-ahead log.
+        #: The changes since the last record of the write-ahead log.
         self.changes = Changes()
         self._note = self.changes.note
         self.failed: str | None = None
 
     def replay(self, changes: Iterable[Change]) -> None:
-        """Change again what the write-ahead log says was changed."""
+        """Reapply changes that were read from the write-ahead log."""
         self.changed = True
         for kind, table, key, value in changes:
             try:
@@ -141,7 +141,7 @@ class LmdbWriter(View, Writer):
         raise StorageError(f"writing table {table.value} failed: {error}") from error
 
     def seal_rows(self, table: Table) -> None:
-        """Give the rows of a table written before there were seals theirs."""
+        """Add a seal to each row of a table that was written in format 1."""
         db = self._dbs[table]
         last: bytes | None = None
         while True:
@@ -158,7 +158,7 @@ class LmdbWriter(View, Writer):
                 return
             for key, value in rows:
                 self.put(table, key, value)
-            self.changes.clear()  # they are committed, and not written ahead
+            self.changes.clear()  # These changes go straight into a commit, not into the write-ahead log.
             last = rows[-1][0]
 
 
@@ -198,17 +198,18 @@ class WriteSide:
         self._writer: LmdbWriter | None = None
         self._failed: str | None = None
         self.commits = 0
-        self._counted = (-1, 0)  # after so many commits, so many pages in use
-        #: Commits of this environment since it was made, as its row says.
+        self._counted = (-1, 0)  # This caches (number of commits, pages in use).
+        #: The number of commits since the environment was created, as stored in the row ``EPOCH``.
         self._epoch = 0
         self._ahead: WriteAhead | None = None
-        #: Of the last commit, and of the one that is being made. Read at once, as a pair.
+        #: The overlays of the last commit and of the commit in progress. One tuple lets readers get both
+        #: atomically.
         self.overlays: tuple[Overlay, Overlay | None] = (Overlay(0), None)
         if not staged:
             self._open_ahead()
 
     def _open_ahead(self) -> None:
-        """Begin to write ahead, after whatever an earlier process made durable so."""
+        """Open the write-ahead log, and commit the changes that an earlier process left in it."""
         self._ahead = ahead = WriteAhead(self.environment.path)
         try:
             with self.environment.env.begin() as txn:
@@ -225,7 +226,7 @@ class WriteSide:
         except StorageFullError as error:
             if self._writer is not None:
                 raise
-            # Every transaction is committed then, as it would be without.
+            # Without a write-ahead log, every ``persist`` becomes a full commit.
             logger.info("nothing is written ahead of commits: %s", error)
             self.close_ahead()
         except lmdb.Error as error:
@@ -233,17 +234,18 @@ class WriteSide:
 
     @property
     def failed(self) -> str | None:
-        """Why a commit failed; nothing may be read or written any more."""
+        """Return the failure after which nothing may be read or written, or None."""
         return self._failed
 
     def used_pages(self) -> int:
-        """Pages in use as of the last commit, those of the free list aside.
+        """Return the pages in use at the last commit, without those of the free list.
 
-        Counted when asked, not with every commit: a look at each table costs more than it writes.
+        Pages are counted on demand, because inspecting every table would cost more than a commit's writes.
         """
         commits = self.commits
         if self._counted[0] != commits:
-            # Kept under the number of commits before the look: one meanwhile makes it stale.
+            # Use the commit count from before the counting, so that a concurrent commit invalidates the
+            # result.
             self._counted = (commits, _used_pages(self.environment))
         return self._counted[1]
 
@@ -264,13 +266,13 @@ class WriteSide:
                 raise StorageError(self._failed)
             writer = self._writer = LmdbWriter(self.environment)
             if self._ahead is not None and self._ahead.holds:
-                # A transaction was dropped that was durable in part.
+                # An aborted transaction had persisted some changes, which must be applied again.
                 writer.replay(self._ahead.recover(self._epoch))
         return writer
 
     @property
     def opened(self) -> LmdbWriter:
-        """The open transaction, begun by ``writer``."""
+        """Return the open transaction, begun by ``writer``."""
         if self._writer is None:
             raise ClosedError("no write transaction is open")
         return self._writer
@@ -285,7 +287,7 @@ class WriteSide:
         if writer.failed is not None:
             raise StorageError(f"the transaction failed and must be aborted: {writer.failed}")
         self._writer = None
-        # Readers that find the commit done find what belongs to it, too.
+        # Publish the new overlay first, so that a reader who sees the commit finds its overlay.
         self.overlays = (self.overlays[0], Overlay(self._epoch + 1))
         try:
             writer.txn.put(EPOCH, pack_epoch(self._epoch + 1))
@@ -348,12 +350,12 @@ class WriteSide:
             changes.shown_size = changes.size
 
     def close(self) -> None:
-        """The environment is not written any more."""
+        """Abort the open transaction and close the write-ahead log."""
         self._drop()
         self.close_ahead()
 
     def close_ahead(self) -> None:
-        """Nothing is written ahead any more."""
+        """Close the write-ahead log."""
         if self._ahead is not None:
             self._ahead.close()
             self._ahead = None
@@ -363,7 +365,7 @@ class WriteSide:
         self._failed = why
 
     def in_use(self) -> None:
-        """The environment is the store's now."""
+        """Turn a staged environment into the live one, and open its write-ahead log."""
         self._staged = False
         self._open_ahead()
 

@@ -1,8 +1,8 @@
-"""What has been done under a key, for as long as a repeat is known.
+"""Stores marks, by which repeated idempotency keys and transactions are recognised until they expire.
 
-A mark of a topic says where the record of an idempotency key lies; those of
-topic 0, which no topic has, hold what a transaction was answered. A second
-table orders marks by expiry. Times are stamped times: replicas forget alike.
+A topic's mark holds the position of the record with that idempotency key. Marks under the unused topic id 0
+hold the results of transactions. A second table orders marks by expiry. All times come from log entries, so
+every replica expires the same marks.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _EXPIRY = struct.Struct(">q")
 DIGEST_BYTES = 16
 #: The digest of a record without a key.
 NO_DIGEST = bytes(DIGEST_BYTES)
-#: Under which transactions are kept.
+#: The topic id under which the marks of transactions are stored.
 TRANSACTIONS = 0
 
 
@@ -36,7 +36,7 @@ class Mark(msgspec.Struct, frozen=True, gc=False):
 
 
 def read(r: Reader, topic_id: int, digest: bytes, now_us: int) -> Mark | None:
-    """The mark of a key; None when there is none, or its time is over at ``now_us``."""
+    """Return the mark of a key, or None if it is missing or has expired by ``now_us``."""
     value = r.get(Table.MARKS, _KEY.pack(topic_id, digest))
     if value is None:
         return None
@@ -47,13 +47,13 @@ def read(r: Reader, topic_id: int, digest: bytes, now_us: int) -> Mark | None:
 
 
 def write(w: Writer, topic_id: int, digest: bytes, mark: Mark) -> bool:
-    """Remember where a key's record lies; an expired mark is replaced. True: there was none."""
+    """Store a key's mark, replacing an expired one. Return True if the row is new."""
     value = _PLACE.pack(mark.expires_us, mark.partition, mark.offset)
     return _put(w, topic_id, digest, mark.expires_us, value)
 
 
 def read_transaction(r: Reader, transaction_id: bytes, now_us: int) -> bytes | None:
-    """What a transaction was answered; None when it is not known, or its time is over at ``now_us``."""
+    """Return a transaction's result, or None if it is unknown or has expired by ``now_us``."""
     value = r.get(Table.MARKS, _KEY.pack(TRANSACTIONS, transaction_id))
     if value is None or _EXPIRY.unpack_from(value)[0] <= now_us:
         return None
@@ -61,18 +61,18 @@ def read_transaction(r: Reader, transaction_id: bytes, now_us: int) -> bytes | N
 
 
 def write_transaction(w: Writer, transaction_id: bytes, expires_us: int, answer: bytes) -> bool:
-    """Remember what a transaction was answered; an expired mark is replaced. True: there was none."""
+    """Store a transaction's result, replacing an expired one. Return True if the row is new."""
     return _put(w, TRANSACTIONS, transaction_id, expires_us, _EXPIRY.pack(expires_us) + answer)
 
 
 def expired(r: Reader, now_us: int) -> Iterator[tuple[int, int, bytes]]:
-    """Marks whose time is over, oldest first: ``(expires_us, topic id, digest)``."""
+    """Yield ``(expires_us, topic id, digest)`` for each expired mark, earliest expiry first."""
     for key in r.scan_keys(Table.MARK_AGES, b"", _AGE.pack(now_us + 1, 0, NO_DIGEST)):
         yield _AGE.unpack(key)
 
 
 def expire(w: Writer, now_us: int, limit: int) -> list[int]:
-    """Forget up to ``limit`` marks whose time is over; the topic of each."""
+    """Delete up to ``limit`` expired marks, and return the topic id of each."""
     doomed: list[tuple[int, int, bytes]] = []
     if limit > 0:
         for found in expired(w, now_us):
@@ -102,7 +102,7 @@ def shorten(w: Writer, key: bytes, expires_us: int) -> bool:
 
 
 def count(r: Reader) -> int:
-    """Marks of all topics, and transactions."""
+    """Count the marks of all topics and transactions."""
     return r.count(Table.MARKS)
 
 

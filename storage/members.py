@@ -22,19 +22,19 @@ MAX_NAME_BYTES = 200
 class MemberRow(msgspec.Struct, frozen=True, gc=False):
     """One member of a group."""
 
-    name: str  # for people
+    name: str  # The name is only for display.
     fixed: bool  # a static member
     grace_ms: int  # how long its place is kept after its stream has ended
     joined_at_us: int
 
 
 def cut_name(name: str) -> str:
-    """``name`` as far as it is kept."""
+    """Truncate a name to ``MAX_NAME_BYTES`` of UTF-8."""
     return name.encode(errors="replace")[:MAX_NAME_BYTES].decode(errors="ignore")
 
 
 def read(r: Reader, group: str, member: str) -> MemberRow | None:
-    """None when the group has no such member."""
+    """Return a member's row, or None if the group has no such member."""
     value = r.get(Table.MEMBERS, _key(group, member))
     return None if value is None else _decode(value)
 
@@ -51,25 +51,25 @@ def write(w: Writer, group: str, member: str, row: MemberRow) -> None:
 
 
 def delete(w: Writer, group: str, member: str) -> bool:
-    """Forget a member; True when there was one."""
+    """Delete a member, and tell whether it existed."""
     return w.delete(Table.MEMBERS, _key(group, member))
 
 
 def scan(r: Reader, group: str) -> Iterator[tuple[str, MemberRow]]:
-    """A group's members by id: ``(id, row)``."""
+    """Yield ``(id, row)`` for each member of a group, sorted by id."""
     prefix = flow_keys.group_prefix(group)
     for key, value in flow_keys.scan_prefix(r, Table.MEMBERS, prefix):
         yield key[len(prefix) :].decode(), _decode(value)
 
 
 def ids(r: Reader, group: str) -> list[str]:
-    """The ids of a group's members, in byte order."""
+    """List the ids of a group's members, in byte order."""
     prefix = flow_keys.group_prefix(group)
     return [key[len(prefix) :].decode() for key, _ in flow_keys.scan_prefix(r, Table.MEMBERS, prefix)]
 
 
 def scan_all(r: Reader, after: tuple[str, str] | None = None) -> Iterator[tuple[str, str, MemberRow]]:
-    """The members of all groups behind ``after``: ``(group, id, row)``."""
+    """Yield ``(group, id, row)`` for the members of all groups that follow ``after``."""
     start = b"" if after is None else _key(*after) + b"\x00"
     for key, value in r.scan(Table.MEMBERS, start):
         length = int.from_bytes(key[:2])
@@ -77,7 +77,7 @@ def scan_all(r: Reader, after: tuple[str, str] | None = None) -> Iterator[tuple[
 
 
 def count(r: Reader) -> int:
-    """Members of all groups."""
+    """Count the members of all groups."""
     return r.count(Table.MEMBERS)
 
 

@@ -1,4 +1,4 @@
-"""Whether this node remembers all it ever promised: a voter's memory of its own past.
+"""Stores whether this node may have lost votes or log entries together with an earlier disk.
 
 A node that votes or confirms entries must never forget either. One that starts
 on an empty store cannot know whether it had a past, so it marks itself before
@@ -26,7 +26,7 @@ class Membership(Enum):
 
 
 def read(r: Reader) -> Membership | None:
-    """The mark; None in a store that was never marked and never written to either.
+    """Return the membership mark, or None if the store is blank and has no mark.
 
     Stores of earlier versions have no mark. One with a term or a log has joined.
 

@@ -188,7 +188,7 @@ class MemoryStore:
         self.lose_unsynced = lose_unsynced
         self._tables = _empty()
         self._undo: _Undo = []
-        self._shown: _Undo = []  # to readers, and not durable
+        self._shown: _Undo = []  # Readers see these changes, but they are not durable.
         self._touched: set[Table] = set()  # tables the open transaction changed
         self._before: _Tables = {}  # see _shown_view
         self._unsynced: _Undo = []
@@ -197,8 +197,8 @@ class MemoryStore:
         self._broken: str | None = None  # why the open transaction cannot be committed
         self._closed = False
         self._writer = _MemoryWriter(self)
-        # Readers may be on other threads than the writer; what they pinned is
-        # never changed, so the lock covers pinning and changing only.
+        # Readers may run on other threads than the writer. A pinned table never changes, so only pinning
+        # and writing need the lock.
         self._lock = threading.Lock()
 
     # -- Store ---------------------------------------------------------------
@@ -263,11 +263,11 @@ class MemoryStore:
 
     @property
     def at_risk(self) -> bool:
-        """True when a power cut would lose something now."""
+        """Tell whether a power cut would lose something now."""
         return bool(self._undo or self._shown or self._unsynced)
 
     def sync(self) -> None:
-        """The disk has finished every commit so far (with ``lose_unsynced``)."""
+        """Make all commits so far survive a power cut. This matters only with ``lose_unsynced``."""
         with self._lock:
             self._unsynced.clear()
 
@@ -282,7 +282,7 @@ class MemoryStore:
             self._closed = False
 
     def flip_bit(self, table: Table, key: bytes, bit: int) -> bool:
-        """Flip one bit of a stored value, behind everybody's back; False when there is no such row.
+        """Flip one bit of a stored value to simulate damage. Return False if nothing was changed.
 
         ``bit`` counts from the value's first, modulo its size. The row of a table whose rows
         carry a seal fails to be read from then on, as it would in a real store. Readers that
@@ -297,9 +297,9 @@ class MemoryStore:
         return self.spoil(table, key, bytes(spoiled))
 
     def spoil(self, table: Table, key: bytes, value: bytes) -> bool:
-        """Put other bytes in the place of a stored value; False when that changes nothing.
+        """Overwrite a stored value to simulate damage. Return False if nothing was changed.
 
-        An open transaction may not have changed the table.
+        A table that the open transaction has changed is left alone.
         """
         with self._lock:
             old = self._tables[table].values.get(key)
@@ -321,10 +321,10 @@ class MemoryStore:
             return tables
 
     def _shown_view(self) -> _Tables:
-        """The changed tables as they were: changes that are not shown lie in the live ones.
+        """Return copies of the changed tables, without the changes that readers must not see yet.
 
-        Made once for the first reader; rare, because engines show what they have
-        done before they let anyone read.
+        The first reader builds the copies. This is rare, because an engine calls ``show`` before it lets
+        anyone read.
         """
         view = self._before
         missing = self._touched - view.keys()
@@ -350,7 +350,7 @@ class MemoryStore:
             raise ClosedError("the store is closed")
 
     def _own(self, table: Table) -> _Rows:
-        """The table for changing: copied first when a reader sees it."""
+        """Return a table for writing, after copying it if a reader has pinned it."""
         rows = self._tables[table]
         if rows.pins:
             rows = self._tables[table] = rows.clone()

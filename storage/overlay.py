@@ -19,21 +19,21 @@ from holdfast.storage.write_ahead import PUT, Change, pack_epoch
 
 
 class _Missing:
-    """Not changed since the commit: LMDB has it, or nobody."""
+    """Marks a row that has not changed since the commit, so the reader must ask LMDB."""
 
 
 MISSING: Final = _Missing()
 
-#: Of one row: (version, what is stored then; None: it is deleted).
+#: The history of one row as ``(version, stored value)``. The value None is a deletion.
 _Versions = list[tuple[int, bytes | None]]
 
 
 class Overlay:
-    """What follows commit ``epoch``.
+    """Holds the changes made after the commit number ``epoch``.
 
     Attributes:
-        epoch_row: the row of LMDB that says so, empty before the first commit.
-        version: the last one taken in; 0: nothing was.
+        epoch_row: the value of LMDB's ``EPOCH`` row at that commit; empty before the first commit.
+        version: the newest version, or 0 if there are no changes.
     """
 
     __slots__ = ("_keys", "_rows", "epoch_row", "version")
@@ -62,18 +62,18 @@ class Overlay:
                 versions[-1] = (version, stored)
             else:
                 versions.append((version, stored))
-        self.version = version  # last: until here nobody looks at them
+        self.version = version  # This comes last, because it makes the changes visible.
 
     def get(self, table: Table, key: bytes, version: int) -> bytes | _Missing | None:
-        """The row as of ``version``, without its seal; None when it was deleted."""
+        """Return a row at ``version`` without its seal: None if deleted, ``MISSING`` if unchanged."""
         for since, stored in reversed(self._rows[table].get(key, ())):
             if since <= version:
                 return stored if stored is None or table is UNSEALED else stored[:-SEAL_BYTES]
         return MISSING
 
     def keys(self, table: Table, start: bytes, stop: bytes | None) -> list[bytes]:
-        """Keys that were changed, of any version, in order: ``start <= key < stop``."""
-        keys = self._keys[table].copy()  # in one step: the writer may add to it
+        """List in order the keys with ``start <= key < stop`` that any version has changed."""
+        keys = self._keys[table].copy()  # Copy atomically, because the writer may insert keys.
         low = bisect_left(keys, start)
         return keys[low:] if stop is None else keys[low : bisect_left(keys, stop)]
 
@@ -137,7 +137,7 @@ class OverlaidView(Reader):
     def _changed(
         self, table: Table, start: bytes, stop: bytes | None, *, reverse: bool
     ) -> Iterator[tuple[bytes, bytes | None]]:
-        """Rows that differ from the base, in the order of the scan."""
+        """Yield the rows that differ from the base, in the order of the scan."""
         keys = self._overlay.keys(table, start, stop)
         for key in reversed(keys) if reverse else keys:
             found = self._overlay.get(table, key, self._version)

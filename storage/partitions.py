@@ -28,13 +28,14 @@ _PARTITION = struct.Struct(">II")  # topic, partition
 _KEY = struct.Struct(">IIQ")  # topic, partition, base offset
 _STATE = struct.Struct(">QQQ16sqq")
 _STATE_TRIMMED = struct.Struct(">QQQ16sqqQ")  # with trimmed_at; the fourth feature level
-_STATE_REWRITTEN = struct.Struct(">QQQ16sqqQQQQ16s")  # with trimmed_at and rewrites; likewise
+# From feature level 4 on, this adds trimmed_at and rewrites.
+_STATE_REWRITTEN = struct.Struct(">QQQ16sqqQQQQ16s")
 _TRIMMED_TIMES = struct.Struct(">qq")  # From feature level 5 on, this may follow _STATE_REWRITTEN.
 # Forms of an index row, told apart by their length: each adds to the one before.
 _ROW_1 = struct.Struct(">IQIIqqqq")  # of format 1
-_ROW = struct.Struct(">IQIIqqqqQ")  # the batch's hash; the first feature level
-_ROW_CHAINED = struct.Struct(">IQIIqqqqQQ16s")  # appended at, digest before; the second feature level
-# Changed at, and whether the digest is known; then one bit for each record. From feature level 4 on.
+_ROW = struct.Struct(">IQIIqqqqQ")  # Feature level 1 adds the batch's hash.
+_ROW_CHAINED = struct.Struct(">IQIIqqqqQQ16s")  # Feature level 2 adds appended_at and digest_before.
+# Feature level 4 adds changed_at and whether the digest is known, then one "removed" bit per record.
 _ROW_REWRITTEN = struct.Struct(">IQIIqqqqQQ16sQ?")
 _U32 = struct.Struct(">I")
 _LINK = struct.Struct(">16s16sQIq")  # previous digest, batch hash, base offset, count, append time
@@ -101,14 +102,14 @@ class IndexRow(msgspec.Struct, frozen=True, gc=False):
     partition: int = 0
     appended_at: int = 0  # log index of the entry that appended it
     digest_before: _Bytes = (
-        b""  # the partition's, without this batch; empty: a row of the first feature level
+        b""  # The partition's digest before this batch. It is empty in rows of feature level 1.
     )
     changed_at: int = 0  # log index of the entry that last rewrote the row; 0: it is as appended
     removed: int = 0  # bit i is set if record i was removed, and is blank in the batch; 0 in a hole
 
     @property
     def next_offset(self) -> int:
-        """The offset after the batch's last record."""
+        """Return the offset after the batch's last record."""
         return self.base_offset + self.count
 
     @property
@@ -137,7 +138,7 @@ def check_of(data: bytes | memoryview) -> int:
 
 
 def next_digest(digest: _Bytes, batch_hash: int, base_offset: int, count: int, append_time_us: int) -> _Bytes:
-    """A partition's digest with one more batch; ``batch_hash`` is the XXH3-128 of the batch's bytes."""
+    """Extend a partition's digest by one batch, whose XXH3-128 is ``batch_hash``."""
     packed = (batch_hash & _HASH_MASK).to_bytes(16, "big")
     return xxhash.xxh3_128_digest(_LINK.pack(digest, packed, base_offset, count, append_time_us))
 
@@ -146,13 +147,13 @@ _EMPTY = PartitionState(0, 0, 0, bytes(16), NO_TIME, NO_TIME)
 
 
 def read_state(r: Reader, topic_id: int, partition: int) -> PartitionState | None:
-    """None when the partition does not exist."""
+    """Return a partition's state, or None if the partition does not exist."""
     value = r.get(Table.PARTITIONS, _PARTITION.pack(topic_id, partition))
     return None if value is None else _decode_state(value)
 
 
 def create(w: Writer, topic_id: int, partition: int) -> PartitionState:
-    """An empty partition."""
+    """Create an empty partition and return its state."""
     write_state(w, topic_id, partition, _EMPTY)
     return _EMPTY
 
@@ -209,7 +210,7 @@ def append_batch(
 
 
 def index_at(r: Reader, topic_id: int, partition: int, offset: int) -> IndexRow | None:
-    """The batch that holds ``offset``; None when no batch does."""
+    """Return the index row of the batch that holds ``offset``, or None."""
     if offset < 0:
         return None
     found = r.floor(Table.INDEX, _KEY.pack(topic_id, partition, offset))
@@ -224,7 +225,7 @@ def index_at(r: Reader, topic_id: int, partition: int, offset: int) -> IndexRow 
 
 
 def missing_batch(r: Reader, topic_id: int, partition: int, offset: int) -> DamagedRowError:
-    """No index row has ``offset``, which lies within the partition: names the row to repair."""
+    """Build the error for an offset that should have an index row, naming the row to repair."""
     found = r.floor(Table.INDEX, _KEY.pack(topic_id, partition, offset))
     base = 0
     if found is not None and found[0][:8] == _PARTITION.pack(topic_id, partition):
@@ -241,7 +242,7 @@ def missing_batch(r: Reader, topic_id: int, partition: int, offset: int) -> Dama
 
 
 def lacks_batch(r: Reader, key: bytes) -> bool:
-    """True when there should be an index row of this key and is none."""
+    """Tell whether an index row with this key should exist but does not."""
     if len(key) != _KEY.size or r.get(Table.INDEX, key) is not None:
         return False
     topic_id, partition, base = _KEY.unpack(key)
@@ -252,9 +253,9 @@ def lacks_batch(r: Reader, key: bytes) -> bool:
 
 
 def index_scan(r: Reader, topic_id: int, partition: int, from_offset: int) -> Iterator[IndexRow]:
-    """The batches from the one that holds ``from_offset`` on, in order.
+    """Yield the index rows in order, beginning with the batch that holds ``from_offset``.
 
-    Before the partition's start: from its first batch.
+    If the offset lies before the partition's start, begin with the first batch.
     """
     first = index_at(r, topic_id, partition, from_offset)
     start = max(from_offset, 0) if first is None else first.base_offset
@@ -285,10 +286,10 @@ def rewind(w: Writer, key: bytes, now_us: int) -> bool:
 
 
 def appended_by(r: Reader, state: PartitionState, row: IndexRow) -> int:
-    """Return a batch's append time; for one from before a ``rewind``, a time by which it was appended.
+    """Return a batch's append time, corrected for a ``rewind`` of the clock.
 
-    Such a batch is stamped later than the partition's last one. It counts as appended with the first batch
-    behind it that is not.
+    A batch from before a rewind can have a later time than the partition's last append. Such a batch gets
+    the time of the first following batch that does not.
     """
     found_us = state.last_append_us
     if row.append_time_us <= found_us:
@@ -308,7 +309,7 @@ def appended_by(r: Reader, state: PartitionState, row: IndexRow) -> int:
 def offset_at_time(
     r: Reader, topic_id: int, partition: int, time_us: int, basis: Literal["record", "append"]
 ) -> int:
-    """First offset of the first batch that can hold a record with time >= ``time_us``.
+    """Return the first offset of the first batch that can hold a record with time >= ``time_us``.
 
     The partition's next offset when there is none, 0 when there is no such
     partition. By record time the answer may be too early, never too late:
@@ -462,7 +463,7 @@ def drop(w: Writer, topic_id: int, partition: int, limit: int) -> bool:
 
 
 def scan_states(r: Reader, topic_id: int | None = None) -> Iterator[tuple[int, int, PartitionState]]:
-    """(topic id, partition, state) of a topic's partitions, or of all."""
+    """Yield ``(topic id, partition, state)`` for the partitions of one topic, or of all topics."""
     start, stop = (b"", None) if topic_id is None else (_U32.pack(topic_id), _U32.pack(topic_id + 1))
     for key, value in r.scan(Table.PARTITIONS, start, stop):
         topic, partition = _PARTITION.unpack(key)
@@ -564,7 +565,7 @@ def _decode(topic_id: int, partition: int, base: int, value: bytes) -> IndexRow:
         check,
         topic_id,
         partition,
-        appended_at or log_index,  # older rows lie where they were appended
+        appended_at or log_index,  # The batches of older rows are still in the entry that appended them.
         digest_before,
     )
 

@@ -67,13 +67,13 @@ class Reader(Protocol):
     def get(self, table: Table, key: bytes) -> bytes | None: ...
 
     def get_slice(self, table: Table, key: bytes, start: int, length: int) -> bytes | None:
-        """``length`` bytes of a value from ``start``, copying only those; None without the key."""
+        """Copy only ``length`` bytes of a value from ``start``. Return None if the key is missing."""
         ...
 
     def scan(
         self, table: Table, start: bytes = b"", stop: bytes | None = None, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Rows with ``start <= key < stop`` in key order (``reverse``: last first).
+        """Yield the rows with ``start <= key < stop`` in key order (``reverse``: last first).
 
         Writing to the table while iterating is not allowed.
         """
@@ -84,13 +84,13 @@ class Reader(Protocol):
     ) -> Iterator[bytes]: ...
 
     def floor(self, table: Table, key: bytes) -> tuple[bytes, bytes] | None:
-        """The row with the greatest key that is <= ``key``."""
+        """Return the row with the greatest key that is <= ``key``."""
         ...
 
     def count(self, table: Table) -> int: ...
 
     def last_key(self, table: Table) -> bytes | None:
-        """The greatest key of the table; None when it is empty."""
+        """Return the greatest key of the table, or None if the table is empty."""
         ...
 
 
@@ -108,7 +108,7 @@ class Writer(Reader, Protocol):
     def put(self, table: Table, key: bytes, value: bytes) -> None: ...
 
     def append(self, table: Table, key: bytes, value: bytes) -> None:
-        """``put`` of a key greater than all in the table: fills pages whole.
+        """Store a row whose key is greater than all others. Unlike ``put``, this fills pages fully.
 
         Raises:
             holdfast.errors.StorageError: the key is out of order.
@@ -116,7 +116,7 @@ class Writer(Reader, Protocol):
         ...
 
     def delete(self, table: Table, key: bytes) -> bool:
-        """True when the key was there."""
+        """Delete a row, and tell whether it existed."""
         ...
 
 
@@ -130,7 +130,7 @@ class Usage:
     reusable: int = 0  # freed pages inside the environment: room without growing the file
 
     def room(self, reserve: int) -> int:
-        """Bytes that fit quota and disk beside ``reserve``; negative when it does not fit itself.
+        """Return the room within quota and disk after ``reserve``; negative if that does not fit.
 
         Freed pages count for the disk by half only: a large value needs a run
         of pages, and may not find one among the holes. For the same reason half
@@ -140,7 +140,7 @@ class Usage:
         return min(self.quota - self.used - reserve, disk)
 
     def has_room(self, reserve: int) -> bool:
-        """True when ``reserve`` more bytes fit both the quota and the disk, see ``room``."""
+        """Tell whether ``reserve`` more bytes fit both the quota and the disk; see ``room``."""
         return self.room(reserve) >= 0
 
 
@@ -173,16 +173,16 @@ class Store(Protocol):
     """One environment. ``writer`` is used by one thread only; ``read`` by any."""
 
     def read(self) -> AbstractContextManager[Reader]:
-        """A snapshot of what is shown; keep it short, never across an await."""
+        """Open a snapshot of the visible data. Hold it briefly, and never across an await."""
         ...
 
     def writer(self) -> Writer:
-        """The open write transaction, begun on first use after a commit or abort."""
+        """Return the open write transaction, begun on first use after a commit or abort."""
         ...
 
     @property
     def dirty(self) -> bool:
-        """True when the open write transaction holds changes that are not durable."""
+        """Tell whether the open write transaction holds changes that are not durable."""
         ...
 
     def commit(self) -> None:
@@ -205,21 +205,21 @@ class Store(Protocol):
         ...
 
     def show(self) -> None:
-        """Show what the open transaction holds to readers that begin from now on, durable or not.
+        """Make the open transaction's changes visible to new readers, even if they are not durable.
 
-        What a crash may take back is for readers who know it from elsewhere to be safe.
+        A crash may undo these changes, so readers must know by other means that they are safe to use.
 
         Raises:
-            holdfast.errors.StorageError: as ``commit``, which it does when much waits to be durable.
+            holdfast.errors.StorageError: as ``commit``, which this calls when many changes are pending.
         """
         ...
 
     def abort(self) -> None:
-        """Drop the open transaction, but for what is durable."""
+        """Drop the open transaction's changes, except those that ``persist`` has made durable."""
         ...
 
     def usage(self) -> Usage:
-        """Space as of the last commit; cheap, from any thread.
+        """Return the space used at the last commit. This is cheap, and safe on any thread.
 
         Raises:
             holdfast.errors.StorageError: the disk does not answer.

@@ -41,21 +41,22 @@ class ProducerRow(msgspec.Struct, frozen=True, gc=False):
     epoch: int
     last_sequence: int  # of the last record; -1 before the first
     last_time_us: int  # stamped time of its last append
-    packed: bytes = b""  # ``recent`` as stored: every append needs them, few look into them
+    # This is ``recent`` in stored form, because every append copies it and few need to decode it.
+    packed: bytes = b""
 
     @property
     def recent(self) -> tuple[RecentBatch, ...]:
-        """The latest batches, oldest first, at most MAX_RECENT."""
+        """Return the latest batches, oldest first, at most MAX_RECENT."""
         return tuple(_RECENT.iter_unpack(self.packed))
 
 
 def pack_next(packed: bytes, base: int, count: int, base_offset: int, append_time_us: int) -> bytes:
-    """``packed`` and one batch more; the oldest goes when it would be more than MAX_RECENT."""
+    """Add a batch to ``packed``, dropping the oldest one beyond ``MAX_RECENT``."""
     return packed[-_ALL_BUT_ONE:] + _RECENT.pack(base, count, base_offset, append_time_us)
 
 
 def read(r: Reader, topic_id: int, partition: int, producer_id: int) -> ProducerRow | None:
-    """None when the producer is not known."""
+    """Return a producer's row in a partition, or None if the producer is unknown there."""
     value = r.get(Table.PRODUCERS, _KEY.pack(topic_id, partition, producer_id))
     if value is None:
         return None
@@ -88,7 +89,7 @@ def rewind(w: Writer, key: bytes, now_us: int) -> bool:
 
 
 def count(r: Reader) -> int:
-    """How many rows there are."""
+    """Count the producer rows, without the expiry cursor."""
     return r.count(Table.PRODUCERS) - (r.get(Table.PRODUCERS, _EXPIRY_CURSOR) is not None)
 
 

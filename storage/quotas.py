@@ -13,7 +13,7 @@ _DIGEST_BYTES = 16
 
 
 def read(r: Reader, identity: str, topic: str) -> bytes | None:
-    """The row of an identity and a topic; None: there is none."""
+    """Return the quota row of an identity and a topic, or None."""
     return r.get(Table.QUOTAS, _key(identity, topic))
 
 
@@ -23,18 +23,18 @@ def write(w: Writer, identity: str, topic: str, row: bytes) -> None:
 
 
 def delete(w: Writer, identity: str, topic: str) -> bool:
-    """Remove a quota; False: there was none."""
+    """Delete a quota, and tell whether it existed."""
     return w.delete(Table.QUOTAS, _key(identity, topic))
 
 
 def scan(r: Reader) -> Iterator[bytes]:
-    """All rows, in no order that means anything."""
+    """Yield all quota rows, in no particular order."""
     for _, row in r.scan(Table.QUOTAS):
         yield row
 
 
 def count(r: Reader) -> int:
-    """How many there are."""
+    """Count the quotas."""
     return r.count(Table.QUOTAS)
 
 

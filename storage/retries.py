@@ -16,11 +16,11 @@ _OFFSET = struct.Struct(">Q")
 _ROW = struct.Struct(">HHBqqQB")
 _ERROR = struct.Struct(">qB")
 
-#: Errors kept of a record, the last ones, and bytes of UTF-8 of each: larger rows would take whole pages.
+#: A row keeps only a record's last errors, truncated, because larger rows would take whole pages.
 MAX_ERRORS = 5
 MAX_ERROR_BYTES = 200
 
-#: The due time of what waits for somebody to restore it.
+#: The due time of a record that stays parked until somebody restores it.
 NEVER_US = (1 << 63) - 1
 
 
@@ -30,14 +30,14 @@ class State(IntEnum):
     WAITING = 1  # until it is due
     PARKED = 2  # until it is due
     PARKED_FOR_GOOD = 3  # until somebody restores it
-    SUSPECT = 4  # a member died while it worked on it: handed out alone
+    SUSPECT = 4  # A member died while handling the record, so the record is delivered alone.
 
 
 class RetryRow(msgspec.Struct, frozen=True):
-    """One record."""
+    """Holds the retry state of one record."""
 
     attempts: int  # charged so far
-    losses: int  # of them by members that died
+    losses: int  # This counts the attempts during which the member died.
     state: State
     due_us: int  # not handed out before; stamped time
     first_failed_us: int
@@ -46,12 +46,12 @@ class RetryRow(msgspec.Struct, frozen=True):
 
 
 def cut(error: str) -> str:
-    """``error`` as far as it is kept."""
+    """Truncate an error text to ``MAX_ERROR_BYTES`` of UTF-8."""
     return error.encode(errors="replace")[:MAX_ERROR_BYTES].decode(errors="ignore")
 
 
 def read(r: Reader, flow: bytes, offset: int) -> RetryRow | None:
-    """The row of a record. ``flow`` is ``flow_keys.flow_key`` of its group and partition."""
+    """Return a record's retry row, or None. ``flow`` comes from ``flow_keys.flow_key``."""
     value = r.get(Table.RETRIES, flow + _OFFSET.pack(offset))
     return None if value is None else _decode(value)
 
@@ -75,19 +75,19 @@ def write(w: Writer, flow: bytes, offset: int, row: RetryRow) -> None:
 
 
 def delete(w: Writer, flow: bytes, offset: int) -> bool:
-    """Forget a record; True when there was a row."""
+    """Delete a record's retry row, and tell whether it existed."""
     return w.delete(Table.RETRIES, flow + _OFFSET.pack(offset))
 
 
 def scan(r: Reader, flow: bytes, start: int = 0, end: int | None = None) -> Iterator[tuple[int, RetryRow]]:
-    """The rows of a flow with ``start <= offset < end``, ascending: ``(offset, row)``."""
+    """Yield the rows of a flow with ``start <= offset < end``, ascending: ``(offset, row)``."""
     stop = flow_keys.after(flow) if end is None else flow + _OFFSET.pack(end)
     for key, value in r.scan(Table.RETRIES, flow + _OFFSET.pack(start), stop):
         yield _OFFSET.unpack_from(key, len(flow))[0], _decode(value)
 
 
 def offsets(r: Reader, flow: bytes, start: int, end: int) -> Iterator[int]:
-    """The offsets of the rows of a flow with ``start <= offset < end``, ascending."""
+    """Yield the offsets of the rows of a flow with ``start <= offset < end``, ascending."""
     for key in r.scan_keys(Table.RETRIES, flow + _OFFSET.pack(start), flow + _OFFSET.pack(end)):
         yield _OFFSET.unpack_from(key, len(flow))[0]
 
@@ -95,7 +95,7 @@ def offsets(r: Reader, flow: bytes, start: int, end: int) -> Iterator[int]:
 def scan_group(
     r: Reader, group: str, after: tuple[int, int, int] | None = None
 ) -> Iterator[tuple[int, int, int, RetryRow]]:
-    """The rows of a group behind ``after``, in order: ``(topic id, partition, offset, row)``."""
+    """Yield ``(topic id, partition, offset, row)`` for a group's rows that follow ``after``."""
     prefix = flow_keys.group_prefix(group)
     start = prefix
     if after is not None:
@@ -107,7 +107,7 @@ def scan_group(
 
 
 def drop(w: Writer, flow: bytes, limit: int, below: int | None = None) -> int:
-    """Delete up to ``limit`` rows, those below offset ``below``; how many."""
+    """Delete up to ``limit`` rows, only those before ``below`` if given, and return their number."""
     before = None if below is None else flow + _OFFSET.pack(below)
     keys = flow_keys.first_keys(w, Table.RETRIES, flow, limit, before)
     for key in keys:
@@ -116,7 +116,7 @@ def drop(w: Writer, flow: bytes, limit: int, below: int | None = None) -> int:
 
 
 def count(r: Reader) -> int:
-    """Rows of all groups."""
+    """Count the retry rows of all groups."""
     return r.count(Table.RETRIES)
 
 

@@ -31,15 +31,15 @@ seal = xxhash.xxh32_digest
 
 
 def sealed(table: Table, key: bytes, value: bytes) -> bytes:
-    """The value as it is stored."""
+    """Return a value with its seal appended."""
     return value + seal(key + value, SEED[table])
 
 
 def unsealed(table: Table, key: bytes, stored: bytes) -> bytes:
-    """The value as it was written.
+    """Check the seal of a stored value, and return the value without it.
 
     Raises:
-        DamagedRowError: it is not.
+        DamagedRowError: the seal does not match.
     """
     value = stored[:-SEAL_BYTES]
     if seal(key + value, SEED[table]) != stored[-SEAL_BYTES:]:

@@ -23,11 +23,10 @@ from holdfast.storage import configuration, identity, journal
 from holdfast.storage.port import Reader, Staged, Store, Table, Writer
 from holdfast.v1 import log_pb2
 
-#: Of the stream. Its rows are without seals; version 2 has index rows with a hash, version 3 more tables.
-#: Version 4 has the table CLUSTER, version 5 those of grants, tokens and quotas.
-#: Version 6 has the tables of feature level 4, from DEFINITIONS on.
+#: The format of the stream, whose rows have no seals. Version 2 adds a hash to index rows, 3 adds more
+#: tables, 4 adds CLUSTER, 5 adds grants, tokens and quotas, and 6 adds the tables from DEFINITIONS on.
 STREAM_VERSION = 6
-#: Older feature levels are written as their own releases write and read them; level 1 has no configuration.
+#: The stream version for each older feature level, so that the release of that level can read the stream.
 _OF_LEVEL = {1: 3, 2: 4, 3: 5, 4: 6}
 _READS = frozenset(range(1, STREAM_VERSION + 1))
 
@@ -74,7 +73,7 @@ TABLE_NUMBERS: dict[Table, int] = {
 }
 _TABLE = {number: table for table, number in TABLE_NUMBERS.items()}
 
-#: Payload of a frame, about; one larger row makes a larger frame.
+#: The approximate payload size of a frame. A larger row makes a larger frame.
 CHUNK_BYTES = 1 << 20
 #: A frame larger than this is refused before it is buffered.
 _MAX_FRAME = 1 << 28
@@ -90,7 +89,7 @@ class SnapshotPoint(msgspec.Struct, frozen=True, gc=False):
 
 
 def point(r: Reader) -> SnapshotPoint:
-    """What ``export`` of this reader covers: everything applied.
+    """Return the last entry that ``export`` covers for this reader, which is the last applied one.
 
     Raises:
         StorageError: the journal does not know the applied entry.
@@ -103,7 +102,7 @@ def point(r: Reader) -> SnapshotPoint:
 
 
 def export(r: Reader, *, chunk_bytes: int = CHUNK_BYTES, payload: bool = True) -> Iterator[bytes]:
-    """The stream, in pieces of about ``chunk_bytes``.
+    """Yield the stream, in pieces of about ``chunk_bytes``.
 
     The reader has to stay open until the last piece has been taken. Without ``payload`` the log
     entries that the state refers to are left out; ``Importer.add_entry`` takes them.
@@ -133,7 +132,7 @@ def export(r: Reader, *, chunk_bytes: int = CHUNK_BYTES, payload: bool = True) -
 
 
 def referenced(stream: Iterable[bytes]) -> Iterator[int]:
-    """Log indexes of the entries that the state in a whole stream refers to, in order.
+    """Yield the log indexes of the entries that the state in a whole stream refers to, in order.
 
     Raises:
         StorageError: the stream is damaged or not complete.
@@ -169,12 +168,12 @@ class Importer:
 
     @property
     def complete(self) -> bool:
-        """True when the whole stream has been received."""
+        """Tell whether the whole stream has been received."""
         return self._complete
 
     @property
     def covers(self) -> SnapshotPoint | None:
-        """What the snapshot covers; None until its first frame is there."""
+        """Return the last entry that the snapshot covers, or None before its first frame."""
         return self._covers
 
     def feed(self, data: bytes) -> None:
@@ -217,7 +216,7 @@ class Importer:
         return True
 
     def missing_entry(self) -> int | None:
-        """The log index of the first entry that the state refers to and that is not there."""
+        """Return the index of the first missing log entry that the state refers to, or None."""
         if self._staged is None:
             raise StorageError("the snapshot has been installed or discarded")
         w = self._staged.writer()
@@ -263,7 +262,7 @@ class Importer:
             staged.discard()
 
     def _adopt(self, staged: Staged, covers: SnapshotPoint, stamp_us: int) -> None:
-        """Carry over what is the receiver's own."""
+        """Copy the receiver's identity, term and vote to the new store, and start its log at ``covers``."""
         with self._store.read() as r:
             own = identity.read_identity(r)
             meta = journal.read_meta(r)
@@ -328,17 +327,17 @@ class Importer:
 
 
 def _carry_own(r: Reader, w: Writer) -> None:
-    """Take over whatever the receiver has noted that is not about its log, which is replaced."""
+    """Copy the receiver's META rows, except those about the log, which the snapshot replaces."""
     for key, value in r.scan(Table.META):
         if key not in journal.META_KEYS:
             w.put(Table.META, key, value)
 
 
 def _follow_configuration(w: Writer, *, identified: bool) -> None:
-    """Note what the state says of the cluster: its members, and the feature level that programs must know.
+    """Set the configuration notes and the store's format from the snapshot's configuration.
 
     Raises:
-        StorageError: this one does not know it.
+        StorageError: this release does not know the snapshot's feature level.
     """
     applied = configuration.read_applied(w)
     configuration.write_notes(w, [] if applied is None else [applied])
@@ -356,7 +355,7 @@ def _follow_configuration(w: Writer, *, identified: bool) -> None:
 
 
 def _version(r: Reader) -> int:
-    """The version of a stream of this state, by its feature level."""
+    """Return the stream version for the state's feature level."""
     applied = configuration.read_applied(r)
     level = 1 if applied is None else log_pb2.Configuration.FromString(applied.content).level
     return _OF_LEVEL.get(level, STREAM_VERSION)
@@ -371,11 +370,11 @@ class _Frames:
 
     @property
     def unfinished(self) -> bool:
-        """Bytes are left that are no whole frame yet."""
+        """Tell whether the buffer holds an incomplete frame."""
         return bool(self._buffer)
 
     def feed(self, data: bytes) -> Iterator[bytes]:
-        """Take the next bytes; the payloads that are whole now.
+        """Buffer the next bytes, and yield the payload of each frame that is now complete.
 
         Raises:
             StorageError: the stream is damaged or foreign.
@@ -428,7 +427,7 @@ def _rows(r: Reader, last_index: int, payload: bool) -> Iterator[tuple[Table, by
             for key in r.scan_keys(Table.REFS):
                 if key > journal.row_key(last_index):
                     raise StorageError(f"the state refers to a log entry that is not there: {key.hex()}")
-                # Looked at before it goes: another replica takes it for good.
+                # Check the CRC before sending, because the receiver trusts the row.
                 yield table, key, journal.verified_value(r, key)
         else:
             for key, value in r.scan(table):

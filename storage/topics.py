@@ -10,8 +10,8 @@ import msgspec
 from holdfast.errors import StorageError
 from holdfast.storage.port import Reader, Table, Writer
 
-# Keys: "i" + id -> row; "n" + name -> id; "x" -> next id. A row ends with the name; behind it, after
-# a byte no name holds, what came later, when it is not 0.
+# Keys: "i" + id -> row; "n" + name -> id; "x" -> next id. A row holds its fixed fields and then the name.
+# Fields of later releases follow after a zero byte, unless they are all 0.
 _ID = struct.Struct(">cI")
 _U32 = struct.Struct(">I")
 _ROW = struct.Struct(">IIqqq")
@@ -46,13 +46,13 @@ class TopicRow(msgspec.Struct, frozen=True, gc=False):
 
 
 def read(r: Reader, topic_id: int) -> TopicRow | None:
-    """The topic of this id."""
+    """Return the topic with this id, or None."""
     value = r.get(Table.TOPICS, _ID.pack(b"i", topic_id))
     return None if value is None else _decode(topic_id, value)
 
 
 def find(r: Reader, name: str) -> TopicRow | None:
-    """The topic of this name."""
+    """Return the topic with this name, or None."""
     value = r.get(Table.TOPICS, b"n" + name.encode())
     if value is None:
         return None
@@ -64,13 +64,13 @@ def find(r: Reader, name: str) -> TopicRow | None:
 
 
 def scan(r: Reader) -> Iterator[TopicRow]:
-    """All topics, by id."""
+    """Yield all topics, by id."""
     for key, value in r.scan(Table.TOPICS, *_IDS):
         yield _decode(_ID.unpack(key)[1], value)
 
 
 def scan_by_name(r: Reader) -> Iterator[TopicRow]:
-    """All topics, by name."""
+    """Yield all topics, by name."""
     for key in r.scan_keys(Table.TOPICS, *_NAMES):
         row = find(r, key[1:].decode())
         if row is not None:
@@ -78,12 +78,12 @@ def scan_by_name(r: Reader) -> Iterator[TopicRow]:
 
 
 def count(r: Reader) -> int:
-    """How many topics there are."""
+    """Count the topics."""
     return sum(1 for _ in r.scan_keys(Table.TOPICS, *_IDS))
 
 
 def next_id(r: Reader) -> int:
-    """The id the next topic gets; the first is 1."""
+    """Return the id the next topic gets; the first is 1."""
     value = r.get(Table.TOPICS, _NEXT)
     return 1 if value is None else _U32.unpack(value)[0]
 

@@ -43,10 +43,10 @@ from holdfast.storage.damage import START_OVER
 from holdfast.storage.port import Table
 from holdfast.storage.seal import SEAL_BYTES
 
-#: Changes of more bytes than this, keys and values, are committed: they are written once then, not twice.
-#: With 512 KiB the usual delivery is faster, but the slowest hundredth is not.
+#: Changes with more bytes of keys and values than this are committed directly, so that they are not written
+#: twice. A limit of 512 KiB improves the typical delivery latency, but not the 99th percentile.
 AHEAD_CHANGES = 64 << 10
-#: Bytes of the file. A record that does not fit any more makes a commit instead.
+#: The size of the file. If a record no longer fits, the store commits instead.
 AHEAD_FILE = 1 << 20
 
 #: Key of the row in ``META`` that names the first release that knows the store's format.
@@ -62,7 +62,7 @@ _HEAD = struct.Struct(">4sIQI")
 _CHANGE = struct.Struct(">BBHI")
 _HEADER = _CRC.size + _HEAD.size
 _EPOCH = struct.Struct(">QI")
-#: Numbered by their place: only ever added to.
+#: Records name a table by its position, so new tables must be added at the end of ``Table``.
 _TABLES = tuple(Table)
 _NUMBERS = {table: number for number, table in enumerate(_TABLES)}
 
@@ -87,7 +87,7 @@ def pack_epoch(epoch: int) -> bytes:
 
 
 def unpack_epoch(row: bytes | None) -> int:
-    """The epoch of a row as ``pack_epoch`` made it; 0 without one.
+    """Decode a row that ``pack_epoch`` made. Return 0 if there is no row.
 
     Raises:
         StorageError: the row is damaged.
@@ -147,7 +147,7 @@ class WriteAhead:
         inherit_owner(self._path)
 
     def recover(self, epoch: int, release: bytes = b"") -> list[Change]:
-        """The changes that follow commit ``epoch``, in their order.
+        """Return the changes that follow commit ``epoch``, in their order.
 
         Args:
             release: the first one that knows the store's format, as of that commit; empty: not noted.
@@ -159,11 +159,11 @@ class WriteAhead:
         return list(self._read(epoch, release))
 
     def start(self, epoch: int) -> None:
-        """Commit ``epoch`` is done: what is here is obsolete, and records begin anew."""
+        """Restart at the beginning of the file, because commit ``epoch`` made all records obsolete."""
         self._epoch, self._number, self._end = epoch, 0, 0
 
     def prepare(self) -> None:
-        """Write every block of the file once, so that a flush of one has nothing else to write.
+        """Write every block of the file once, so that later flushes need not allocate blocks.
 
         Raises:
             StorageFullError: no room for it.
@@ -173,10 +173,11 @@ class WriteAhead:
             if os.fstat(self._fd).st_size != AHEAD_FILE:
                 os.pwrite(self._fd, bytes(AHEAD_FILE), 0)
                 os.ftruncate(self._fd, AHEAD_FILE)
-            # Also when it was there: whoever made it may have ended before this.
+            # Flush an existing file too, because its creator may have crashed before the flush.
             flush_file(self._fd)
             if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
-                # Otherwise the cache keeps the file as one piece, and counts all of it as written each time.
+                # Otherwise the page cache holds the file as one unit, and counts all of it as written at
+                # each flush.
                 os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
             flush_directory(self._path.parent)
         except OSError as error:
@@ -187,7 +188,7 @@ class WriteAhead:
 
     @property
     def holds(self) -> bool:
-        """Whether there are records since the last commit."""
+        """Tell whether there are records since the last commit."""
         return self._number > 0
 
     def append(self, changes: Sequence[Change]) -> bool:
@@ -240,7 +241,7 @@ class WriteAhead:
 
 
 def _record_at(data: bytes, at: int) -> tuple[int, int, int, int] | None:
-    """Epoch, number, begin and end of the body of the record there; None when it is not whole."""
+    """Return ``(epoch, number, body start, body end)`` of the record at ``at``; None if invalid."""
     if at + _HEADER > len(data):
         return None
     (crc,) = _CRC.unpack_from(data, at)
@@ -252,7 +253,7 @@ def _record_at(data: bytes, at: int) -> tuple[int, int, int, int] | None:
 
 
 def _goes_on(data: bytes, at: int, epoch: int, number: int) -> bool:
-    """Whether a whole record of the epoch after record ``number`` lies anywhere behind ``at``."""
+    """Tell whether a valid record of this epoch with a higher number lies anywhere after ``at``."""
     hit = data.find(_MAGIC, at + _CRC.size)
     while hit >= 0:
         record = _record_at(data, hit - _CRC.size)
