@@ -28,8 +28,6 @@ DEAD_GENERATION = DEAD + "generation"
 DEAD_REDRIVES = DEAD + "redrives"
 #: The named replay in which the record failed; absent: it failed as a live record.
 DEAD_REPLAY = DEAD + "replay"
-#: Written by releases up to 0.3 only. A JSON object: how many `errors` and `headers` they left out.
-DEAD_CUT = DEAD + "cut"
 
 #: Of redriven records: the group they are for, where they were published first, and how often
 #: they have been redriven.

@@ -15,9 +15,6 @@ _U16 = struct.Struct(">H")
 _TOPIC = struct.Struct(">I")
 _PARTITION = struct.Struct(">II")
 
-#: Longest group name, in bytes of UTF-8, that fits every key.
-MAX_GROUP_BYTES = 400
-
 
 def group_prefix(group: str) -> bytes:
     """Return the key prefix of all rows of a group."""

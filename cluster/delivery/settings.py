@@ -55,8 +55,6 @@ class DeliverySettings:
     #: How long a member that has records out is not told what became durable, in seconds: the next
     #: delivery carries it, which costs both sides one message less in each round.
     news_delay: float = 0.003
-    #: Partitions in one CommitOffsetsOp.
-    max_offsets_per_commit: int = 1_024
     #: How long a batch waits for credits enough to be sent whole, in seconds; a
     #: client that grants one record at a time would otherwise be sent the same
     #: batch once per record.

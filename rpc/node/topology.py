@@ -90,9 +90,6 @@ class Topology:
         """The port is known once it is bound."""
         self._client[self.node_id] = address
 
-    def set_own_peer_address(self, address: str) -> None:
-        self._peer[self.node_id] = address
-
 
 def _known(address: str) -> str:
     """An address whose port is picked at each start is none for others."""
