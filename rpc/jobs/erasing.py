@@ -2,21 +2,47 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import math
 
 from holdfast.cluster.erasure.events import RecordsErased
 from holdfast.cluster.erasure.search import Search
+from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.erase import progress_of_erasure
-from holdfast.errors import FailedPreconditionError, FencedError, HoldfastError, UnknownTopicError
+from holdfast.errors import HoldfastError
 from holdfast.rpc.jobs.leader_jobs import Job
-from holdfast.rpc.node.bridge import unwrap
+from holdfast.rpc.services.common.steps import Pace
 from holdfast.storage import erasures
+from holdfast.storage.port import Reader
 
 logger = logging.getLogger(__name__)
 
-_TIMEOUT_S = 10.0
+#: The search leaves at least half of the event loop's time to clients.
+_PACE = Pace(1)
+
+
+class _NextStep:
+    """Presents the next step of an erasure as ``Work``. A refused step is searched for again."""
+
+    def __init__(self, number: int, clock: Clock) -> None:
+        self._number, self._clock = number, clock
+        self.search: Search | None = None
+        self.done = False
+
+    def step(self, reader: Reader) -> bytes | None:
+        if self.search is None:
+            # An earlier step, whose outcome was unknown, may have finished the erasure.
+            if self._number not in erasures.running(reader):
+                self.done = True
+                return None
+            self.search = Search.of_stored(reader, self._number)
+        return self.search.encode(self._clock.wall_us()) if self.search.advance(reader) else None
+
+    def stored(self) -> None:
+        self.done = True
+
+    def refused(self, *, no_room: bool = False) -> None:
+        self.search = None
 
 
 class Erasing(Job):
@@ -31,10 +57,6 @@ class Erasing(Job):
             for number in numbers:
                 try:
                     await self._step(number)
-                except (FencedError, FailedPreconditionError, UnknownTopicError) as error:
-                    logger.debug(
-                        "erasure %d repeats a step, because the data changed meanwhile: %s", number, error
-                    )
                 except HoldfastError as error:
                     failed[number] = error
         if failed:
@@ -48,25 +70,10 @@ class Erasing(Job):
             return erasures.running(reader)
 
     async def _step(self, number: int) -> None:
-        node, bridge = self.node, self.node.bridge
-        term = bridge.progress.term
-        with node.store.read() as reader:
-            search = Search.of_stored(reader, number)
-
-        def advance() -> bool:
-            with node.store.read() as reader:
-                return search.advance(reader)
-
-        while True:
-            began = node.clock.monotonic()
-            if await bridge.read_repaired(advance, _TIMEOUT_S):
-                break
-            # The search leaves at least half of the event loop's time to clients.
-            await asyncio.sleep(node.clock.monotonic() - began)
-        done = await bridge.propose(search.encode(node.clock.wall_us()), _TIMEOUT_S, term)
-        await bridge.wait_applied(done.index, _TIMEOUT_S)
-        unwrap(done)
-        self._report(search)
+        work = _NextStep(number, self.node.clock)
+        await self.node.steps.drive(work, _PACE)
+        if work.search is not None:
+            self._report(work.search)
 
     def _report(self, search: Search) -> None:
         step, emit = search.step, self.node.events

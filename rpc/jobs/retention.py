@@ -21,18 +21,18 @@ from holdfast.rpc.access.audit_retention import frame_trim
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.jobs.retention_clock import RetentionClock, Times
 from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Pace
 from holdfast.v1 import log_pb2
 
 logger = logging.getLogger("holdfast.rpc.leader_jobs")
 
-_TIMEOUT_S = 10.0
 #: Operations that trim, that forget marks and that sweep, in one go each; what is left waits for the next
 #: interval.
 _MAX_STEPS = 1_024
 #: Trims of one look at all partitions.
 _PLANNED = 256
-#: After a step the engine has at least as long for others, up to this.
-_MAX_REST_S = 0.05
+#: After a step, the engine serves others for as long as the step took.
+_PACE = Pace(1, maximum_s=0.05)
 
 
 class Retention(Job):
@@ -84,7 +84,7 @@ class Retention(Job):
             for op in ops:
                 # One that fails is not to hold up those behind it.
                 self._after = (op.trim.topic_id, op.trim.partition)
-                framed = await self._bridge.read_repaired(partial(self._frame_trim, op), _TIMEOUT_S)
+                framed = await self._bridge.read_repaired(partial(self._frame_trim, op), STEP_TIMEOUT_S)
                 if framed is not None:
                     await self._submit(framed)
                     proposed += 1
@@ -142,8 +142,8 @@ class Retention(Job):
         """
         loop = asyncio.get_running_loop()
         began = loop.time()
-        result, _ = await self._bridge.submit(framed, _TIMEOUT_S)
-        await asyncio.sleep(min(loop.time() - began, _MAX_REST_S))
+        result = await self.node.steps.commit(framed)
+        await asyncio.sleep(_PACE.rest_after(loop.time() - began))
         return result
 
     def follow(self) -> None:

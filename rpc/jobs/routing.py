@@ -13,13 +13,11 @@ from holdfast.cluster.routing.router import MAX_STEP_BYTES, Router
 from holdfast.common.log_limit import LogLimit
 from holdfast.errors import HoldfastError
 from holdfast.rpc.jobs.leader_jobs import Job
-from holdfast.rpc.node.bridge import unwrap
 from holdfast.rpc.node.watches import Watch
 from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S
 
 logger = logging.getLogger(__name__)
-
-_TIMEOUT_S = 5.0
 
 
 class Routing(Job):
@@ -57,7 +55,7 @@ class Routing(Job):
         if self._watch is not None and self._loaded == (progress.term, progress.topics_index):
             self._router.touch(self._watch.take(), bridge.reported_index)
             return
-        await bridge.wait_applied(progress.topics_index, _TIMEOUT_S)
+        await bridge.wait_applied(progress.topics_index, STEP_TIMEOUT_S)
         with self.node.store.read() as reader:
             keys = self._router.load(reader)
         if self._watch is not None:
@@ -83,7 +81,7 @@ class Routing(Job):
         # The engine merges the steps of a round into one log entry.
         await asyncio.gather(*map(self._commit, steps))
         while router.damage:
-            await node.bridge.repair(router.damage.pop(), _TIMEOUT_S, needed=True)
+            await node.bridge.repair(router.damage.pop(), STEP_TIMEOUT_S, needed=True)
         node.waiting_routes = router.waiting()
         for name, reason in node.waiting_routes.items():
             self._warn(name, "waits", reason)
@@ -112,16 +110,9 @@ class Routing(Job):
         node = self.node
         # Like those of groups, dead letters pass no guard: their topic's limits must not stop the route.
         copies = [part for part in step.parts if part[0] != step.cursor.binding.dead]
-        if not copies:
-            unwrap(await node.bridge.propose(step.framed, _TIMEOUT_S))
-            return -math.inf
-        sizes = [(topic.name, size) for topic, size, _ in copies]
-        ticket = await node.intake.admit(sizes, _TIMEOUT_S, by_job=True)
-        try:
-            unwrap(await ticket.propose(step.framed, [count for _, _, count in copies], _TIMEOUT_S))
-        finally:
-            ticket.release()
-        return node.clock.monotonic() + ticket.pause_ms / 1_000 if ticket.pause_ms else -math.inf
+        # The router keeps its positions in memory, so its next plan need not wait for the store.
+        pause_ms = await node.steps.commit_records(lambda: step.framed, copies, wait=False)
+        return node.clock.monotonic() + pause_ms / 1_000 if pause_ms else -math.inf
 
     def _warn(self, route: str, what: str, why: str) -> None:
         if self._lines[route, what].allows(self.node.clock.monotonic()):

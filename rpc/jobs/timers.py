@@ -12,19 +12,16 @@ from holdfast.cluster.timers.timetable import SECOND_US
 from holdfast.common.log_limit import LogLimit
 from holdfast.errors import FencedError, HoldfastError, OverloadedError, StorageFullError
 from holdfast.rpc.jobs.leader_jobs import Job
-from holdfast.rpc.node.bridge import unwrap
 from holdfast.rpc.node.steady_clock import SteadyClock
 from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Pace
 
 logger = logging.getLogger(__name__)
 
-_TIMEOUT_S = 10.0
 #: The longest pause, after which a change of the wall clock is noticed.
 _LOOK_S = 1.0
-#: The minimum pause between two runs, in which timers gather for one log entry.
-_REST_S = 0.005
-#: The pause lasts at least this many times as long as planning took, so that the event loop stays free.
-_REST_FACTOR = 4
+#: The rest keeps the event loop free. In its minimum, timers gather for one log entry.
+_PACE = Pace(4, minimum_s=0.005)
 #: The pause of a topic whose step failed.
 _RETRY_MS = 250
 #: A large jump of the wall clock counts only when it has lasted this long. Waking from sleep is such a jump.
@@ -59,7 +56,7 @@ class Timers(Job):
 
     async def wait(self, seconds: float) -> None:
         # A full step leaves due timers behind, and a pause would only make them later.
-        rest = 0.0 if self._behind else max(_REST_S, _REST_FACTOR * self._planning_s)
+        rest = 0.0 if self._behind else _PACE.rest_after(self._planning_s)
         await asyncio.sleep(rest)
         if seconds > rest and not self.woken.is_set():
             await self._watch.wait(min(seconds - rest, _LOOK_S))
@@ -70,7 +67,7 @@ class Timers(Job):
         self._behind = False
         try:
             term = self._bridge.progress.term
-            steps = await self._bridge.read_repaired(self._plan, _TIMEOUT_S, needed=True)
+            steps = await self._bridge.read_repaired(self._plan, STEP_TIMEOUT_S, needed=True)
             await asyncio.gather(*(self._fire(step, term) for step in steps))
             with self._store.read() as reader:
                 return (self._planner.due(reader) - self._now_us()) / SECOND_US
@@ -90,8 +87,9 @@ class Timers(Job):
         return steps
 
     async def _fire(self, step: Step, term: int) -> None:
+        parts = [(step.topic, step.size, len(step.records))] if step.topic and step.records else []
         try:
-            pause_ms = await self._commit(step, term)
+            pause_ms = await self.node.steps.commit_records(lambda: self._planner.encode(step), parts, term)
         except FencedError:
             return  # A timer has changed since the plan, and the next plan reads it anew.
         except HoldfastError as error:
@@ -112,22 +110,6 @@ class Timers(Job):
             self._warn("late", "delayed records or ticks of topic %s are late: %s", name, step.problem)
         if pause_ms:
             self._planner.hold(step.topic_id, self._now_us() + pause_ms * 1000)
-
-    async def _commit(self, step: Step, term: int) -> int:
-        """Commit a step, wait until the store shows it, and return the pause that its topic asks for."""
-        bridge, pause_ms = self._bridge, 0
-        if step.topic is None or not step.records:
-            done = await bridge.propose(self._planner.encode(step), _TIMEOUT_S, term)
-        else:
-            ticket = await self.node.intake.admit([(step.topic.name, step.size)], _TIMEOUT_S, by_job=True)
-            try:
-                done = await ticket.propose(self._planner.encode(step), [len(step.records)], _TIMEOUT_S, term)
-            finally:
-                ticket.release()
-            pause_ms = ticket.pause_ms
-        await bridge.wait_applied(done.index, _TIMEOUT_S)
-        unwrap(done)
-        return pause_ms
 
     def _report(self, step: Step) -> None:
         for event in step.events:

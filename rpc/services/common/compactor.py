@@ -4,35 +4,23 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from functools import partial
 
 from holdfast.cluster.compaction.events import RoundEnded
 from holdfast.cluster.compaction.planning import Plan, plan_round
 from holdfast.cluster.compaction.round import Round
 from holdfast.cluster.compaction.work import Work
 from holdfast.cluster.ports import Clock, EventSink
-from holdfast.cluster.results import Role
 from holdfast.errors import (
-    AlreadySettledError,
-    FailedPreconditionError,
-    NoLeaderError,
     StorageFullError,
-    UnavailableError,
-    UnknownTopicError,
 )
-from holdfast.rpc.node.bridge import EngineBridge, unwrap
+from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.steady_clock import SteadyClock
+from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Pace, StepDriver
 from holdfast.rpc.settings import MIB, Maintenance
 from holdfast.storage.port import Store
 
-_TIMEOUT_S = 10.0
-#: While others write to the log, the pause after a step lasts this many times as long as the step.
-_REST_FACTOR = 6
-_MAX_REST_S = 0.25
-#: Others count as writing for this long after their last entry.
-_BUSY_S = 0.5
-#: Retention or an erase may change the rows of an operation. Work ends after this many refusals in a row.
-_MAX_REFUSALS = 16
+#: Compaction leaves most of the time to producers and consumers.
+_PACE = Pace(6, maximum_s=0.25)
 
 
 @dataclass(slots=True)
@@ -59,14 +47,19 @@ class Compactor:
     """Runs one round at a time, so that the memory for keys is needed only once."""
 
     def __init__(
-        self, store: Store, bridge: EngineBridge, clock: Clock, settings: Maintenance, emit: EventSink | None
+        self,
+        store: Store,
+        bridge: EngineBridge,
+        steps: StepDriver,
+        clock: Clock,
+        settings: Maintenance,
+        emit: EventSink | None,
     ) -> None:
         self._store, self._bridge, self._clock, self._emit = store, bridge, clock, emit
         self._max_key_bytes = settings.compaction_memory_mib * MIB
         self._steady = SteadyClock(settings.clock_jump_wait_ms / 1000)
         self._turn = asyncio.Lock()
-        self._seen_index = 0
-        self._busy_until = float("-inf")
+        self._steps = steps
 
     def follow(self) -> None:
         """Take the time of the log as the reference, so that a jump of the clock is noticed as a leader."""
@@ -87,7 +80,7 @@ class Compactor:
             with self._store.read() as reader:
                 return plan_round(reader, topic_id, partition, now_us)
 
-        return await self._bridge.read_repaired(read, _TIMEOUT_S)
+        return await self._bridge.read_repaired(read, STEP_TIMEOUT_S)
 
     async def compact(self, topic_id: int, partition: int, now_us: int, tally: Tally) -> None:
         """Run rounds until a partition is compacted as far as is allowed at a time.
@@ -119,12 +112,12 @@ class Compactor:
             HoldfastError: this node does not lead any more, or an operation failed.
         """
         async with self._turn:
-            await self._drive(work)
+            await self._steps.drive(work, _PACE, frees_space=True)
 
     async def _run_round(self, work: Round, tally: Tally) -> None:
         tally.running = work
         try:
-            await self._drive(work)
+            await self._steps.drive(work, _PACE, frees_space=True)
         finally:
             tally.running = None
             tally.ended_removed += work.removed
@@ -142,42 +135,3 @@ class Compactor:
             self._emit(
                 RoundEnded(work.plan.topic.name, "memory_limit" if limited else "complete", work.keyless)
             )
-
-    async def _drive(self, work: Work) -> None:
-        bridge, refusals = self._bridge, 0
-        term = bridge.progress.term
-        while not work.done:
-            if bridge.progress.role is not Role.LEADER or bridge.progress.term != term:
-                raise NoLeaderError("the leader has changed; the new leader continues the compaction")
-            began = self._clock.monotonic()
-            framed = await bridge.read_repaired(partial(self._step, work), _TIMEOUT_S)
-            busy_s = self._clock.monotonic() - began
-            if framed is not None:
-                refusals = 0 if await self._propose(work, framed, term) else refusals + 1
-            if refusals >= _MAX_REFUSALS:
-                raise UnavailableError("retention or an erase keeps changing the same batches; retry later")
-            await self._rest(busy_s, own_entries=int(framed is not None))
-
-    def _step(self, work: Work) -> bytes | None:
-        with self._store.read() as reader:
-            return work.step(reader)
-
-    async def _propose(self, work: Work, framed: bytes, term: int) -> bool:
-        """Propose an operation, wait until the store shows its outcome, and tell whether it was applied."""
-        try:
-            done = await self._bridge.propose(framed, _TIMEOUT_S, term)
-            await self._bridge.wait_applied(done.index, _TIMEOUT_S)
-            unwrap(done)
-        except (AlreadySettledError, FailedPreconditionError, UnknownTopicError, StorageFullError) as error:
-            work.refused(no_room=isinstance(error, StorageFullError))
-            return False
-        work.stored()
-        return True
-
-    async def _rest(self, busy_s: float, own_entries: int) -> None:
-        """Leave most of the time to producers and consumers while they write to the log."""
-        now, index = self._clock.monotonic(), self._bridge.progress.applied_index
-        if index > self._seen_index + own_entries:
-            self._busy_until = now + _BUSY_S
-        self._seen_index = index
-        await asyncio.sleep(min(_REST_FACTOR * busy_s, _MAX_REST_S) if now < self._busy_until else 0)

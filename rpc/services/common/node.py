@@ -34,6 +34,7 @@ from holdfast.rpc.services.common.compactor import Compactor
 from holdfast.rpc.services.common.coordinator import Coordinator
 from holdfast.rpc.services.common.group_host import GroupHost
 from holdfast.rpc.services.common.intake import Intake
+from holdfast.rpc.services.common.steps import StepDriver
 from holdfast.rpc.settings import MIB, Settings
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
@@ -110,7 +111,6 @@ class Node:
         self.leader = LeaderCall(bridge, topology, connect)
         self.leader_waits = LeaderWaits(bridge, bounds.max_sessions)
         self.groups = Coordinator(bridge, topology, self._make_host)
-        self.compactor = Compactor(store, bridge, clock, settings.maintenance, events)
 
         self.policy = Policy(store, bridge, settings.auth, Refusals(clock, events))
         is_secure = bool(settings.tls.cert) or self.policy.required
@@ -131,6 +131,8 @@ class Node:
             Backlogs(store, clock, max_calls=calls // 4, max_bytes=size // 4, emit=logged),
             LoadShedder(calls, size, limits.max_wait_ms / 1000, lambda: engine.status().queue, logged),
         )
+        self.steps = StepDriver(store, bridge, self.intake, clock)
+        self.compactor = Compactor(store, bridge, self.steps, clock, settings.maintenance, events)
 
     async def submit(self, op: log_pb2.Op, timeout: float, event: AuditEvent | None) -> Outcome:
         """Propose an operation once the cluster knows it, and wait until its effects can be read here.
