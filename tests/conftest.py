@@ -12,7 +12,7 @@ from hypothesis import HealthCheck, settings
 from holdfast.chaos import released
 from holdfast.client.transport.contexts import ContextFile
 
-from . import secure_mode
+from . import secure_mode, stalls
 
 # Two busy cores may be slow at any moment: time says nothing about an example. A failure prints the
 # example and how to reproduce it; pytest-timeout still ends what hangs.
@@ -38,7 +38,8 @@ def pytest_sessionstart() -> None:
         )
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+    pluginmanager.register(stalls)
     secure_mode.add_option(parser)
 
 

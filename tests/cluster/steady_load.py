@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 
 import holdfast
 from holdfast.chaos.processes import LocalCluster
+from tests.waiting import eventually
 
 
 class Load:
@@ -35,8 +36,7 @@ class Load:
     async def wait_for(self, more: int) -> None:
         """Return after so many more records."""
         until = self.published + more
-        while self.published < until:
-            await asyncio.sleep(0.01)
+        await eventually(lambda: self.published >= until)
 
 
 @asynccontextmanager

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from holdfast.chaos.keeper import INTERRUPTED
+from tests.waiting import eventually_sync
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="looks into /proc")
 
@@ -51,13 +52,8 @@ def left(scratch: Path) -> list[str]:
 
 
 def gone(scratch: Path) -> bool:
-    """Whether all of them end soon."""
-    deadline = time.monotonic() + _SECONDS
-    while left(scratch):
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.02)
-    return True
+    """Wait until nothing is left below ``scratch``."""
+    return eventually_sync(lambda: not left(scratch), timeout=_SECONDS)
 
 
 @contextmanager

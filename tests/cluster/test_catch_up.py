@@ -15,6 +15,7 @@ import holdfast
 from holdfast.chaos.broker_process import BrokerProcess
 from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import DeadlineExceededError, OverloadedError, StorageFullError
+from tests.waiting import eventually
 
 #: Longer than any election: what is looked for is a stop while a follower is fed.
 LONGEST_SILENCE_S = 2.0
@@ -77,11 +78,12 @@ async def caught_up(cluster: LocalCluster, node: str, timeout: float = 60.0) -> 
     await asyncio.to_thread(cluster.wait_serving, node)
     leader = await asyncio.to_thread(cluster.wait_leader)
     index = (await asyncio.to_thread(cluster.status, leader)).commit_index
-    deadline = time.monotonic() + timeout
-    while (await asyncio.to_thread(cluster.status, node)).applied_index < index:
-        if time.monotonic() > deadline:
-            raise DeadlineExceededError(f"{node} does not catch up")
-        await asyncio.sleep(0.05)
+    await eventually(
+        lambda: asyncio.to_thread(cluster.status, node),
+        lambda status: status.applied_index >= index,
+        timeout=timeout,
+        interval=0.05,
+    )
 
 
 async def same_everywhere(cluster: LocalCluster, topic: str, acked: dict[tuple[int, int], bytes]) -> None:

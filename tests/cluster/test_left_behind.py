@@ -6,7 +6,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,6 +15,7 @@ import pytest
 from holdfast.chaos import disk
 from holdfast.chaos.keeper import INTERRUPTED, Keeper
 from holdfast.chaos.net import netns
+from tests.waiting import eventually_sync
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="looks into /proc")
 
@@ -101,13 +101,8 @@ def mounts(scratch: Path) -> list[str]:
 
 
 def gone(scratch: Path) -> bool:
-    """True when nothing below ``scratch`` runs or is mounted any more, now or soon."""
-    deadline = time.monotonic() + _SECONDS
-    while brokers(scratch) or mounts(scratch):
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.02)
-    return True
+    """Wait until nothing is left below ``scratch``."""
+    return eventually_sync(lambda: not brokers(scratch) and not mounts(scratch), timeout=_SECONDS)
 
 
 @pytest.mark.slow

@@ -15,6 +15,7 @@ from holdfast.certificates.directory import CertificateDirectory, Entry
 from holdfast.chaos.processes import LocalCluster
 from holdfast.client.transport import connection
 from holdfast.errors import TlsError
+from tests.waiting import eventually
 
 from .steady_load import check_replicas, load
 
@@ -47,8 +48,7 @@ async def test_the_authority_is_changed_without_a_failed_publish(
                     for entry in certificates:
                         if entry.name != "old":
                             await asyncio.to_thread(write, entry)
-                    while credentials.version == before:
-                        await asyncio.sleep(0.01)
+                    await eventually(lambda: credentials.version != before)
                     for client in (first, second):
                         await client.wait_for(50)
 

@@ -8,7 +8,6 @@ import random
 import shutil
 import subprocess
 import sys
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -22,6 +21,7 @@ from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
+from tests.waiting import eventually_sync
 
 from .upgrade_load import is_dead
 
@@ -108,10 +108,7 @@ def restart(cluster: LocalCluster, node_id: str, release: Path | None, *, wipe: 
     if wipe:
         shutil.rmtree(broker.data_dir)
     run(cluster, node_id, release)
-    deadline = time.monotonic() + 60
-    while cluster.status(node_id).joining:
-        assert time.monotonic() < deadline, broker.log_tail()
-        time.sleep(0.05)
+    eventually_sync(lambda: not cluster.status(node_id).joining, explain=broker.log_tail)
 
 
 async def check_replicas(cluster: LocalCluster, published: dict[str, int]) -> None:
@@ -165,10 +162,7 @@ def of_the_first_release(directory: Path, released_tree: Path) -> LocalCluster:
 
 
 def wait_until(cluster: LocalCluster, holds: Callable[[], bool], timeout: float = 30.0) -> None:
-    deadline = time.monotonic() + timeout
-    while not holds():
-        assert time.monotonic() < deadline, [cluster.status(node_id) for node_id in cluster.brokers]
-        time.sleep(0.05)
+    eventually_sync(holds, timeout=timeout, explain=lambda: list(map(cluster.status, cluster.brokers)))
 
 
 def wait_told(cluster: LocalCluster, level: int) -> None:

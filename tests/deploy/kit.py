@@ -6,12 +6,12 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import grpc
 
 from holdfast.cli.probe import serving
+from tests.waiting import eventually_sync
 
 ROOT = Path(__file__).parents[2]
 
@@ -42,11 +42,8 @@ class Process:
         self._process.send_signal(signal.SIGHUP)
 
     def wait_for_log(self, text):
-        deadline = time.monotonic() + 90
-        while text not in (log := self._log.read_text()):
-            assert self._process.poll() is None, log
-            assert time.monotonic() < deadline, log
-            time.sleep(0.05)
+        eventually_sync(self._log.read_text, lambda log: text in log or self._process.poll() is not None)
+        assert text in self._log.read_text()
 
     def kill(self):
         if self._process is not None:
@@ -60,7 +57,4 @@ class Process:
         return serving(grpc.insecure_channel(self.address, options), 10, check=check)
 
     def wait(self, check, *, passes=True):
-        deadline = time.monotonic() + 90
-        while self.passes(check) != passes:
-            assert time.monotonic() < deadline, self._log.read_text()
-            time.sleep(0.05)
+        eventually_sync(lambda: self.passes(check) == passes, explain=self._log.read_text)

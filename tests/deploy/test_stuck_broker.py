@@ -2,13 +2,13 @@
 
 import asyncio
 import re
-import time
 
 import pytest
 
 import holdfast
 from holdfast.chaos.processes import free_ports
 from holdfast.cli.probe import leader_of
+from tests.waiting import eventually_sync
 
 from .kit import Process
 
@@ -59,16 +59,10 @@ def start(tmp_path):
         broker.kill()
 
 
-def until(find):
-    deadline = time.monotonic() + 60
-    while not (found := find()):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-    return found
-
-
 def wait_for_stack(home, heading):
-    until(lambda: re.search(f"{heading}.*\n(  File .*\n)*.* in planted_fault", (home / "log").read_text()))
+    eventually_sync(
+        lambda: re.search(f"{heading}.*\n(  File .*\n)*.* in planted_fault", (home / "log").read_text())
+    )
 
 
 @pytest.mark.parametrize("thread", ["event loop", "engine"])
@@ -77,7 +71,7 @@ async def test_clients_carry_on_without_a_stuck_leader(start, tmp_path, thread):
     async with holdfast.connect([broker.address for broker in brokers.values()]) as bus:
         await bus.create_topic("jobs", partitions=1)
         async with bus.join("workers", holdfast.GroupDefinition(topics=["jobs"])) as member:
-            name = until(lambda: leader_of(brokers["n1"].address, 5))
+            name = eventually_sync(lambda: leader_of(brokers["n1"].address, 5))
             stuck = brokers.pop(name)
             (tmp_path / name / thread).touch()
             await asyncio.to_thread(wait_for_stack, tmp_path / name, f"the {thread} has been stuck")

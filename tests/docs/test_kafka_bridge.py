@@ -14,7 +14,7 @@ import pytest
 import holdfast
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cli.run import run
-from tests.integration.tasks.conftest import until
+from tests.waiting import eventually_sync
 
 BRIDGE = str(Path(__file__).resolve().parents[2] / "examples" / "kafka_bridge.py")
 COUNT = 3000
@@ -124,7 +124,7 @@ def test_two_bridges_copy_each_message_once_through_a_restore_and_a_seek(
 
             with killed_at_exit(*arguments):
                 name = f"from-kafka.{source}.copy"
-                until(lambda: len(bus.group(name).members) == 2)
+                eventually_sync(lambda: len(bus.group(name).members) == 2)
                 bus.seek_group(name, name, "earliest")
                 send(b"4")
                 assert send(b"5") == [b"1", b"2", b"3", b"4"]

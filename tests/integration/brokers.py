@@ -25,6 +25,7 @@ from holdfast.v1 import (
     topics_pb2,
     topics_pb2_grpc,
 )
+from tests.waiting import eventually
 
 
 class Client:
@@ -116,9 +117,7 @@ async def until_all_vote(brokers: list[Broker]) -> None:
         )
 
     # No event tells that a broker has ended its joining, so this has to poll.
-    async with asyncio.timeout(30):
-        while not all(map(has_all_voters, brokers)):
-            await asyncio.sleep(0.01)
+    await eventually(lambda: all(map(has_all_voters, brokers)))
 
 
 @asynccontextmanager

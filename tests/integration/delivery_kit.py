@@ -19,6 +19,7 @@ from holdfast.records import Compression, encode_batch
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.settings import make
 from holdfast.v1 import bus_pb2, bus_pb2_grpc, records_pb2, topics_pb2, topics_pb2_grpc
+from tests.waiting import eventually
 
 from .brokers import until_all_vote
 
@@ -127,13 +128,12 @@ async def three(path: Path) -> AsyncIterator[list[Node]]:
 async def leader_of(nodes: Iterable[Node]) -> Node:
     """The node that leads; waits for one that all of ``nodes`` have heard of."""
     nodes = list(nodes)
-    async with asyncio.timeout(PATIENCE):
-        while True:
-            for node in nodes:
-                name = node.broker.settings.node_id
-                if node.leads and all(n.broker.bridge.progress.leader_id == name for n in nodes):
-                    return node
-            await asyncio.sleep(0.02)
+
+    def is_known_leader(node: Node) -> bool:
+        name = node.broker.settings.node_id
+        return node.leads and all(n.broker.bridge.progress.leader_id == name for n in nodes)
+
+    return await eventually(lambda: next(filter(is_known_leader, nodes), None))
 
 
 class Member:

@@ -25,6 +25,7 @@ from holdfast.v1 import (
     groups_pb2_grpc,
     topics_pb2,
 )
+from tests.waiting import eventually
 
 from .brokers import Client, error_of, publish_request
 from .brokers import single as plain_single
@@ -164,8 +165,8 @@ async def until_open(calls: dict[str, Any], brokers: list[Broker]) -> None:
     await calls["replay"].read()
     await calls["subscribe"].read()
     groups = groups_pb2_grpc.GroupsStub(calls["channel"])
-    while not (await groups.GetGroup(groups_pb2.GetGroupRequest(name="r"), timeout=10)).members:
-        await asyncio.sleep(0.02)
+    request = groups_pb2.GetGroupRequest(name="r")
+    await eventually(lambda: groups.GetGroup(request, timeout=10), lambda group: group.members)
 
 
 @pytest.mark.slow
@@ -186,11 +187,13 @@ async def test_open_calls_end_on_every_broker(cluster: list[Broker], end: str) -
         await admin.disallow("shop consume *")
     else:
         await asyncio.sleep(max(0.0, expires / 1e6 - time.time()))
-    started = time.monotonic()
-    codes = [[(await refused(call))[0] for call in each.values()] for each in calls]
-    assert time.monotonic() - started < 5  # a second where the machine has time
+    ending = asyncio.gather(*(refused(call) for each in calls for call in each.values()))
+    # The brokers need about ten ticks of this loop. A stall of any length counts as one tick.
+    for _ in range(50):
+        await asyncio.wait([ending], timeout=0.1)
+    assert ending.done()
     expected = "PERMISSION_DENIED" if end == "disallowed" else "UNAUTHENTICATED"
-    assert codes == [[expected] * 3] * 3
+    assert [refusal[0] for refusal in ending.result()] == [expected] * 9
     for each in (admin.client, *clients):
         await each.close()
 

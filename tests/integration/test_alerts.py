@@ -23,6 +23,7 @@ import holdfast
 from holdfast import Retry
 from holdfast.chaos.processes import LocalCluster, free_ports
 from holdfast.errors import DeadlineExceededError
+from tests.waiting import eventually
 
 from .conftest import environment
 
@@ -61,9 +62,7 @@ class Watched:
 
     async def stays(self, minutes: float, shows: Callable[[Moment], bool] = lambda _: True) -> None:
         """Wait until the metrics show something, and let minutes pass in which nothing changes."""
-        async with asyncio.timeout(60):
-            while not shows(found := await asyncio.to_thread(self.scrape)):
-                await asyncio.sleep(0.1)
+        found = await eventually(lambda: asyncio.to_thread(self.scrape), shows, interval=0.1)
         for step in range(int(minutes * 60 / STEP_S)):
             # All but the age of what waits stays as it is.
             self._stored.append(

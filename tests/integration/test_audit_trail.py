@@ -22,6 +22,7 @@ from holdfast.errors import (
 from holdfast.rpc.access.audit_retention import frame_trim
 from holdfast.rpc.node.caller import Port
 from holdfast.v1 import bus_pb2, cluster_pb2
+from tests.waiting import eventually
 
 from .secure import AUTHORITY, client
 from .secure_clients import REQUIRED, forge_letter, secured
@@ -149,9 +150,7 @@ async def test_a_change_of_members_is_recorded_before_it_starts_and_when_it_ends
         raw = client(cluster.broker, Port.CERTIFICATE, AUTHORITY.issue_client("admin"))
 
         async def wait_for(action):
-            async with asyncio.timeout(20):
-                while (await cluster.trail())[-1]["action"] != action:
-                    await asyncio.sleep(0.02)
+            await eventually(cluster.trail, lambda trail: trail[-1]["action"] == action)
 
         # The new broker's address never answers, so the call lasts until it is cancelled.
         with socket.create_server(("127.0.0.1", 0)) as silent:

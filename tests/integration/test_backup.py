@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -25,6 +25,7 @@ from holdfast.rpc.broker import Broker
 from holdfast.rpc.settings import make
 from holdfast.storage import identity, journal
 from holdfast.storage.port import Reader, Table
+from tests.waiting import eventually
 
 MIB = 1 << 20
 #: Rows of these are the node's own, or the log's.
@@ -39,7 +40,7 @@ async def running(data: Path, **settings: object) -> AsyncIterator[tuple[Broker,
         await broker.wait_ready()
         async with holdfast.connect(broker.client_address) as bus:
             # The last entry that a new cluster writes by itself raises its feature level.
-            await until(bus, lambda status: status.level == LATEST)
+            await eventually(bus.status, lambda status: status.level == LATEST)
             yield broker, bus
 
 
@@ -62,13 +63,6 @@ async def now(broker: Broker) -> tuple[int, dict[tuple[str, bytes], bytes]]:
     await broker.bridge.settle(10)
     with broker.store.read() as r:
         return journal.read_meta(r).applied_index, state(r)
-
-
-async def until(bus: holdfast.Client, fact: Callable[[holdfast.ClusterInfo], bool]) -> None:
-    """Wait for something that the broker says of its cluster."""
-    async with asyncio.timeout(60):
-        while not fact(await bus.status()):
-            await asyncio.sleep(0.05)
 
 
 def restored_state(data: Path) -> dict[tuple[str, bytes], bytes]:
@@ -190,7 +184,7 @@ async def test_a_restored_broker_becomes_a_cluster_with_a_history_of_its_own(tmp
         assert sum(part.end_offset - part.start_offset for part in alone) == done.records
         for node_id in ("b2", "b3"):
             await bus.add_broker(node_id, client=addresses[node_id][0], peer=addresses[node_id][1])
-        await until(bus, lambda status: sum(not member.learner for member in status.members) == 3)
+        await eventually(bus.status, lambda status: sum(not member.learner for member in status.members) == 3)
         index = (await bus.status()).commit_index
         digests = []
         for broker in brokers.values():

@@ -13,8 +13,9 @@ from holdfast.cluster.levels import LATEST
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.settings import make
+from tests.waiting import eventually
 
-from .test_backup import running, until
+from .test_backup import running
 
 YEAR = timedelta(days=365)
 
@@ -33,7 +34,7 @@ async def before_a_jump(tmp_path):
     async with Broker(make(listen="127.0.0.1:0", data_dir=tmp_path / "live"), clock=clock) as broker:
         await broker.wait_ready()
         async with holdfast.connect(broker.client_address) as bus:
-            await until(bus, lambda status: status.level == LATEST)
+            await eventually(bus.status, lambda status: status.level == LATEST)
             await bus.create_topic("t")
             await bus.publish("t", b"before")
             await bus.backup(tmp_path / "backup")

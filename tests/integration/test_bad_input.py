@@ -23,6 +23,7 @@ from holdfast.rpc.settings import load, make
 from holdfast.storage.identity import NEWEST_FORMAT
 from holdfast.storage.port import Table
 from holdfast.v1 import bus_pb2, cluster_pb2, records_pb2, topics_pb2
+from tests.waiting import eventually
 
 from .brokers import Client, error_of, publish_request, retry_delay_ms, single, three
 
@@ -358,9 +359,9 @@ async def test_full_storage_refuses_publishes_and_nothing_else(tmp_path: Path) -
 
 
 async def accepting(client: Client) -> None:
-    async with asyncio.timeout(30):
-        while not (await client.cluster.GetStatus(CLUSTER_STATUS, timeout=10)).accepting_writes:
-            await asyncio.sleep(0.05)
+    await eventually(
+        lambda: client.cluster.GetStatus(CLUSTER_STATUS, timeout=10), lambda status: status.accepting_writes
+    )
 
 
 # -- strangers on the ports --------------------------------------------------------

@@ -18,6 +18,7 @@ from holdfast.cluster.delivery.dead_letters import search
 from holdfast.errors import InvalidArgumentError, OffsetOutOfRangeError, UnknownTopicError
 from holdfast.rpc.services.groups import find_record
 from holdfast.rpc.services.groups.record_trail import RecordTrail
+from tests.waiting import eventually
 
 from .brokers import single, three
 from .conftest import command_line
@@ -32,10 +33,7 @@ async def stage(bus: holdfast.Client, group: str, offset: int = 0) -> holdfast.R
 
 
 async def until(bus: holdfast.Client, group: str, wanted: str) -> holdfast.RecordInGroup:
-    async with asyncio.timeout(30):
-        while (found := await stage(bus, group)).stage != wanted:
-            await asyncio.sleep(0.01)
-    return found
+    return await eventually(lambda: stage(bus, group), lambda found: found.stage == wanted)
 
 
 async def test_every_stage_of_a_record(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ import pytest
 import holdfast
 from holdfast import GroupDefinition, GroupDiagnosis
 from holdfast.errors import UnknownGroupError
+from tests.waiting import eventually
 
 from .brokers import single, three
 from .conftest import command_line
@@ -19,10 +20,7 @@ BY_KEY = GroupDefinition(topics=["t"], ordering="key")
 
 
 async def until(bus: holdfast.Client, bottleneck: str) -> GroupDiagnosis:
-    async with asyncio.timeout(30):
-        while (found := await bus.diagnose_group("billing")).bottleneck != bottleneck:
-            await asyncio.sleep(0.01)
-    return found
+    return await eventually(lambda: bus.diagnose_group("billing"), lambda it: it.bottleneck == bottleneck)
 
 
 async def test_workers_then_one_key(tmp_path: Path) -> None:

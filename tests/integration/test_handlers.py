@@ -17,6 +17,7 @@ import pytest
 import holdfast
 from holdfast import RejectRecord, Retry
 from holdfast.errors import FailedPreconditionError, GroupConflictError, UnknownGroupError
+from tests.waiting import eventually
 
 from .delivery_kit import PATIENCE, Node, single
 
@@ -46,10 +47,8 @@ async def until(condition: object, bus: holdfast.Client) -> None:
     """Run the handlers until ``condition()``; then stop them in order."""
     running = asyncio.ensure_future(bus.run(signals=False))
     try:
-        async with asyncio.timeout(PATIENCE):
-            while not condition():  # type: ignore[operator]
-                assert not running.done(), running
-                await asyncio.sleep(0.01)
+        await eventually(lambda: condition() or running.done())
+        assert condition(), running
     finally:
         bus.stop()
         async with asyncio.timeout(PATIENCE):
@@ -317,9 +316,7 @@ async def test_a_program_that_is_restarted_under_its_id_moves_nothing(tmp_path: 
             handled[member_id] += 1
 
         running = asyncio.create_task(bus.run(signals=False, member_id=member_id, static_grace=600))
-        async with asyncio.timeout(PATIENCE):
-            while member_id not in await owners():
-                await asyncio.sleep(0.01)
+        await eventually(owners, lambda found: member_id in found)
         return running
 
     async def owners() -> list[str]:

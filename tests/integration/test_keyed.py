@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from pathlib import Path
 
 import pytest
@@ -13,6 +12,7 @@ import holdfast.testing
 from holdfast import Ack
 from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
+from tests.waiting import eventually_sync
 
 HOUR_MS = 3_600_000
 
@@ -106,7 +106,4 @@ async def test_a_publisher_that_starts_over_while_leaders_are_killed(tmp_path: P
 
 
 def _all_joined(cluster: LocalCluster) -> None:
-    deadline = time.monotonic() + 30
-    while any(cluster.status(node_id, timeout=30).joining for node_id in cluster.brokers):
-        assert time.monotonic() < deadline, "a broker does not join"
-        time.sleep(0.05)
+    eventually_sync(lambda: not any(cluster.status(node, timeout=30).joining for node in cluster.brokers))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import Counter
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -15,6 +14,8 @@ from holdfast.client.model.groups import GroupDefinition
 from holdfast.cluster.commands import check_op
 from holdfast.cluster.results import Completed
 from holdfast.v1 import log_pb2
+from tests.waiting import eventually
+from tests.work import LineCount
 
 from .delivery_kit import Node, single
 from .test_members import client
@@ -85,16 +86,15 @@ async def test_many_groups_and_members_cost_next_to_nothing_when_nothing_happens
         members = [buses[i % 4].join(f"g{i % 20}") for i in range(MEMBERS)]
         for member in members:
             stack.push_async_callback(member.close)
-        while not all(len(member.assignment) == 4 for member in members):
-            await asyncio.sleep(0.05)
+        await eventually(lambda: all(len(member.assignment) == 4 for member in members))
 
         await asyncio.sleep(1.0)
         proposals = Proposals(node)
-        began, used = time.perf_counter(), time.process_time()
-        await asyncio.sleep(5.0)
-        share = (time.process_time() - used) / (time.perf_counter() - began)
+        with LineCount() as work:
+            await asyncio.sleep(5.0)
         assert not proposals.ops
-        assert share < 0.5, f"broker and {MEMBERS} members together took {share:.0%} of a core"
+        # The broker and the members share this thread, and run about 1.1 million lines.
+        assert work.lines < 4_000_000
         assert len((await bus.group("g7")).members) == MEMBERS // 20
 
 

@@ -22,6 +22,7 @@ from holdfast.errors import (
 )
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.settings import make
+from tests.waiting import eventually
 
 PATIENCE = 60.0
 
@@ -60,12 +61,11 @@ async def fleet(data: Path) -> AsyncIterator[Fleet]:
 
 async def until(bus: holdfast.Client, fact: Any) -> None:
     """Wait for something that the leader says of the cluster."""
-    async with asyncio.timeout(PATIENCE):
-        while True:
-            found = [s for s in (await bus.statuses()).values() if isinstance(s, holdfast.ClusterInfo)]
-            if any(status.role == "leader" and fact(status) for status in found):
-                return
-            await asyncio.sleep(0.05)
+
+    def holds(status: object) -> bool:
+        return isinstance(status, holdfast.ClusterInfo) and status.role == "leader" and fact(status)
+
+    await eventually(bus.statuses, lambda found: any(map(holds, found.values())), interval=0.05)
 
 
 def voters(status: holdfast.ClusterInfo) -> set[str]:

@@ -20,6 +20,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 import holdfast
 from holdfast.chaos import postgres
 from holdfast.outbox import DatabaseError, PostgresOutbox, Relay, SqlAlchemyOutbox, SqliteOutbox
+from tests.waiting import eventually
 
 #: Publishes an outbox and is killed once its first rows have been acknowledged and not deleted.
 KILLED = """
@@ -72,16 +73,10 @@ class Guarded(PostgresOutbox):
         return locked
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(60):
-        while not condition():
-            await asyncio.sleep(0.02)
-
-
 async def publish_all(bus: Any, outbox: Any, connect: Callable[[], Any], left: Callable[[], int]) -> Relay:
     relay = Relay(bus, outbox, connect, poll=0.02)
     task = asyncio.create_task(relay.run())
-    await until(lambda: left() == 0)
+    await eventually(lambda: left() == 0)
     relay.stop()
     await task
     return relay
@@ -126,7 +121,7 @@ async def test_a_topic_without_a_window_is_refused(tmp_path: Path, caplog: pytes
         relay = Relay(bus, outbox, lambda: sqlite3.connect(tmp_path / "db"), poll=0.02)
         task = asyncio.create_task(relay.run())
         with caplog.at_level(logging.WARNING):
-            await until(lambda: "idempotency_ttl_ms" in caplog.text)
+            await eventually(lambda: "idempotency_ttl_ms" in caplog.text)
         relay.stop()
         await task
         assert await stored(bus, "orders") == []
@@ -163,9 +158,9 @@ async def test_postgres_and_its_one_relay(clean: postgres.Postgres, watch: psyco
             task = asyncio.create_task(standby.run())
             with watch.transaction():
                 outbox.put(watch, "orders", b"later")
-            await until(lambda: outbox.refused > 0)
+            await eventually(lambda: outbox.refused > 0)
             assert left() == 1, "another relay has the lock"
-        await until(lambda: left() == 0)
+        await eventually(lambda: left() == 0)
         clean.kill()
         clean.start()
         with psycopg.connect(clean.dsn) as connection_2:

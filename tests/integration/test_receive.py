@@ -211,9 +211,7 @@ async def test_tokens_of_a_group_are_worth_nothing_in_another(tmp_path: Path) ->
 
         await worker.settle(nacks=[bus_pb2.FailedRecord(token=token, kind=bus_pb2.NACK_KIND_RELEASE)])
         delete = groups_pb2.DeleteGroupRequest(name="g")
-        await eventually(
-            groups.DeleteGroup, delete, code=grpc.StatusCode.FAILED_PRECONDITION
-        )  # it has members
+        await retried(groups.DeleteGroup, delete, code=grpc.StatusCode.FAILED_PRECONDITION)  # it has members
         assert await worker.settle(old, there) == [(old, "UNKNOWN_GROUP")]
         assert list(await worker.receive()) == [b"a"]
         assert await worker.settle(old) == [(old, "FENCED")]
@@ -246,9 +244,9 @@ async def test_tokens_outlive_a_change_of_leader(tmp_path: Path) -> None:
         taken = await there.receive(2)
         assert len(taken) == 2
         await brokers[leader].stop()
-        rest = await eventually(there.settle, *taken.values())
+        rest = await retried(there.settle, *taken.values())
         assert rest == []
-        last = await eventually(there.receive)
+        last = await retried(there.receive)
         assert not last.keys() & taken.keys()
         assert len(last) == 1
 
@@ -258,7 +256,7 @@ async def publish(client: Client, value: bytes, key: bytes) -> None:
     await client.bus.Publish(bus_pb2.PublishRequest(topic="t", records=records), timeout=10)
 
 
-async def eventually(call: Any, *arguments: Any, code: grpc.StatusCode = grpc.StatusCode.UNAVAILABLE) -> Any:
+async def retried(call: Any, *arguments: Any, code: grpc.StatusCode = grpc.StatusCode.UNAVAILABLE) -> Any:
     """Call again while the answer is this one: there is no leader, say."""
     for _ in range(200):
         try:

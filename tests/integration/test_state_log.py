@@ -14,6 +14,7 @@ import holdfast
 from holdfast import RejectRecord
 from holdfast.errors import OverloadedError
 from holdfast.v1 import topics_pb2
+from tests.waiting import eventually
 
 from .brokers import Client, error_of, single, three
 
@@ -25,9 +26,10 @@ def _everything(caplog: pytest.LogCaptureFixture) -> None:
 
 async def said(caplog: pytest.LogCaptureFixture, text: str, times: int = 1) -> logging.LogRecord:
     """The line with this text, once it is there so many times."""
-    async with asyncio.timeout(30):
-        while len(found := [entry for entry in caplog.records if text in entry.getMessage()]) < times:
-            await asyncio.sleep(0.01)
+    found = await eventually(
+        lambda: [entry for entry in caplog.records if text in entry.getMessage()],
+        lambda entries: len(entries) >= times,
+    )
     assert len(found) == times
     return found[0]
 

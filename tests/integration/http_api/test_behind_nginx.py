@@ -18,6 +18,7 @@ from holdfast.web.api import replay
 from tests.integration.secure import AUTHORITY
 from tests.integration.secure_clients import secured
 from tests.nginx import needs_nginx, running_nginx
+from tests.waiting import eventually
 
 from .serving import ok, serve
 
@@ -69,8 +70,8 @@ async def test_an_event_source_outlasts_the_broker_and_the_console_and_stops_at_
 
     async def until(condition):
         # Playwright's own waiting needs `eval`, which the console's pages forbid.
-        while not await page.evaluate(f"() => {condition} || source.readyState === EventSource.CLOSED"):
-            await asyncio.sleep(0.1)
+        script = f"() => {condition} || source.readyState === EventSource.CLOSED"
+        await eventually(lambda: page.evaluate(script), interval=0.1)
 
     async with proxy(tmp_path, f"http://127.0.0.1:{port}") as http, chromium() as browser:
         page = await browser.new_page(http_credentials={"username": "ada", "password": "example"})

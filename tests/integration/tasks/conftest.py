@@ -4,7 +4,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -36,15 +35,6 @@ def running(endpoint, *arguments, **variables):
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
-
-
-def until(check):
-    """Return the first true result of a function that looks at other processes."""
-    deadline = time.monotonic() + 90
-    while not (result := check()):
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
-    return result
 
 
 def waiting(bus, group):

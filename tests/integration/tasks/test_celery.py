@@ -16,7 +16,8 @@ from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import ConfigurationError, PermissionDeniedError
 from holdfast.integrations.task_queues import QueueOptions, TaskQueues
 from tests.integration.tasks.celery_app import make_app
-from tests.integration.tasks.conftest import until, waiting
+from tests.integration.tasks.conftest import waiting
+from tests.waiting import eventually_sync
 
 
 @pytest.fixture
@@ -56,7 +57,7 @@ def test_a_requeued_task_is_marked_and_becomes_a_dead_letter_that_can_be_redrive
         message = queue.get(timeout=30)
         assert message.delivery_info["redelivered"] is redelivered
         message.requeue()
-    until(lambda: list(bus.dead_letters(f"{prefix}dead")))
+    eventually_sync(lambda: list(bus.dead_letters(f"{prefix}dead")))
     bus.redrive_dead_letters(f"{prefix}dead")
     assert queue.get(timeout=30).headers["id"] == sent.id
 
@@ -67,7 +68,7 @@ def test_other_records_become_dead_letters(app, queue, bus, prefix, block):
     bus.publish_many(f"{prefix}celery", values)
     sent = app.send_task("total")
     assert queue.get(block, timeout=30).headers["id"] == sent.id
-    until(lambda: {dead.value for dead in bus.dead_letters(f"{prefix}dead")} == set(values))
+    eventually_sync(lambda: {dead.value for dead in bus.dead_letters(f"{prefix}dead")} == set(values))
 
 
 def test_prefetch_can_grow_and_a_cancelled_consumer_keeps_only_what_it_took(app, queue):

@@ -8,7 +8,8 @@ from celery import chord
 import holdfast
 from holdfast.chaos.processes import LocalCluster
 from tests.integration.tasks.celery_app import make_app
-from tests.integration.tasks.conftest import running, until, waiting
+from tests.integration.tasks.conftest import running, waiting
+from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("bus")]
 
@@ -32,7 +33,7 @@ def test_a_long_task_runs_once_beside_chords_commands_crashes_and_a_shutdown(bus
     create_queue_with_short_lease(bus)
     with make_app(endpoint, tmp_path) as app, worker(endpoint, tmp_path) as process:
         total, long = app.tasks["total"], app.tasks["note"].delay("long", "gate")
-        until((tmp_path / "started-long").exists)
+        eventually_sync((tmp_path / "started-long").exists)
         lease_over = time.monotonic() + LEASE + 1
 
         header = [total.s([1, 2]), total.s([3]).set(countdown=0.3)]
@@ -42,13 +43,13 @@ def test_a_long_task_runs_once_beside_chords_commands_crashes_and_a_shutdown(bus
 
         app.send_task("missing")
         app.tasks["crash"].delay()
-        until(lambda: len(list(bus.dead_letters("celery.dead"))) == 2)
+        eventually_sync(lambda: len(list(bus.dead_letters("celery.dead"))) == 2)
         attempts = {b'"crash"' in dead.value: dead.attempts for dead in bus.dead_letters("celery.dead")}
         assert attempts == {False: 1, True: 3}
 
-        until(lambda: time.monotonic() > lease_over)
+        eventually_sync(lambda: time.monotonic() > lease_over)
         process.terminate()
-        until(lambda: not app.control.ping(timeout=0.3, limit=1))
+        eventually_sync(lambda: not app.control.ping(timeout=0.3, limit=1))
         (tmp_path / "gate").touch()
         assert process.wait(60) == 0
     assert (tmp_path / "started-long").read_text() == "x"
@@ -67,11 +68,11 @@ def test_no_task_is_lost_when_a_worker_and_the_leader_are_killed(tmp_path):
             with worker(address, tmp_path, "-nb", "--without-mingle"):
                 for number in range(50):
                     note.delay(number, "gate")
-                until(lambda: count("started") == 4)
+                eventually_sync(lambda: count("started") == 4)
                 note.apply_async(["later"], countdown=1)
             cluster.brokers[cluster.wait_leader()].kill()
             for number in range(50, 99):
                 note.delay(number)
             (tmp_path / "gate").touch()
-            until(lambda: count("done") == 100 and not waiting(bus, "celery.celery"))
+            eventually_sync(lambda: count("done") == 100 and not waiting(bus, "celery.celery"))
         assert not list(bus.dead_letters("celery.dead"))

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.integration.tasks.conftest import running, until, waiting
+from tests.integration.tasks.conftest import running, waiting
+from tests.waiting import eventually_sync
 
 
 @pytest.mark.slow
@@ -19,8 +20,10 @@ def test_a_worker_runs_committed_tasks_and_nothing_else(bus, endpoint, tmp_path)
         bus.publish("tasks.default", call, key=name)
 
     with manage("holdfast_worker", "--concurrency", "2") as process:
-        until(lambda: len(bus.delayed("tasks.default")) == 1)
-        until(lambda: process.poll() or waiting(bus, "tasks.default") + waiting(bus, "tasks.mail") == 0)
+        eventually_sync(lambda: len(bus.delayed("tasks.default")) == 1)
+        eventually_sync(
+            lambda: process.poll() or waiting(bus, "tasks.default") + waiting(bus, "tasks.mail") == 0
+        )
         process.terminate()
         assert process.wait(60) == 0
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 
 import msgspec
 import pytest
@@ -11,6 +10,7 @@ import pytest
 from holdfast.chaos.checker import check
 from holdfast.chaos.checker.consensus import Consensus
 from holdfast.chaos.checker.history import Event, Fault, History, Leader, OffsetRead, Publish
+from tests.work import LineCount
 
 from .checker_kit import (
     FAIL,
@@ -316,14 +316,10 @@ def long_history(publishes: int, readers: int) -> History:
 
 
 @pytest.mark.slow
-def test_it_is_fast_enough_for_many_seeds() -> None:
-    """Far from the true figures (about 1 ms and 1 s), so that a busy machine does not fail it."""
-    small = long_history(400, 3)
-    began = time.process_time()
-    for _ in range(10):
-        assert check(small) == []
-    assert time.process_time() - began < 0.5
-    large = long_history(100_000, 3)
-    began = time.process_time()
-    assert check(large) == []
-    assert time.process_time() - began < 15
+def test_the_work_grows_no_faster_than_the_history() -> None:
+    lines = []
+    for history in (long_history(400, 3), long_history(8_000, 3)):
+        with LineCount() as work:
+            assert check(history) == []
+        lines.append(work.lines)
+    assert lines[0] < lines[1] < 25 * lines[0]

@@ -1466,11 +1466,19 @@ def test_a_silent_member_that_has_extended_many_records_holds_up_nobody() -> Non
 
 
 def test_many_parks_that_are_over_at_once_hold_up_nobody() -> None:
-    retrying, most = Retrying(), 16_384
-    retrying.load((n, RetryRow(1, 0, State.PARKED, T0, T0)) for n in range(most))
-    began = time.process_time()
+    retrying, most, comparisons = Retrying(), 2_048, 0
+
+    class Offset(int):
+        __hash__ = int.__hash__
+
+        def __eq__(self, other):
+            nonlocal comparisons
+            comparisons += 1
+            return int(self) == int(other)
+
+    retrying.load((Offset(n), RetryRow(1, 0, State.PARKED, T0, T0)) for n in range(most))
     assert retrying.over_parks(T0) == list(range(most))
-    assert time.process_time() - began < 0.5
+    assert most <= comparisons < 30 * most, "a heap needs about log2(most) comparisons for each record"
 
 
 def test_the_times_of_a_busy_group_take_no_more_memory() -> None:

@@ -10,6 +10,7 @@ from typing import cast
 
 from holdfast.chaos.drills.programs import Programs
 from holdfast.chaos.drills.scene import Scene
+from tests.waiting import eventually
 
 
 class Stage:
@@ -37,9 +38,7 @@ def state(pid: int) -> str:
 
 
 async def until(pid: int, states: str) -> None:
-    async with asyncio.timeout(10.0):
-        while state(pid) not in states:
-            await asyncio.sleep(0.005)
+    await eventually(lambda: state(pid), lambda found: found in states)
 
 
 _SLEEP = "__import__('time').sleep(600)"

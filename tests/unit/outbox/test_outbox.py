@@ -27,6 +27,7 @@ from holdfast.errors import (
 from holdfast.outbox import DatabaseError, PostgresOutbox, Relay, SqlAlchemyOutbox, SqliteOutbox
 from holdfast.outbox import relay as relay_module
 from holdfast.outbox import rows as rows_module
+from tests.waiting import eventually
 
 
 class Bus:
@@ -133,12 +134,6 @@ async def running(database: Any, bus: Bus, **given: Any) -> AsyncIterator[Relay]
             await task
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(20):
-        while not condition():
-            await asyncio.sleep(0.005)
-
-
 # -- put --------------------------------------------------------------------------------
 
 
@@ -160,7 +155,7 @@ async def test_what_is_committed_is_published_and_nothing_else(database: Any) ->
     connection.rollback()
     bus = Bus()
     async with running(database, bus):
-        await until(lambda: not left(database))
+        await eventually(lambda: not left(database))
     assert bus.records == [
         {
             "topic": "orders",
@@ -232,10 +227,10 @@ async def test_rows_go_in_order_and_are_deleted(database: Any) -> None:
     put(database, *[(f"t{n % 2}", b"%d" % n) for n in range(25)])
     bus = Bus()
     async with running(database, bus, batch=4) as relay:
-        await until(lambda: not left(database))
+        await eventually(lambda: not left(database))
         assert relay.published == 25
         put(database, ("t0", b"later"))
-        await until(lambda: not left(database))
+        await eventually(lambda: not left(database))
     for number in range(2):
         values = [value for topic, value in bus.stored if topic == f"t{number}"]
         assert values[:12] == [b"%d" % n for n in range(number, 24, 2)]
@@ -259,7 +254,7 @@ async def test_what_is_stored_is_not_published_again_when_it_could_not_be_delete
 
     monkeypatch.setattr(type(database.outbox), "finish", fails)
     async with running(database, bus, batch=3):
-        await until(lambda: not left(database))
+        await eventually(lambda: not left(database))
     assert bus.stored == [("orders", b"%d" % n) for n in range(10)]
     assert bus.calls == 10, "a topic's window may have been over by then"
 
@@ -268,7 +263,7 @@ async def test_two_relays_store_nothing_twice_and_keep_the_order(database: Any) 
     put(database, *[("orders", b"%d" % n) for n in range(200)])
     bus = Bus()
     async with running(database, bus, batch=7), running(database, bus, batch=5):
-        await until(lambda: not left(database))
+        await eventually(lambda: not left(database))
     assert bus.stored == [("orders", b"%d" % n) for n in range(200)]
 
 
@@ -277,7 +272,7 @@ async def test_a_record_nobody_takes_is_set_aside(database: Any, caplog: pytest.
     bus = Bus()
     bus.refuse = lambda topic, value: RecordTooLargeError("too large") if value == b"huge" else None
     async with running(database, bus):
-        await until(lambda: len(left(database)) == 1)
+        await eventually(lambda: len(left(database)) == 1)
         assert left(database) == [(2, "RecordTooLargeError: too large")]
     assert [value for _, value in bus.stored] == [b"good", b"better"]
     assert "row 2 is set aside" in caplog.text
@@ -292,10 +287,10 @@ async def test_a_topic_that_is_not_there_rests_and_the_others_go_on(
     there = False
     bus.refuse = lambda topic, _: UnknownTopicError(topic) if topic == "missing" and not there else None
     async with running(database, bus, batch=5):
-        await until(lambda: len(left(database)) == 10)
+        await eventually(lambda: len(left(database)) == 10)
         assert bus.stored == [("orders", b"o")]
         there = True
-        await until(lambda: not left(database))
+        await eventually(lambda: not left(database))
     assert [value for topic, value in bus.stored if topic == "missing"] == [b"m%d" % n for n in range(10)]
 
 
@@ -314,7 +309,7 @@ async def test_nothing_overtakes_a_record_that_failed(database: Any) -> None:
 
     bus.refuse = refuse
     async with running(database, bus):
-        await until(lambda: not left(database))
+        await eventually(lambda: not left(database))
     assert refused == 4
     assert [int(value.partition(b".")[0]) for _, value in bus.stored] == list(range(12))
 
@@ -325,7 +320,7 @@ async def test_nothing_overtakes_a_request_that_failed(database: Any) -> None:
     bus = Bus()
     bus.refuse = lambda *_: UnavailableError("away") if bus.calls <= 1_000 else None  # one call has no more
     async with running(database, bus, batch=1_500):
-        await until(lambda: not left(database))
+        await eventually(lambda: not left(database))
     assert bus.stored == values
 
 
@@ -341,7 +336,7 @@ async def test_no_more_is_taken_at_once_than_a_bound_of_bytes(
     connection.close()
     bus = Bus()
     async with running(database, bus):
-        await until(lambda: not left(database))
+        await eventually(lambda: not left(database))
     assert len(bus.stored) == 8, "one that is larger than the bound goes alone"
 
 
@@ -360,7 +355,7 @@ async def test_a_database_that_is_away_is_connected_to_again(
 
     relay = Relay(bus, database.outbox, connect, poll=0.01)
     task = asyncio.create_task(relay.run())
-    await until(lambda: not left(database))
+    await eventually(lambda: not left(database))
     relay.stop()
     await task
     assert tries == 3
@@ -381,7 +376,7 @@ async def test_it_can_be_cancelled_and_run_again(database: Any) -> None:
     for number in range(2):
         put(database, ("t", b"x"))
         task = asyncio.create_task(relay.run())
-        await until(lambda number=number: relay.published > number)  # type: ignore[misc]
+        await eventually(lambda number=number: relay.published > number)  # type: ignore[misc]
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task
@@ -406,11 +401,11 @@ async def test_a_throttled_topic_delays_only_its_own_rows(database, monkeypatch,
     put(database, *reports, ("orders", b"1"))
     async with running(database, bus, batch=5):
         try:
-            await until(lambda: len(bus.stored) == 1)
+            await eventually(lambda: len(bus.stored) == 1)
             put(database, ("orders", b"2"))
-            await until(lambda: len(bus.stored) == 2 and len(left(database)) == 9)
+            await eventually(lambda: len(bus.stored) == 2 and len(left(database)) == 9)
         finally:
             quota.set()
-        await until(lambda: not left(database))
+        await eventually(lambda: not left(database))
     assert bus.stored == [("orders", b"1"), ("orders", b"2"), *reports]
     assert bus.calls == 11

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 import holdfast
 from holdfast.errors import ClosedError, InvalidArgumentError, UnavailableError, UnknownTopicError
+from tests.waiting import eventually
 
 from ..fake_bus import FakeCluster
 
@@ -158,8 +159,7 @@ async def test_it_ends_when_closed_and_fails_when_it_cannot_be() -> None:
         await fill(bus, 3, partitions=1)
         subscription = bus.subscribe("t", group="g")
         reader = asyncio.ensure_future(read(subscription))
-        while not cluster.committed:
-            await asyncio.sleep(0.001)
+        await eventually(lambda: cluster.committed.get(("t", 0)) == 3)
         await subscription.close()
         assert await reader == 3
         with pytest.raises(UnknownTopicError):

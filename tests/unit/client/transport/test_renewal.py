@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -16,6 +15,7 @@ from holdfast.client.transport import connection
 from holdfast.client.transport.credentials import Credentials
 from holdfast.common import tokens
 from holdfast.errors import OutcomeUnknownError, UnauthenticatedError
+from tests.waiting import eventually
 
 from ..fake_bus import FakeCluster
 from ..tls_kit import options, server_credentials
@@ -24,12 +24,6 @@ from ..tls_kit import options, server_credentials
 @pytest.fixture(autouse=True)
 def _look_often(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection, "_FILES_SECONDS", 0.01)
-
-
-async def until(holds: Any) -> None:
-    async with asyncio.timeout(60):
-        while not holds():
-            await asyncio.sleep(0.005)
 
 
 async def test_no_publish_fails_and_subscriptions_go_on(tmp_path: Path) -> None:
@@ -71,7 +65,9 @@ async def test_no_publish_fails_and_subscriptions_go_on(tmp_path: Path) -> None:
         # Channels with old certificates end with their last call: here, with the publishers' and this one.
         await subscription.close()
         endpoints = bus._connected.endpoints
-        await until(lambda: not any(endpoint._link._old or endpoint._link._ends for endpoint in endpoints))
+        await eventually(
+            lambda: not any(endpoint._link._old or endpoint._link._ends for endpoint in endpoints)
+        )
 
 
 async def test_a_new_authority(tmp_path: Path) -> None:
@@ -151,7 +147,7 @@ async def test_an_open_client_waits_a_bounded_time_for_a_late_token(
         cluster.tokens = {second}
         async with bus.subscribe("before", group="g") as subscription:
             work = asyncio.gather(bus.publish("t", b"1"), anext(aiter(subscription)))
-            await until(lambda: work.done() or "waits up to" in caplog.text)
+            await eventually(lambda: work.done() or "waits up to" in caplog.text)
             file.write_text(second)
             assert (await work)[1].value == b"1"
         assert caplog.text.count(f"waits up to 60 s for {file} to be renewed") == 1

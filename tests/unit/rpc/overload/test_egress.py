@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 
 import pytest
 
 from holdfast.rpc.overload.egress import Egress, EgressStream
+from tests.waiting import eventually
 
 MIB = 1 << 20
 
@@ -31,12 +31,6 @@ class Stream:
                 self.read.clear()
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(10):
-        while not condition():
-            await asyncio.sleep(0)
-
-
 async def settled() -> None:
     for _ in range(20):
         await asyncio.sleep(0)
@@ -55,7 +49,7 @@ async def test_readers_that_do_not_read_cost_the_bound_and_no_more() -> None:
     assert egress.bytes == 8 * MIB
     assert sum(stream.sent for stream in streams) == 8
     streams[0].read.set()  # one reads: one that waited has its turn
-    await until(lambda: sum(stream.sent for stream in streams) == 9)
+    await eventually(lambda: sum(stream.sent for stream in streams) == 9, interval=0)
     assert egress.bytes == 8 * MIB
     await end(streams)
     assert egress.bytes == 0
@@ -68,7 +62,7 @@ async def test_one_client_cannot_take_the_room_of_all() -> None:
     assert egress.bytes == 2 * MIB
     other = Stream(egress, "b", MIB)
     for count in range(1, 5):
-        await until(lambda count=count: other.sent == count)  # type: ignore[misc]
+        await eventually(lambda count=count: other.sent == count)  # type: ignore[misc]
         other.read.set()
     await end([*greedy, other])
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 from rpc_fakes import Served, make_engine, raise_level
 
@@ -18,6 +16,7 @@ from holdfast.rpc.services.common.intake import Intake, Ticket
 from holdfast.rpc.services.publish import bus_publish, reservation
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
+from tests.waiting import eventually
 
 SIZE = 1000
 
@@ -63,12 +62,6 @@ async def ask(call, topic="t", value=None, **fields):
         bus_pb2.PublishRequest(topic=topic, records=records, request_id=7, takes_refusals=True, **fields)
     )
     return await call.read()
-
-
-async def until(holds):
-    async with asyncio.timeout(30):
-        while not holds():
-            await asyncio.sleep(0)
 
 
 async def test_reservations_are_wanted_from_a_refusal_until_the_overload_ends(call, shedder):
@@ -128,7 +121,7 @@ async def test_only_a_late_request_gets_the_quota_of_its_reservation_back(
     records = [records_pb2.Record(value=b"v" * SIZE)]
     size = bus_pb2.PublishRequest(topic="t", records=records, request_id=7, takes_refusals=True).ByteSize()
     await ask(call, reserve_bytes=size)
-    await until(lambda: not shedder.bytes)
+    await eventually(lambda: not shedder.bytes, interval=0)
     await (ask(call, value=sent) if sent else ask(call, reserve_bytes=size))
     assert len(refunded) == refunds
 
@@ -156,7 +149,7 @@ async def test_a_stream_holds_one_reservation_and_frees_it_when_it_ends(call, sh
     await ask(call, reserve_bytes=2 * SIZE)
     assert shedder.bytes == 2 * SIZE
     call.cancel()
-    await until(lambda: not shedder.bytes)
+    await eventually(lambda: not shedder.bytes, interval=0)
 
 
 async def test_each_reservation_is_counted_once_with_its_outcome(call, shedder, events, monkeypatch):
@@ -167,7 +160,7 @@ async def test_each_reservation_is_counted_once_with_its_outcome(call, shedder, 
     await ask(call, reserve_bytes=SIZE)
     monkeypatch.setattr(reservation, "HELD_S", 0.0)
     await ask(call, reserve_bytes=SIZE)
-    await until(lambda: not shedder.bytes)
+    await eventually(lambda: not shedder.bytes, interval=0)
     await ask(call, value=b"late")
     outcomes = [event.outcome for event in events if isinstance(event, ReservationEnded)]
     assert outcomes == ["used", "cancelled", "cancelled", "expired"]
@@ -176,7 +169,7 @@ async def test_each_reservation_is_counted_once_with_its_outcome(call, shedder, 
 async def test_an_unused_reservation_expires(call, shedder, monkeypatch):
     monkeypatch.setattr(reservation, "HELD_S", 0.0)
     assert (await ask(call, reserve_bytes=SIZE)).reserved_request_id
-    await until(lambda: not shedder.bytes)
+    await eventually(lambda: not shedder.bytes, interval=0)
     assert (await ask(call, value=b"late")).results[0].response.acks[0].count == 1
 
 
