@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from holdfast.client.handlers.subscriber import Handler, subscriber
     from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
     from holdfast.client.model.backlog import BacklogLimit, GroupBacklog
+    from holdfast.client.model.bookmark import Bookmark
     from holdfast.client.model.cluster_health import BrokerHealth, ClusterHealth
     from holdfast.client.model.compaction import CompactionProgress
     from holdfast.client.model.cut import Cut
@@ -107,6 +108,7 @@ _HOMES = {
     "client.model.access": ("AccessCheck", "Grant", "TokenInfo"),
     "client.model.backlog": ("BacklogLimit", "GroupBacklog"),
     "client.model.compaction": ("CompactionProgress",),
+    "client.model.bookmark": ("Bookmark",),
     "client.model.cut": ("Cut",),
     "client.tables.table": ("Table",),
     "client.blocking.table": ("SyncTable",),
@@ -201,6 +203,7 @@ __all__ = [
     "BacklogLimit",
     "Batch",
     "BatchAck",
+    "Bookmark",
     "Breaker",
     "BrokerHealth",
     "Client",

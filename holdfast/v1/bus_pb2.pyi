@@ -261,7 +261,7 @@ class ReplayRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., follow: bool = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., skips_blanks: bool = ...) -> None: ...
 
 class ReplayMergedRequest(_message.Message):
-    __slots__ = ("topics", "start", "end", "time_basis", "linearizable", "format", "max_message_bytes", "resume")
+    __slots__ = ("topics", "start", "end", "time_basis", "linearizable", "format", "max_message_bytes", "resume", "follow", "extend", "history")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
@@ -270,6 +270,9 @@ class ReplayMergedRequest(_message.Message):
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     MAX_MESSAGE_BYTES_FIELD_NUMBER: _ClassVar[int]
     RESUME_FIELD_NUMBER: _ClassVar[int]
+    FOLLOW_FIELD_NUMBER: _ClassVar[int]
+    EXTEND_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedScalarFieldContainer[str]
     start: Position
     end: Position
@@ -278,7 +281,10 @@ class ReplayMergedRequest(_message.Message):
     format: Format
     max_message_bytes: int
     resume: _containers.RepeatedCompositeFieldContainer[PartitionProgress]
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ...) -> None: ...
+    follow: bool
+    extend: bool
+    history: bytes
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., follow: bool = ..., extend: bool = ..., history: _Optional[bytes] = ...) -> None: ...
 
 class ReplayResponse(_message.Message):
     __slots__ = ("batches", "records", "progress", "caught_up", "unconfirmed", "missed")

@@ -51,7 +51,7 @@ SUBJECTS = (
     Subject(
         "reading",
         "Replays and tables",
-        "reading cut table replays",
+        "reading cut bookmark table replays",
         "Client.replay Client.replay_batches Batch",
     ),
     Subject(

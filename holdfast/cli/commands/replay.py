@@ -97,8 +97,8 @@ def replay(
     from holdfast.client.consuming.merged_replay import is_merged
 
     topic = topics[0] if len(topics) == 1 else tuple(topics)
-    if is_merged(topic) and (follow or partitions or last is not None):
-        raise typer.BadParameter("--follow, --partition and --last need the name of one topic.")
+    if is_merged(topic) and (partitions or last is not None):
+        raise typer.BadParameter("--partition and --last need the name of one topic.")
     if last is not None:
         if start != "earliest" or end is not None or limit is not None:
             raise typer.BadParameter(

@@ -23,6 +23,7 @@ from holdfast.client.calls.quotas import Quota
 from holdfast.client.client import Client
 from holdfast.client.model.access import AccessCheck, Action, Grant, TokenInfo
 from holdfast.client.model.backlog import BacklogLimit
+from holdfast.client.model.bookmark import Bookmark
 from holdfast.client.model.cluster_health import ClusterHealth
 from holdfast.client.model.compaction import CompactionProgress
 from holdfast.client.model.cut import Cut
@@ -823,7 +824,7 @@ class BlockingCalls:
         timeout: float | timedelta | None = None,
         on_caught_up: Callable[[], None] | None = None,
         on_progress: Callable[[int, int], object] | None = None,
-        resume: Mapping[int, int] | None = None,
+        resume: Mapping[int, int] | Bookmark | str | None = None,
         on_missed: Callable[[int], object] | None = None,
     ) -> Iterator[Batch]:
         """Like ``replay``, batch by batch and column by column: several times faster.
@@ -831,8 +832,8 @@ class BlockingCalls:
         ``on_caught_up`` is called once everything that was in the log at the
         time of the call has been read; a following replay then waits for more.
 
-        ``resume`` continues an earlier replay of one topic, at the next offset of each partition that it
-        names. Repeat ``start`` and ``end``, so that a time window selects the same records.
+        ``resume`` also continues an earlier replay of one topic, at the next offset of each partition that it
+        names. Then repeat ``start`` and ``end``, so that a time window selects the same records.
 
         ``on_missed`` is called instead of the warning if retention has removed records from a start time on.
         It gets an upper bound of their number, and may raise an exception to end the replay.

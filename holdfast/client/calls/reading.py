@@ -16,6 +16,7 @@ from holdfast.client.consuming.merged_replay import MergedReplay, is_merged
 from holdfast.client.consuming.replay import Replay
 from holdfast.client.consuming.replay_filter import ReplayFilter, without_redriven
 from holdfast.client.consuming.resuming import CaughtUp
+from holdfast.client.model.bookmark import Bookmark
 from holdfast.client.model.cut import Cut, from_cut
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.groups import Start
@@ -26,6 +27,7 @@ from holdfast.client.model.typed_record import records_of
 from holdfast.client.model.types import Batch, Record
 from holdfast.client.tables.table import Table, TableClient
 from holdfast.client.transport.endpoint import Method
+from holdfast.client.transport.feature_level import check_level
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
@@ -33,6 +35,8 @@ from holdfast.v1 import bus_pb2
 _GET_CUT: Method[bus_pb2.GetCutRequest, bus_pb2.GetCutResponse] = Method(
     "EventBus", "GetCut", bus_pb2.GetCutResponse
 )
+
+_BOOKMARKS_LEVEL = 5
 
 _T = TypeVar("_T")
 
@@ -69,6 +73,7 @@ class ReadingCalls(Calls):
         time_basis: TimeBasis = "record",
         timeout: float | timedelta | None = None,
         on_progress: Callable[[int, int], object] | None = None,
+        resume: Bookmark | str | None = None,
     ) -> AsyncGenerator[Record, None]:
         """Yield the records of one topic, or of several topics in the order of the log.
 
@@ -76,8 +81,7 @@ class ReadingCalls(Calls):
 
         Args:
             topic: a name gives records in order within each partition. A list, or a pattern with ``*`` or
-                ``?``, gives them in the order of the log, and does not support offsets, ``partitions`` or
-                ``follow``.
+                ``?``, gives them in the order of the log, and does not support offsets or ``partitions``.
             payload: a type as handlers take it; ``record.payload`` then decodes the value.
             start: the first position: "earliest", "latest", a cut, a datetime with a time zone, a time ago
                 ("-15m" or a timedelta), an offset, or offsets by partition. Partitions without an offset
@@ -96,6 +100,8 @@ class ReadingCalls(Calls):
             timeout: the seconds to retry while no broker answers. The default is ``delivery_timeout``.
             on_progress: is called for each message from a broker, with the number of offsets read so far and
                 the number that there were to read at the time of the call.
+            resume: a ``record.bookmark`` of an earlier replay of the same list or pattern, or its text. The
+                replay continues after that record, and ignores ``start``. With "", it begins at ``start``.
 
         Raises:
             UnknownTopicError, UnknownPartitionError: the topic or partition does not exist.
@@ -118,6 +124,7 @@ class ReadingCalls(Calls):
                 time_basis=time_basis,
                 timeout=timeout,
                 on_progress=on_progress,
+                resume=resume,
             )
         ) as batches:
             async for batch in batches:
@@ -139,7 +146,7 @@ class ReadingCalls(Calls):
         timeout: float | timedelta | None = None,
         on_caught_up: Callable[[], None] | None = None,
         on_progress: Callable[[int, int], object] | None = None,
-        resume: Mapping[int, int] | None = None,
+        resume: Mapping[int, int] | Bookmark | str | None = None,
         on_missed: Callable[[int], object] | None = None,
     ) -> AsyncGenerator[Batch, None]:
         """Like ``replay``, batch by batch and column by column: several times faster.
@@ -147,8 +154,8 @@ class ReadingCalls(Calls):
         ``on_caught_up`` is called once everything that was in the log at the
         time of the call has been read; a following replay then waits for more.
 
-        ``resume`` continues an earlier replay of one topic, at the next offset of each partition that it
-        names. Repeat ``start`` and ``end``, so that a time window selects the same records.
+        ``resume`` also continues an earlier replay of one topic, at the next offset of each partition that it
+        names. Then repeat ``start`` and ``end``, so that a time window selects the same records.
 
         ``on_missed`` is called instead of the warning if retention has removed records from a start time on.
         It gets an upper bound of their number, and may raise an exception to end the replay.
@@ -160,6 +167,11 @@ class ReadingCalls(Calls):
         timeout = to_seconds(timeout, self.options.delivery_timeout)
         reading: Replay | MergedReplay
         if isinstance(topic, str) and not is_merged(topic):
+            if isinstance(resume, Bookmark | str):
+                raise InvalidArgumentError(
+                    f"a bookmark needs a list or a pattern of topics: pass [{topic!r}]",
+                    metadata={"field": "resume"},
+                )
             reading = Replay(
                 self._connected,
                 topic,
@@ -172,12 +184,13 @@ class ReadingCalls(Calls):
                 timeout=timeout,
                 resume=resume,
             )
-        elif follow or partitions or resume:
-            field = "follow" if follow else "partitions" if partitions else "resume"
+        elif partitions:
             raise InvalidArgumentError(
-                f"{field} needs the name of one topic, not a list or a pattern", metadata={"field": field}
+                "partitions needs the name of one topic, not a list or a pattern",
+                metadata={"field": "partitions"},
             )
         else:
+            bookmark = None if resume in (None, {}) else Bookmark.parse(str(resume))
             reading = MergedReplay(
                 self._connected,
                 topic,
@@ -186,7 +199,12 @@ class ReadingCalls(Calls):
                 linearizable=linearizable,
                 time_basis=time_basis,
                 timeout=timeout,
+                follow=follow,
+                resume=bookmark,
             )
+            if follow or bookmark is not None:
+                feature, field = "merged replays that follow or resume", "follow" if follow else "resume"
+                await check_level(self._connected, feature, field, timeout, _BOOKMARKS_LEVEL)
         try:
             async with aclosing(reading.batches(on_missed)) as items:
                 async for item in items:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from holdfast.client.consuming.bookmark_trail import BookmarkTrail
 from holdfast.client.consuming.resuming import ResumingReplay
+from holdfast.client.model.bookmark import Bookmark
 from holdfast.client.model.positions import Place, TimeBasis, to_basis, to_position
 from holdfast.client.model.types import Batch
 from holdfast.client.transport.connection import Connection
@@ -31,6 +33,8 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
         linearizable: bool,
         time_basis: TimeBasis,
         timeout: float,
+        follow: bool = False,
+        resume: Bookmark | None = None,
     ) -> None:
         now_us = connection.effects.wall_us()
         try:
@@ -47,8 +51,13 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
             time_basis=to_basis(time_basis),
             linearizable=linearizable,
             format=bus_pb2.FORMAT_BATCHES,
+            follow=follow,
         )
-        super().__init__(connection, request, ", ".join(request.topics), timeout)
+        if resume is not None and resume != Bookmark():
+            _start_at(request, resume)
+        super().__init__(connection, request, ", ".join(request.topics), timeout, follow=follow)
+        self._gives_bookmarks = follow or resume is not None
+        self._trail: BookmarkTrail | None = None
         self._progress: dict[tuple[str, int], bus_pb2.PartitionProgress] = {}
         self._total = 0
 
@@ -58,25 +67,55 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
         return self._total - self._offsets_left(), self._total
 
     def _offsets_left(self) -> int:
-        return sum(each.log_end_offset - each.next_offset for each in self._progress.values())
+        return sum(max(each.log_end_offset - each.next_offset, 0) for each in self._progress.values())
 
     def _begin(self, response: ReplayMessage, address: str) -> None:
         # The first message has no batches, so keeping its entries keeps no records alive.
         self._progress = {(each.topic, each.partition): each for each in response.rest.progress}
         self._total = self._offsets_left()
+        if self._gives_bookmarks:
+            start = self._request.start
+            start_us = start.time_us if start.HasField("time_us") else None
+            self._trail = BookmarkTrail(Bookmark(self._connection.history.id.hex(), start_us=start_us))
 
     def _take(self, response: ReplayMessage) -> Iterator[Batch]:
         for stored in response.batches:
             facts = stored.facts
             batch = self._decode(stored, facts.first_offset, facts.last_offset)
+            at = self._progress[facts.topic, facts.partition]
+            if batch is not None and self._trail is not None:
+                batch.bookmark_after = self._trail.within((at.topic, at.topic_id, at.partition))
             # A later batch of the message may be damaged, and the retry must not repeat this batch.
-            self._progress[facts.topic, facts.partition].next_offset = facts.last_offset + 1
+            self._move(at, facts.last_offset + 1)
             if batch is not None:
                 yield batch
         for each in response.rest.progress:
-            self._progress[each.topic, each.partition].next_offset = each.next_offset
+            if (each.topic, each.partition) not in self._progress:
+                # The progress counts only the records that existed at the time of the call.
+                each.log_end_offset = 0
+            self._move(self._progress.setdefault((each.topic, each.partition), each), each.next_offset)
+
+    def _move(self, at: bus_pb2.PartitionProgress, next_offset: int) -> None:
+        at.next_offset = next_offset
+        if self._trail is not None:
+            self._trail.move((at.topic, at.topic_id, at.partition), next_offset)
 
     def _resumed(self) -> bus_pb2.ReplayMergedRequest:
-        request = bus_pb2.ReplayMergedRequest(resume=self._progress.values())
-        request.MergeFrom(self._request)
+        request = bus_pb2.ReplayMergedRequest()
+        request.CopyFrom(self._request)
+        request.extend = False
+        del request.resume[:]
+        request.resume.extend(self._progress.values())
         return request
+
+
+def _start_at(request: bus_pb2.ReplayMergedRequest, bookmark: Bookmark) -> None:
+    """Replace the start of a request, because a start such as "-15m" has moved since the first call."""
+    if bookmark.start_us is None:
+        request.start.earliest = True
+    else:
+        request.start.time_us = bookmark.start_us
+    request.extend, request.history = True, bytes.fromhex(bookmark.history)
+    for topic, (topic_id, offsets) in bookmark.topics.items():
+        for partition, offset in enumerate(offsets):
+            request.resume.add(topic=topic, topic_id=topic_id, partition=partition, next_offset=offset)

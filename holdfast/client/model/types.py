@@ -10,6 +10,7 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
 
 from holdfast.client.model import trace_headers as tracing
+from holdfast.client.model.bookmark import Bookmark, BookmarkAfter, no_bookmark
 from holdfast.client.model.delivery import subscription_of
 from holdfast.client.model.times import from_us, moment
 from holdfast.common.redrives import is_copy, may_have_copies
@@ -115,6 +116,15 @@ class Record(NamedTuple):
     def append_time(self) -> datetime:
         """When the leader appended the record, in UTC."""
         return from_us(self.append_time_us)
+
+    @property
+    def bookmark(self) -> Bookmark:
+        """Return the position after this record, for ``replay(..., resume=)``.
+
+        Raises:
+            FailedPreconditionError: the record is not from a merged replay with ``follow`` or ``resume``.
+        """
+        raise no_bookmark()
 
     @property
     def payload(self) -> Any:
@@ -249,7 +259,7 @@ class Batch:
         offsets: one per record, ascending.
     """
 
-    __slots__ = ("_columns", "_pick", "append_time_us", "offsets", "partition", "topic")
+    __slots__ = ("_columns", "_pick", "append_time_us", "bookmark_after", "offsets", "partition", "topic")
 
     def __init__(
         self,
@@ -265,6 +275,7 @@ class Batch:
         self.append_time_us = append_time_us
         self._columns = columns
         self._pick = pick
+        self.bookmark_after: BookmarkAfter | None = None
         self.offsets: Sequence[int]
         if isinstance(pick, range):
             self.offsets = range(base_offset + pick.start, base_offset + pick.stop)
@@ -283,6 +294,13 @@ class Batch:
     def last_offset(self) -> int:
         """Offset of the last of these records, itself included."""
         return self.offsets[-1]
+
+    @property
+    def bookmark(self) -> Bookmark:
+        """Return the ``Record.bookmark`` of the last of these records."""
+        if self.bookmark_after is None:
+            raise no_bookmark()
+        return self.bookmark_after(self.last_offset)
 
     @property
     def values(self) -> list[bytes]:
@@ -332,7 +350,9 @@ class Batch:
         """Return a batch of the records at these indexes of this batch."""
         base_offset = self.offsets[0] - self._pick[0] if self._pick else 0
         pick = [self._pick[index] for index in indexes]
-        return Batch(self.topic, self.partition, base_offset, self.append_time_us, self._columns, pick)
+        chosen = Batch(self.topic, self.partition, base_offset, self.append_time_us, self._columns, pick)
+        chosen.bookmark_after = self.bookmark_after
+        return chosen
 
     def __iter__(self) -> Iterator[Record]:
         return self.records()

@@ -38,7 +38,7 @@ async def check_filter_level(
         feature, field = "cuts", "start"
     else:
         return
-    await _check_level(connection, feature, field, timeout, level)
+    await check_level(connection, feature, field, timeout, level)
 
 
 async def check_compaction_level(
@@ -50,7 +50,7 @@ async def check_compaction_level(
         FailedPreconditionError: the cluster's feature level is too low.
     """
     if limits.compact_after_ms or limits.tombstone_ttl_ms:
-        await _check_level(connection, "compacted topics", "compact_after_ms", timeout)
+        await check_level(connection, "compacted topics", "compact_after_ms", timeout)
 
 
 async def check_route_level(
@@ -62,16 +62,21 @@ async def check_route_level(
         FailedPreconditionError: the cluster's feature level is too low.
     """
     if definition.exclude:
-        await _check_level(connection, "exclusions of routes", "exclude", timeout, _ROUTE_EXCLUSIONS_LEVEL)
+        await check_level(connection, "exclusions of routes", "exclude", timeout, _ROUTE_EXCLUSIONS_LEVEL)
 
 
-async def _check_level(
+async def check_level(
     connection: Connection,
     feature: str,
     field: str,
     timeout: float | timedelta | None,
     needed: int = GROUPS_LEVEL,
 ) -> None:
+    """Check that every broker knows a feature, which the error names in the plural.
+
+    Raises:
+        FailedPreconditionError: the cluster's feature level is too low.
+    """
     level = await level_of(connection, timeout, needed)
     if level < needed:
         raise FailedPreconditionError(

@@ -6,7 +6,7 @@ from collections import Counter, deque
 
 from msgspec.structs import replace
 
-from holdfast.cluster.cuts import check_cut
+from holdfast.cluster.cuts import applied_history, check_cut
 from holdfast.cluster.delivery.log.merging import MergedLog, Span
 from holdfast.cluster.delivery.log.reading import PartitionRef, Slice, topic_deleted
 from holdfast.cluster.delivery.settings import DeliverySettings
@@ -30,6 +30,9 @@ _MAX_NAME_LENGTH = 249
 class MergedReading:
     """Holds the state of one merged replay. It reads one message per call, and awaits nothing.
 
+    A *round* reads all partitions up to one log entry. A replay that follows begins another round when the
+    last one has ended, so the rounds together are in the order of the log.
+
     Attributes:
         sent: the records and bytes of each topic in the last message.
         names: the name of each topic that is read, by its id.
@@ -51,6 +54,13 @@ class MergedReading:
         self._log = MergedLog(self._window.times)
         self._spans: dict[tuple[int, int], Span] = {}
         self._end_index = 0
+        self._resume = {(each.topic_id, each.partition): each for each in request.resume}
+        self._keeps_ends = bool(request.resume) and not (request.follow or request.extend)
+        self._begun = False
+        #: The spans that no message has named yet.
+        self._new: list[Span] = []
+        #: The topics were last searched when this was the id for the next topic.
+        self._next_topic_id = -1
         #: The rest of a step whose decoded records did not fit into one message.
         self._unsent: deque[Slice] = deque()
         self._moved: list[Span] = []
@@ -59,14 +69,14 @@ class MergedReading:
 
     @property
     def ended(self) -> bool:
-        """Tell whether everything has been sent."""
+        """Tell whether the whole round has been sent."""
         return self._log.ended and not self._unsent
 
     def choose(self, reader: Reader) -> list[PartitionRef]:
-        """Fix the end of the replay, and return its partitions. Pass all of them to ``add``.
+        """Fix the end of a round, and return its partitions. Pass all of them to ``add``.
 
         Raises:
-            UnknownTopicError: a named topic does not exist, or no topic matches.
+            UnknownTopicError: a named topic does not exist, no topic matches, or a topic was deleted.
             InvalidArgumentError: a cut belongs to another history, or ``resume`` does not fit the request.
             LimitExceededError: there are too many partitions.
         """
@@ -74,19 +84,19 @@ class MergedReading:
         for position in (request.start, request.end):
             if position.HasField("cut"):
                 check_cut(reader, position.cut)
+        if not self._begun:
+            self._check_resume(reader)
         self._end_index = journal.read_meta(reader).applied_index
-        if request.resume:
+        if self._keeps_ends:
             refs = [PartitionRef(each.topic, each.topic_id, each.partition) for each in request.resume]
         else:
-            found = self._find_topics(reader)
+            found = self._topics_of_round(reader)
             refs = [PartitionRef(row.name, row.id, n) for row in found for n in range(row.partitions)]
         maximum = self._settings.max_partitions_per_group
         if len(refs) > maximum:
             raise LimitExceededError(
                 f"the topics have {len(refs)} partitions, and a replay merges at most {maximum}"
             )
-        if len({(ref.topic_id, ref.partition) for ref in refs}) != len(refs):
-            raise invalid("resume", "a partition is named twice")
         return refs
 
     def add(self, reader: Reader, refs: list[PartitionRef]) -> None:
@@ -97,22 +107,23 @@ class MergedReading:
             UnknownTopicError: a topic was deleted.
             NoLeaderError: this broker is behind the one that served the replay before.
         """
-        if self._request.resume:
-            resumed = self._request.resume[len(self._spans) : len(self._spans) + len(refs)]
-            spans = [self._resumed_span(reader, *each) for each in zip(refs, resumed, strict=True)]
-        else:
-            spans = [self._span(reader, ref) for ref in refs]
+        spans = [self._span(reader, ref) for ref in refs]
         self._log.add(reader, spans)
-        self._spans.update(((span.ref.topic_id, span.ref.partition), span) for span in spans)
-        self.names.update((ref.topic_id, ref.topic) for ref in refs)
+        for span in spans:
+            ref = span.ref
+            if (ref.topic_id, ref.partition) not in self._spans:
+                self._new.append(span)
+                self.names[ref.topic_id] = ref.topic
+            self._spans[ref.topic_id, ref.partition] = span
 
-    def first_message(self) -> bytes:
-        """Return the response that names the span of every partition."""
-        return self._message(
-            [],
-            bus_pb2.ReplayResponse(missed=self._window.missed),
-            {span: span.offset for span in self._spans.values()},
-        )
+    def announcement(self) -> bytes | None:
+        """Return the response that names the new partitions of a round, or None if it has none."""
+        new, self._new = self._new, []
+        if not new:
+            return None
+        response = bus_pb2.ReplayResponse(missed=0 if self._begun else self._window.missed)
+        self._begun = True
+        return self._message([], response, {span: span.offset for span in new})
 
     def next_message(self, reader: Reader, max_bytes: int) -> bytes:
         """Read on, and return the next response.
@@ -183,6 +194,38 @@ class MergedReading:
     def _reads(self, topic: str) -> bool:
         return topic in self._names or any(fits_pattern(topic, each) for each in self._patterns)
 
+    def _check_resume(self, reader: Reader) -> None:
+        request = self._request
+        if len(self._resume) != len(request.resume):
+            raise invalid("resume", "a partition is named twice")
+        if request.history and applied_history(reader) not in (b"", request.history):
+            raise invalid(
+                "resume",
+                "the bookmark is from another cluster, or from before a restore or recovery; "
+                "start a new replay",
+            )
+        # The caller's grants were checked for the request's names and patterns only.
+        for topic_id, name in sorted({(each.topic_id, each.topic) for each in request.resume}):
+            if not self._reads(name):
+                raise invalid("resume", f"resume is not the progress of this replay: it names topic {name!r}")
+            if not self._keeps_ends:
+                self._same_topic(reader, topic_id, name)
+
+    def _same_topic(self, reader: Reader, topic_id: int, name: str) -> TopicRow:
+        """Return a topic that the replay has read before, unless it was deleted since."""
+        topic = topics.read(reader, topic_id)
+        if topic is None and not self._confirmed and not self._begun:
+            raise _behind()
+        if topic is None or topic.name != name:
+            raise topic_deleted(PartitionRef(name, topic_id, 0))
+        return topic
+
+    def _topics_of_round(self, reader: Reader) -> list[TopicRow]:
+        found = [self._same_topic(reader, *each) for each in self.names.items()]
+        if (next_id := topics.next_id(reader)) != self._next_topic_id:
+            found, self._next_topic_id = self._find_topics(reader), next_id
+        return found
+
     def _find_topics(self, reader: Reader) -> list[TopicRow]:
         if self._patterns:
             found = [row for row in topics.scan(reader) if self._reads(row.name)]
@@ -195,31 +238,47 @@ class MergedReading:
         return found
 
     def _span(self, reader: Reader, ref: PartitionRef) -> Span:
-        state = partitions.read_state(reader, ref.topic_id, ref.partition)
+        key = ref.topic_id, ref.partition
+        if self._keeps_ends:
+            return self._resumed_span(reader, ref, self._resume[key])
+        state = partitions.read_state(reader, *key)
         if state is None:
             raise topic_deleted(ref)
+        if (known := self._spans.get(key)) is not None and known.offset == state.next_offset:
+            return known
         # The log goes on while partitions are added, and all of them must end at the same entry.
-        stop = partitions.offset_after(reader, ref.topic_id, ref.partition, state, self._end_index)
+        stop = partitions.offset_after(reader, *key, state, self._end_index)
         if (end := self._window.stop(reader, ref, state)) is not None:
             stop = min(stop, end)
-        return Span(ref, min(self._window.first(reader, ref, state), stop), stop)
+        if known is not None:
+            first = known.offset
+        elif key in self._resume:
+            first = self._resume[key].next_offset
+            self._check_reached(ref, state, first)
+        elif self._begun or self._resume:
+            first = 0
+        else:
+            first = min(self._window.first(reader, ref, state), stop)
+        return Span(ref, first, max(first, stop))
 
     def _resumed_span(self, reader: Reader, ref: PartitionRef, at: bus_pb2.PartitionProgress) -> Span:
-        # The caller's grants were checked for the request's names and patterns only.
-        if not self._reads(ref.topic) or not 0 <= at.next_offset <= at.log_end_offset:
+        if not 0 <= at.next_offset <= at.log_end_offset:
             raise invalid("resume", "resume is not the progress of this replay")
-        span = Span(ref, at.next_offset, at.log_end_offset)
-        if span.offset == span.stop:
-            return span
-        topic = topics.read(reader, ref.topic_id)
-        state = partitions.read_state(reader, ref.topic_id, ref.partition)
-        if not self._confirmed and (state is None or state.next_offset < span.stop):
-            raise NoLeaderError("this broker is behind the replay, and no leader answers: retry")
-        if topic is None or topic.name != ref.topic:
-            raise topic_deleted(ref)
-        if state is None or state.next_offset < span.stop:
+        if at.next_offset < at.log_end_offset:
+            self._same_topic(reader, ref.topic_id, ref.topic)
+            state = partitions.read_state(reader, ref.topic_id, ref.partition)
+            self._check_reached(ref, state, at.log_end_offset)
+        return Span(ref, at.next_offset, at.log_end_offset)
+
+    def _check_reached(self, ref: PartitionRef, state: partitions.PartitionState | None, offset: int) -> None:
+        if state is None or not 0 <= offset <= state.next_offset:
+            if not self._confirmed:
+                raise _behind()
             raise invalid("resume", f"resume lies beyond the end of topic {ref.topic!r}")
-        return span
+
+
+def _behind() -> NoLeaderError:
+    return NoLeaderError("this broker is behind the replay, and no leader answers: retry")
 
 
 def _sources(request: bus_pb2.ReplayMergedRequest) -> tuple[frozenset[str], list[str]]:
@@ -227,6 +286,8 @@ def _sources(request: bus_pb2.ReplayMergedRequest) -> tuple[frozenset[str], list
     for field, position in (("start", request.start), ("end", request.end)):
         if position.WhichOneof("position") in ("offset", "offsets"):
             raise invalid(field, f"{field} is an offset, which belongs to one topic; use a cut or a time")
+    if request.follow and request.HasField("end"):
+        raise invalid("end", "a replay of several topics that follows has no end; leave out end or follow")
     patterns = sorted({name for name in request.topics if "*" in name or "?" in name})
     if not 0 < len(request.topics) <= MAX_NAMES or len(patterns) > MAX_PATTERNS:
         raise invalid("topics", f"name 1 to {MAX_NAMES} topics, of which up to {MAX_PATTERNS} are patterns")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
@@ -53,6 +53,8 @@ _T = TypeVar("_T")
 _MIN_HEARTBEAT_MS = 1_000
 #: A merged replay looks up the start and the end of so many partitions before other calls get a turn.
 _PARTITIONS_PER_TURN = 64
+#: A replay that follows repeats those turns for every round, so it pauses between them.
+_FOLLOW_PAUSE_S = 0.002
 
 
 @dataclass(slots=True)
@@ -168,24 +170,35 @@ class ReplayService(Service):
             LimitExceededError: the topics have too many partitions.
             HoldfastError: as ``replay``.
         """
-        with self._admitted():
+        with self._admitted(), self._bridge.watch() as watch, ExitStack() as stack:
             confirmed = await self._catch_up(self._timeout(context), needed=request.linearizable)
             reading = MergedReading(request, self._settings, self._clock.wall_us(), confirmed=confirmed)
-            with _cut_may_lie_ahead(confirmed=confirmed):
-                refs = await self._read(reading.choose)
-            for at in range(0, len(refs), _PARTITIONS_PER_TURN):
-                await self._read(partial(reading.add, refs=refs[at : at + _PARTITIONS_PER_TURN]))
-                await asyncio.sleep(0)
             egress = self._egress.stream(context.peer())
-            await egress.turn()
-            message = reading.first_message()
+            if request.follow:
+                # A new topic touches no partition that is watched.
+                stack.callback(self._bridge.listen(lambda _: watch.wake()))
             while True:
-                with egress.sending(len(message)):
-                    yield message
-                if reading.ended:
+                with _cut_may_lie_ahead(confirmed=confirmed):
+                    refs = await self._read(reading.choose)
+                for at in range(0, len(refs), _PARTITIONS_PER_TURN):
+                    await self._read(partial(reading.add, refs=refs[at : at + _PARTITIONS_PER_TURN]))
+                    await asyncio.sleep(_FOLLOW_PAUSE_S if request.follow and at else 0)
+                if (announcement := reading.announcement()) is not None:
+                    await egress.turn()
+                    with egress.sending(len(announcement)):
+                        yield announcement
+                while not reading.ended:
+                    await egress.turn()
+                    message = await self._read(partial(self._next_merged, reading, egress))
+                    with egress.sending(len(message)):
+                        yield message
+                if not request.follow:
                     return
-                await egress.turn()
-                message = await self._read(partial(self._next_merged, reading, egress))
+                if announcement is None:
+                    await watch.wait(self._settings.idle_check)
+                else:
+                    # The next round begins at once, and finds what was appended before the watch began.
+                    watch.add((ref.topic_id, ref.partition) for ref in refs)
 
     @contextmanager
     def _admitted(self) -> Iterator[None]:

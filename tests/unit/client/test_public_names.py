@@ -25,6 +25,7 @@ PUBLIC = [
     "Condition",
     "Context",
     "Cut",
+    "Bookmark",
     "PayloadError",
     "SyncTable",
     "Table",

@@ -9,8 +9,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from holdfast import PayloadError
-from holdfast.errors import InvalidArgumentError, OffsetOutOfRangeError, UnknownTopicError
+from holdfast import Bookmark, PayloadError
+from holdfast.errors import InvalidArgumentError, OffsetOutOfRangeError, UnavailableError, UnknownTopicError
 from holdfast.rpc.services.consume.replay import ReplayService
 from holdfast.v1 import bus_pb2
 
@@ -148,7 +148,10 @@ async def test_a_replay_fails_when_retention_or_a_deletion_overtakes_it(test, bu
         ([], {}, InvalidArgumentError, "name 1 to"),
         ([1], {}, InvalidArgumentError, "a list of them"),
         ("shop.*", {"start": 3}, InvalidArgumentError, "belongs to one topic"),
-        ("shop.*", {"follow": True}, InvalidArgumentError, "follow needs"),
+        ("shop.*", {"follow": True, "end": "latest"}, InvalidArgumentError, "leave out end or follow"),
+        ("shop.*", {"resume": 'bookmark:["ab",{"shop'}, InvalidArgumentError, "is no bookmark"),
+        ("shop.*", {"resume": Bookmark("ab")}, InvalidArgumentError, "from another cluster"),
+        ("other", {"resume": ""}, InvalidArgumentError, "a bookmark needs a list"),
         ("shop.*", {"partitions": [0]}, InvalidArgumentError, "partitions needs"),
         ("shop.*", {"start": "-1m", "end": "-2m"}, InvalidArgumentError, "before the start, by 60 s"),
     ],
@@ -169,3 +172,72 @@ async def test_a_value_that_does_not_decode_fails_alone(bus):
     assert (good.payload, good.value, good.offset) == (Order(5), b'{"cents":5}', 1)
     with pytest.raises(PayloadError, match=r"other\[\d\]@0"):
         _ = bad.payload
+
+
+async def take(records, count):
+    return [int((await anext(records)).value) for _ in range(count)]
+
+
+async def test_a_replay_resumes_after_each_of_its_records(bus):
+    await publish(bus, range(20))
+    records = [each async for each in bus.replay("shop.*", resume="", where="json != 4", payload=int)]
+    await bus.create_topic("shop.new")
+    await bus.publish("shop.new", b"20")
+    await publish(bus, range(21, 25))
+    assert len(records) == 19
+    for record in records:
+        assert await numbers(bus, resume=str(record.bookmark)) == list(range(record.payload + 1, 25))
+
+
+async def test_a_bookmark_keeps_the_start_of_its_window(test, bus):
+    await bus.publish(TOPICS[0], b"0")
+    (first,) = [batch async for batch in bus.replay_batches("shop.*", start="-5s", resume="")]
+    await bus.publish(TOPICS[1], b"1")
+    await publish(bus, [2])
+    await test.advance(30)
+    assert await numbers(bus, start="-5s", resume=first.bookmark) == [1]
+
+
+@pytest.mark.parametrize("breaks", [False, True])
+async def test_a_replay_follows_in_order_into_new_topics(bus, monkeypatch, breaks):
+    stock, calls = ReplayService._next_merged, []
+
+    def next_merged(*args):
+        calls.append(message := stock(*args))
+        if breaks and len(calls) in (2, 4):
+            raise UnavailableError("the broker is stopping")
+        return message
+
+    monkeypatch.setattr(ReplayService, "_next_merged", next_merged)
+    await publish(bus, range(10))
+    async with aclosing(bus.replay("shop.*", follow=True)) as records:
+        assert await take(records, 10) == list(range(10))
+        for first in (10, 20, 30):
+            await bus.create_topic(f"shop.new{first}")
+            await bus.publish(f"shop.new{first}", b"%d" % first)
+            await publish(bus, range(first + 1, first + 10))
+            assert await take(records, 10) == list(range(first, first + 10))
+
+
+async def test_a_bookmark_fails_only_if_retention_has_removed_unread_records(test, bus):
+    await publish(bus, range(10))
+    *_, before_last, last = [each.bookmark async for each in bus.replay("shop.*", resume="")]
+    await test.advance(120)
+    await publish(bus, [10])
+    assert await numbers(bus, resume=last) == [10]
+    with pytest.raises(OffsetOutOfRangeError):
+        await numbers(bus, resume=before_last)
+
+
+async def test_a_recreated_topic_is_not_taken_for_the_old_one(bus):
+    await bus.publish(TOPICS[0], b"0", key="a")
+    async with aclosing(bus.replay("shop.*", follow=True)) as records:
+        bookmark = (await anext(records)).bookmark
+        await bus.delete_topic(TOPICS[0])
+        await bus.create_topic(TOPICS[0], partitions=2)
+        await bus.publish_many(TOPICS[0], [b"1", b"2"], ["a", "a"])
+        with pytest.raises(UnknownTopicError, match="was deleted"):
+            await anext(records)
+    with pytest.raises(UnknownTopicError, match="was deleted"):
+        await numbers(bus, resume=bookmark)
+    assert await numbers(bus, resume=bookmark.without(TOPICS[0])) == [1, 2]
