@@ -23,8 +23,8 @@ from holdfast.cluster.raft.settings import EngineSettings
 
 
 def bind(function: FunctionType, instance: object, names: Mapping[str, object]) -> Callable[..., Any]:
-    """``function`` as a method of ``instance`` that sees ``names`` as its globals."""
-    # A code object of its own: the interpreter caches global lookups in it.
+    """Bind ``function`` to ``instance``, with ``names`` overriding its globals."""
+    # Copy the code object, because the interpreter caches global lookups in it.
     code = function.__code__.replace()
     private = FunctionType(
         code,
@@ -37,10 +37,10 @@ def bind(function: FunctionType, instance: object, names: Mapping[str, object]) 
 
 
 def rebind(instance: SyncObj, names: Mapping[str, object]) -> dict[str, Callable[..., Any]]:
-    """Bind every stock function that uses one of ``names``.
+    """Bind every PySyncObj method that uses one of ``names``, and return the bound methods.
 
-    Those the instance's class overrides are only returned, so that an override
-    can call the stock one; the others are set on the instance.
+    A method is also set on the instance, unless the instance's class overrides it. Such an override can
+    call the returned original.
     """
     bound: dict[str, Callable[..., Any]] = {}
     ours = type(instance).__mro__[: type(instance).__mro__.index(SyncObj)]
@@ -70,14 +70,14 @@ class PeerNode(Node, int):  # type: ignore[misc]  # pysyncobj has no types
 
 
 class NullPoller:
-    """Sockets are not PySyncObj's business here: frames are handed to it."""
+    """Replaces PySyncObj's socket poller, because our transport delivers the frames."""
 
     def poll(self, timeout: float) -> None:
         return
 
 
 class NullResolver:
-    """No DNS in the engine (24)."""
+    """Replaces PySyncObj's resolver, so that the engine never waits for DNS (fault 24)."""
 
     def setTimeouts(self, cache_time: float, fail_cache_time: float) -> None:
         return
@@ -87,7 +87,7 @@ class NullResolver:
 
 
 class NullSerializer:
-    """PySyncObj never dumps or loads state: snapshots are ours (4, 5, 7, 17, 19)."""
+    """Disables PySyncObj's state dumps, which our snapshots replace (faults 4, 5, 7, 17, 19)."""
 
     def __init__(self, *_: object) -> None:
         return
@@ -103,7 +103,7 @@ class NullSerializer:
 
 
 class Outlet(Transport):  # type: ignore[misc]  # pysyncobj has no types
-    """Where PySyncObj sends: straight into the core, which translates and holds."""
+    """Passes PySyncObj's outgoing messages to the core, which converts them to held frames."""
 
     def __init__(self, send: Callable[[Node, dict[str, Any]], bool]) -> None:
         super().__init__(None, None, ())
@@ -114,17 +114,17 @@ class Outlet(Transport):  # type: ignore[misc]  # pysyncobj has no types
 
 
 def configuration(settings: EngineSettings) -> SyncObjConf:
-    """PySyncObj's own settings."""
+    """Build PySyncObj's settings from the engine's."""
     return SyncObjConf(
         autoTick=False,
-        appendEntriesUseBatch=True,  # 23: no notifier pipe
-        dynamicMembershipChange=False,  # 15
+        appendEntriesUseBatch=True,  # Fault 23: this disables the notifier pipe.
+        dynamicMembershipChange=False,  # Fault 15: the library's membership changes are unsafe.
         raftMinTimeout=settings.election_min,
         raftMaxTimeout=settings.election_max,
         appendEntriesPeriod=settings.heartbeat,
         leaderFallbackTimeout=settings.leader_fallback,
         connectionTimeout=max(3.5, settings.election_max),
-        appendEntriesBatchSizeBytes=1 << 62,  # 16: an entry is never chunked
+        appendEntriesBatchSizeBytes=1 << 62,  # Fault 16: an entry is never split.
         commandsWaitLeader=True,
         fullDumpFile=None,
         journalFile=None,

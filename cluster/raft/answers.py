@@ -32,7 +32,7 @@ class Answers:
         self._core = core
 
     def take(self) -> list[Completed]:
-        """What is answered since the last call; answers to peers are sent by it."""
+        """Send the collected answers to peers, and return those for local callers."""
         if self._replies:
             core = self._core
             replies, self._replies = self._replies, {}
@@ -52,10 +52,10 @@ class Answers:
         index: int,
         stored_s: float = 0.0,
     ) -> None:
-        """Give a request its answer.
+        """Answer a request.
 
         Args:
-            stored_s: how long the log took, from the moment on at which the operation was appended.
+            stored_s: the seconds from appending the operation to applying it.
         """
         self._answered.append(proposal)
         if proposal.origin is None:
@@ -72,7 +72,7 @@ class Answers:
         index: int,
         stored_s: float = 0.0,
     ) -> None:
-        """Answer a peer whose request was never queued here."""
+        """Collect the reply to a peer's request, without touching the proposal queue."""
         self._replies.setdefault(origin, []).append(forward_reply(request_id, result, error, index, stored_s))
 
     def fail(self, proposal: Proposal, error: HoldfastError) -> None:
@@ -81,7 +81,7 @@ class Answers:
         self.answer(proposal, None, error, 0)
 
     def unknown(self, waiting: Waiting, why: str = "leadership moved before the outcome was known") -> None:
-        """All of an entry: it may be applied by another leader, or never."""
+        """Fail an entry's proposals with an unknown outcome: another leader may still commit the entry."""
         for proposal in waiting.proposals:
             if proposal is not None:
                 self.fail(proposal, OutcomeUnknownError(why))
@@ -96,7 +96,7 @@ class Answers:
             )
 
     def read_done(self, read: Read, index: int) -> None:
-        """One of our callers may read: the store shows everything up to ``index``."""
+        """Complete a local read barrier, because the store shows all entries up to ``index``."""
         self._completed.append(Completed(read.token, None, None, index))
 
     def no_leader(self) -> NoLeaderError:

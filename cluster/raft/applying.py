@@ -1,4 +1,4 @@
-"""From committed to applied, and the log let go of behind it."""
+"""Applies committed entries, and trims the log behind them."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import scan_states
 from holdfast.v1 import log_pb2
 
-#: Entries the base of the log moves by, about.
+#: The base of the log moves in steps of about this many entries.
 _TRIM_STEP = 256
 
 
 class Applying(RaftParts):
-    """Commit index, state machine, trimming, and the jump that a snapshot makes."""
+    """Caps the commit index, runs the state machine, trims the log, and reloads after a snapshot."""
 
     _sweeping: bool
 
@@ -31,10 +31,10 @@ class Applying(RaftParts):
         return self._SyncObj__raftCommitIndex > applied and not self.repair.blocks(applied + 1)
 
     def _cap_commit(self) -> None:
-        """9: the leader counted its own copy; it counts once it is durable.
+        """Lower the commit index so that the leader's copy counts only once it is durable (fault 9).
 
-        An entry of an older term is committed only under one of the current
-        term, so a cap that falls on one takes back the whole step.
+        An entry of an older term is committed only together with one of the current term. So if the cap
+        falls on an older entry, the commit index returns to its value before this tick.
         """
         commit = self._SyncObj__raftCommitIndex
         limit = self.journal.durable_index if self.cures.leader_counts_durable else commit
@@ -84,7 +84,7 @@ class Applying(RaftParts):
                     self.access_index = index
             elif command.kind == CONFIGURATION and not self._apply_configuration(index):
                 break
-            # 13: past the entry whatever it gave; only a failing store stops here.
+            # Fault 13: advance whatever the results were. Only a failing store stops at an entry.
             self._SyncObj__raftLastApplied = index
             journal.set_applied(index)
             self.applied_entries += 1
@@ -112,7 +112,7 @@ class Applying(RaftParts):
         if not self.roster.may_apply(present, former, index):
             return False
         if former is None or former.level != present.level:
-            # Groups look at their topics again, and those that the first level kept in memory are stored.
+            # This makes groups check their topics again, and stores the groups that level 1 kept in memory.
             self.topics_index = index
         configuration.write_applied(writer, entry)
         self.machine.reset()  # it reads its feature level anew
@@ -121,7 +121,7 @@ class Applying(RaftParts):
         return True
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """Move the base of the log up; rows go a bounded number a turn, in turns that write anyway."""
+        """Trim the log. Delete a bounded number of rows, and only in turns that write anyway."""
         if not self.store.dirty:
             return
         journal = self.journal
@@ -144,7 +144,7 @@ class Applying(RaftParts):
             self._sweeping = False
 
     def _trim_target(self) -> int:
-        """How far the log can be let go: kept are a stretch for restarts and one more for laggards."""
+        """Return the index to trim to, keeping entries for restarting and for lagging followers."""
         settings = self.settings
         journal = self.journal
         base = journal.base_index
@@ -177,10 +177,10 @@ class Applying(RaftParts):
         return max(backlog.start, self.journal.index_behind(maximum))
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:
-        raise InternalError("PySyncObj loads no state here")  # 4, 5
+        raise InternalError("PySyncObj loads no state here")  # See faults 4 and 5.
 
     def replaced(self) -> None:
-        """The store holds a snapshot now: begin anew from what it says."""
+        """Reload all state from the store after a snapshot was installed."""
         term = self._SyncObj__raftCurrentTerm
         self.journal.reload()
         self.roster.refresh()
@@ -196,4 +196,4 @@ class Applying(RaftParts):
             # Any partition may have changed.
             self.touched.update((topic, partition) for topic, partition, _ in scan_states(reader))
         if self.cures.fail_jumped_waiters:
-            self.host.jumped(self.journal.applied_index)  # 22
+            self.host.jumped(self.journal.applied_index)  # See fault 22.

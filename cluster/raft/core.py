@@ -64,8 +64,8 @@ from holdfast.cluster.raft.voting import Voting
 from holdfast.errors import DataDirectoryError
 from holdfast.storage.port import Store
 
-#: A frame of a higher term makes its receiver step down. Not here: appends and
-#: votes (PySyncObj's business) and questions that must not disturb.
+#: These frames make the receiver step down if their term is higher. Appends and vote requests are absent
+#: because PySyncObj handles them, and queries because they must not disturb a leader.
 _STEP_DOWN = frozenset({"append_reply", "vote_reply", "snapshot_reply", "join_reply"})
 
 
@@ -101,7 +101,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.outbox = Outbox(transport, hold=cures.hold_until_durable)
         self.envelope = messages.Envelope(rng.getrandbits(63) | 1)
         self.transport = transport
-        #: The members but this node, and strangers with whom there is a link.
+        #: The other members, and any connected peers that are not members.
         self.followers = {}
         self.directory = OwnDirectory(store, node_id, self.envelope.boot_id, settings.max_level)
         self.journal.directory = self.directory.name
@@ -123,24 +123,23 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.snapshots = Snapshots(self, self.rejoin, self.hand_over, self.repair, replication=self)
         self.shipper = Shipper(self, roster, self.departures, self.repair, self.snapshots)
         self.pre_vote = PreVote(settings, rng)
-        #: What the engine found when it last looked at the store: no more log is
-        #: taken as a follower, no more records as a leader, bytes until the former.
+        #: The result of the engine's last check of free space; see ``RaftState``.
         self.no_room = False
         self.storage_low = False
         self.room = 1 << 62
-        #: Something arrived that the tick may have to act upon; the engine lowers it.
+        #: This is set when an event may need a tick. The engine clears it.
         self.stirred = True
         self.touched: set[tuple[int, int]] = set()
         self.groups_changed: set[str] = set()
-        #: The last entry that may have changed a topic, as far as anybody here has looked.
+        #: The index of the last applied entry that may have changed a topic.
         self.topics_index = self.journal.applied_index
-        #: The same of grants and tokens.
+        #: The index of the last applied entry that may have changed grants, tokens or quotas.
         self.access_index = self.journal.applied_index
-        #: Of the present turn.
+        #: These counters cover the current turn.
         self.applied_ops = 0
         self.applied_entries = 0
         self.apply_s = 0.0
-        #: Of the entry applied last.
+        #: The seconds that applying the last entry took.
         self.entry_apply_s = 0.0
         self._votes: set[tuple[int, str]] = set()
         self._heard_leader_at = float("-inf")
@@ -182,18 +181,18 @@ class RaftCore(Following, Leading, Voting, Applying):
             conf=configuration(settings),
             transport=Outlet(self._send_stock),
         )
-        # What is applied stays applied: a start costs the same however long the log is.
+        # Resume from the stored applied index, so that the start time does not grow with the log.
         self._SyncObj__raftLastApplied = self.journal.applied_index
         self.count_voters(self.roster.voters)
         transport.attach(self.greeting)
         if self.journal.configuration is not None:
             transport.set_peers(self.roster.addresses())
         if self.roster.alone:
-            # Nobody to wait for, nobody to disturb.
+            # The only voter can elect itself at once, because no other leader can exist.
             self._SyncObj__raftElectionDeadline = clock.monotonic()
 
     def next_wakeup(self, now: float) -> float:
-        """When a tick is due though nothing arrives, on the engine's clock."""
+        """Return the monotonic time at which a tick is due even if no event arrives."""
         if self._SyncObj__raftState == LEADER:
             due = self._SyncObj__newAppendEntriesTime
             if self._may_apply:
@@ -235,19 +234,19 @@ class RaftCore(Following, Leading, Voting, Applying):
             self._disconnected(event, now)
 
     def receive(self, node_id: str, frame: PeerFrame, now: float, commands: Sequence[bytes] = ()) -> None:
-        """One frame of a peer. Foreign, old and malformed ones are dropped."""
+        """Handle a peer's frame. Drop it if it is empty, or from an unknown peer or an earlier run."""
         follower = self.followers.get(node_id)
         if follower is None:
-            self._drop(node_id, "stranger")  # 11
+            self._drop(node_id, "stranger")  # See fault 11.
             return
         if not self._same_run(follower, frame):
-            self._drop(node_id, "earlier_run")  # 10
+            self._drop(node_id, "earlier_run")  # See fault 10.
             return
         kind = frame.WhichOneof("body")
         if kind is None:
             self._drop(node_id, "empty")
             return
-        if kind != "append_reply":  # which may change nothing: its handler says
+        if kind != "append_reply":  # An append reply may change nothing, so its handler decides.
             self.stirred = True
         if frame.term > self._SyncObj__raftCurrentTerm and kind in _STEP_DOWN:
             self._adopt_term(follower, frame.term)
@@ -262,11 +261,11 @@ class RaftCore(Following, Leading, Voting, Applying):
             handler(follower, frame, now)
 
     def _same_run(self, follower: Follower, frame: PeerFrame) -> bool:
-        """10: a link belongs to one run of the peer's process."""
+        """Tell whether a frame comes from the run of the peer's process that opened the link (fault 10)."""
         if follower.link_fresh:
             follower.link_fresh = False
             if follower.boot_id not in (0, frame.boot_id):
-                # Whatever an earlier run acked is told anew by this one.
+                # The peer has restarted, so it must confirm its entries again.
                 if follower.node in self._SyncObj__raftMatchIndex:
                     self._SyncObj__raftMatchIndex[follower.node] = 0
                 follower.answered_round = 0
@@ -323,13 +322,13 @@ class RaftCore(Following, Leading, Voting, Applying):
             self.emit(events.PeerLinkChanged(event.node_id, False, event.refused))
 
     def _refused_by(self, event: PeerRefused) -> None:
-        """A peer wants no link with this node.
+        """Handle a peer's refusal to connect to this node.
 
         Raises:
             DataDirectoryError: the node cannot go on with what it has; says what to do.
         """
         if event.reason == OLD_COPY:
-            # Under another name nothing counts that was promised under the old one.
+            # With a new name, the directory is not bound by the votes and acks that it has forgotten.
             self.directory.renew()
             self.rejoin.forget()
             self.commit_store()
@@ -347,7 +346,7 @@ class RaftCore(Following, Leading, Voting, Applying):
     # -- the tick --------------------------------------------------------------
 
     def tick(self) -> None:
-        """Elections, commit, apply, append, ship."""
+        """Run elections, then commit, apply, append and send entries."""
         self._commit_floor = self._SyncObj__raftCommitIndex
         self.rejoin.tick(self.clock.monotonic())
         self.repair.tick(self.clock.monotonic())
@@ -359,7 +358,7 @@ class RaftCore(Following, Leading, Voting, Applying):
                 self.emit(events.LeaderChanged(self.term, leader))
 
     def _checkCommandsToApply(self) -> None:
-        """After the commit and apply of this tick: append what waits, and send at once."""
+        """Append waiting operations and send them. PySyncObj calls this after it commits and applies."""
         now = self.clock.monotonic()
         self.histories.tick(now)
         self.departures.disconnect_removed(self.snapshots.covered_index)

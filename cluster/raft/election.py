@@ -1,4 +1,4 @@
-"""Pre-vote and leader stickiness (21): asking before disturbing.
+"""Implements the pre-vote, which keeps a returning node from deposing a healthy leader (fault 21).
 
 PySyncObj runs the election itself; it is only let into one after a majority
 has said that it would vote. A voter says so when it hears no live leader.
@@ -14,7 +14,7 @@ from holdfast.cluster.raft.settings import EngineSettings
 
 @dataclass(slots=True)
 class PreVote:
-    """The state of asking. ``attempt`` is the term asked for, 0 when not asking."""
+    """Tracks a pre-vote. ``attempt`` is the proposed term, or 0 if no pre-vote is running."""
 
     settings: EngineSettings
     rng: Randomness
@@ -24,7 +24,7 @@ class PreVote:
     granted: set[str] = field(default_factory=set)
 
     def start(self, term: int, now: float, hurry: bool) -> None:
-        """Ask anew for ``term``; ``hurry``: the leader is known to be gone."""
+        """Begin a pre-vote for ``term``. With ``hurry`` the leader is gone, so retries come sooner."""
         self.attempt = term
         self.started_at = now
         self.granted.clear()
@@ -46,7 +46,7 @@ class PreVote:
         self.granted.clear()
 
     def outranks(self, now: float, ours: tuple[int, int, str], theirs: tuple[int, int, str]) -> bool:
-        """True when our own fresh attempt goes before that of another candidate.
+        """Tell whether this node's recent pre-vote takes precedence over another candidate's.
 
         Two that ask at the same time would otherwise grant each other, both
         stand, and split the vote. Ranks are (last term, last index, node id):

@@ -1,4 +1,4 @@
-"""What this node knows of one peer: membership and link; as its leader also flow control, and what it has."""
+"""Tracks one peer: its membership and link and, on a leader, its progress and flow control."""
 
 from __future__ import annotations
 
@@ -55,17 +55,19 @@ class Follower:
     def __init__(self, node: PeerNode) -> None:
         self.node = node
         self.node_id: str = node.id
-        #: As the newest configuration has it; None: it is not, or no longer, a member.
+        #: The peer's entry in the newest configuration, or None if the peer is not a member.
         self.member: Member | None = None
-        #: Log index of the configuration that removed it, which it is still told of; 0: none.
+        #: The index of the configuration that removed the peer, while the peer must still receive it; else
+        #: 0.
         self.leaving_at = 0
-        #: What it says and confirms counts. Not of a voter that came back with another data directory.
+        #: Whether the peer's votes and acks count. False for a voter that returned with another data
+        #: directory.
         self.trusted = True
         self.connected = False
         self.connected_at = 0.0
-        #: What it said of itself on the present link, or the last one.
+        #: The peer's handshake on the current or the last link.
         self.hello = peer_pb2.Hello()
-        #: What it has confirmed to this node as a leader, and in which term.
+        #: The peer's last ack to this node as leader: its term, its index and the peer's data directory.
         self.confirmed_term = 0
         self.confirmed_index = 0
         self.confirmed_directory = b""
@@ -83,21 +85,21 @@ class Follower:
 
     @property
     def votes(self) -> bool:
-        """It is a voter of the newest configuration, whoever stands for it now."""
+        """Tell whether the newest configuration lists this id as a voter, on whatever data directory."""
         return self.member is not None and self.member.votes
 
     @property
     def forgot(self) -> bool:
-        """It is a voter that came back with another data directory."""
+        """Tell whether the peer is a voter that returned with another data directory."""
         return not self.trusted and bool(self.hello.directory)
 
     @property
     def fed(self) -> bool:
-        """A leader sends it the log."""
+        """Tell whether a leader sends the log to this peer."""
         return self.member is not None or self.leaving_at > 0
 
     def reset(self) -> None:
-        """Forget what is in flight: a new link, or a new term."""
+        """Reset flow control for a new link or a new term."""
         self.probing = True
         self.probe_sent = False
         self.inflight.clear()
@@ -115,7 +117,7 @@ class Follower:
         #: The newest entry that it confirmed before that entry was committed: the fastest voters have the
         #: highest.
         self.decisive_index = 0
-        #: The time, the last index and the appended bytes at which it was last sent all news.
+        #: The time, last index and appended bytes when nothing was last held back from the peer.
         self.updated_at = float("-inf")
         self.updated_index = 0
         self.updated_bytes = 0

@@ -47,7 +47,7 @@ class Following(RaftParts):
             if not no_room:
                 self.room -= size
         if no_room:
-            # Take part in everything but the growth of the log.
+            # Refuse the entries for lack of space, but still accept the leader and its commit index.
             verdict.entries = []
             verdict.success = False
             verdict.prev_index, verdict.prev_term = journal.last_index, journal.last_term
@@ -66,7 +66,7 @@ class Following(RaftParts):
             },
         )
         if append.pause_ms:
-            # Until the next append, which sets both anew. A broken link ends the wait as ever.
+            # Extend both timers until the next append resets them. A broken link still ends the wait early.
             pause = min(append.pause_ms / 1000, self.settings.max_pause)
             self._SyncObj__raftElectionDeadline += pause
             self._heard_leader_at += pause
@@ -89,7 +89,7 @@ class Following(RaftParts):
         self.outbox.hold(follower.node_id, reply, ack=verdict.success)
 
     def _knows_configurations(self, append: peer_pb2.AppendEntries, commands: Sequence[bytes]) -> bool:
-        """Whether this release can follow every configuration that an append brings."""
+        """Tell whether this release can follow every configuration that an append brings."""
         for at, entry in enumerate(append.entries):
             if entry.kind != messages.CONFIGURATION:
                 continue
@@ -102,7 +102,7 @@ class Following(RaftParts):
         return True
 
     def heed_leader(self, follower: Follower, term: int, now: float) -> bool:
-        """True when a message of a leader of ``term`` is to be followed; answers an old one (20)."""
+        """Tell whether to follow a leader of ``term``. A deposed leader is told the new term (fault 20)."""
         current = self._SyncObj__raftCurrentTerm
         if term < current:
             if self.cures.answer_stale_leader:
@@ -121,7 +121,7 @@ class Following(RaftParts):
         self.pre_vote.clear()
 
     def link_active(self, node_id: str, now: float) -> None:
-        """Part of a large frame has come: a sign of life, though no message is complete.
+        """Treat a partly received frame as a sign that the peer is alive.
 
         On a slow link a frame may take longer than an election timeout, and
         every answer waits behind the frame it answers. Moves timers only.
@@ -148,12 +148,12 @@ class Following(RaftParts):
         self.outbox.hold(node_id, reply)
 
     def note_leader(self, follower: Follower, term: int, claimed_commit: int = 0) -> None:
-        """Let PySyncObj take note of a leader, and nothing else.
+        """Tell PySyncObj who leads, without changing the log or the commit index.
 
-        3: a snapshot chunk says nothing about our log, so it moves no commit index.
+        A snapshot chunk proves nothing about this node's log, so it must not commit entries (fault 3).
         """
         commit = 0 if self.cures.snapshot_commit_zero else claimed_commit
         self._stock_receive(follower.node, {"type": "append_entries", "term": term, "commit_index": commit})
 
     def _SyncObj__sendNextNodeIdx(self, *_: object, **__: object) -> None:
-        """PySyncObj's own ack is not sent: the verdict knows what was really confirmed (1)."""
+        """Suppress PySyncObj's ack. ``_on_append`` acks only what really matched (fault 1)."""

@@ -1,4 +1,4 @@
-"""Operations by way of the leader: what a follower sends there, and what becomes of it."""
+"""Forwards a follower's operations to the leader, and handles the replies."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ASK_AGAIN = 0.005
 
 
 class Forwarding:
-    """A follower's side. Ids begin at random: an answer to an earlier run is none to this one."""
+    """Tracks forwarded operations. Ids start at random, so replies to an earlier run match nothing."""
 
     def __init__(
         self, settings: EngineSettings, queue: ProposalQueue, answers: Answers, clock: QueueClock
@@ -32,7 +32,7 @@ class Forwarding:
         self._core: RaftState
         self._forwarded: dict[int, tuple[Proposal, str]] = {}
         self._next_id = 0
-        #: Nothing is sent to the leader before.
+        #: Nothing is sent to the leader before this monotonic time.
         self.blocked_until = 0.0
 
     def attach(self, core: RaftState) -> None:
@@ -44,7 +44,7 @@ class Forwarding:
         return self._next_id
 
     def forward(self, leader: str, now: float) -> None:
-        """Send what waits."""
+        """Send the waiting proposals to the leader."""
         core = self._core
         waiting = self._queue.waiting
         while waiting:
@@ -53,7 +53,7 @@ class Forwarding:
                 break
             requests = [(self.new_id(), proposal.op) for proposal in batch]
             if not core.outbox.send(leader, core.envelope.forward(core.term, requests)):
-                # Not sent, so not done: it waits for room on the link.
+                # The frame was not sent, so it is safe to retry when the link has room.
                 waiting.extendleft(reversed(batch))
                 self.blocked_until = now + ASK_AGAIN
                 break
@@ -61,7 +61,7 @@ class Forwarding:
                 self._forwarded[request_id] = (proposal, leader)
 
     def _next_batch(self, now: float) -> list[Proposal]:
-        """The next proposals of our own callers, one frame of them."""
+        """Take the local proposals for one frame, and fail those that cannot be forwarded."""
         waiting = self._queue.waiting
         batch: list[Proposal] = []
         size = 0
@@ -110,7 +110,7 @@ class Forwarding:
             )
 
     def sweep(self, now: float) -> None:
-        """End what is past its deadline."""
+        """Fail the forwarded proposals whose deadlines have passed."""
         late = [key for key, (proposal, _) in self._forwarded.items() if proposal.deadline <= now]
         for key in late:
             proposal, _ = self._forwarded.pop(key)

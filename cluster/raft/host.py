@@ -29,7 +29,7 @@ class AppliedLike(Protocol):
 
 
 class MachineLike(Protocol):
-    """The deterministic state machine: total; it raises only when the store does."""
+    """The deterministic state machine. It accepts any entry, and raises only if the store fails."""
 
     def apply(self, writer: Writer, index: int, entry: bytes, /) -> AppliedLike: ...
 

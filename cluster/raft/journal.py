@@ -34,7 +34,7 @@ _MARK_BYTES = 1 << 20
 
 
 class LazySlice:
-    """Entries of a range, read when looked at: a slice of the log costs nothing."""
+    """A range of log entries that are read only on access, so that slicing the log is cheap."""
 
     __slots__ = ("_count", "_first", "_journal")
 
@@ -97,10 +97,10 @@ class StoreJournal:
         self._current_term = self.durable_term = meta.term
         self._voted_for = meta.voted_for
         self.applied_index = meta.applied_index
-        # What is applied was committed. Never beyond the durable end (12).
+        # Applied entries are committed. The commit index must not pass the end of the log (fault 12).
         self._commit = min(max(meta.commit_index, meta.applied_index), self.last_index)
         self._stored_commit = meta.commit_index
-        #: What the store says, the open transaction included.
+        #: The applied index as written to the store, including the open transaction.
         self.stored_applied = meta.applied_index
         self.durable_index = self.last_index
         self._cache: dict[int, Command] = {}
@@ -112,9 +112,9 @@ class StoreJournal:
         self._marks: deque[tuple[int, int]] = deque()
         #: Bytes of the commands that were appended since the journal was loaded.
         self.appended_bytes = 0
-        #: True when a commit is owed before anything that confirms it may leave.
+        #: True if the open transaction must become durable before acks and votes are sent.
         self.needs_commit = False
-        #: True when what is durable has to be in LMDB itself.
+        #: True if the next flush must be an LMDB commit, not only a write-ahead record.
         self.commit_owed = False
 
     def _take_configuration(self) -> None:
@@ -127,7 +127,7 @@ class StoreJournal:
             self.configuration_index = self._notes[-1].index
 
     def configurations(self) -> Iterator[Configuration]:
-        """Those that the log knows: the one applied last, and any newer ones."""
+        """Yield the last applied configuration and all newer ones."""
         return (Configuration.decode(note.content) for note in self._notes)
 
     @property
@@ -146,17 +146,17 @@ class StoreJournal:
         return self._history
 
     def _note_configurations(self, notes: list[StoredConfiguration]) -> None:
-        """Keep the notes beside the log, and the format of the level, in one transaction with the entry."""
+        """Store the configuration notes and the level's format in the same transaction as the entry."""
         self._notes = notes
         self._take_configuration()
         writer = self._store.writer()
         configuration.write_notes(writer, notes)
         mark_store(writer, self.configuration.level if self.configuration else FIRST)
-        # An older release must see the mark, whatever it makes of the write-ahead log.
+        # An older release must see the new format even if it cannot read the write-ahead log.
         self.commit_owed = True
 
     def _take_terms(self, reader: Reader, runs: list[tuple[int, int]]) -> None:
-        """Terms as they were noted down, whatever has become of the rows."""
+        """Load the terms from the stored runs, which stay valid even if log rows are damaged."""
         for start, term in runs:
             if start > self.base_index:
                 self._starts.append(start)
@@ -172,10 +172,10 @@ class StoreJournal:
             raise StorageError(f"the log ends at {self.last_index} in another term than noted; {START_OVER}")
 
     def _search_terms(self, reader: Reader) -> None:
-        """Of a store that was filled before runs of terms were noted down.
+        """Find the terms by reading log rows, for a store that has no stored runs of terms.
 
         Raises:
-            DamagedRowError: a row that has to be looked at; which term it is of cannot be guessed.
+            DamagedRowError: a row that the search needs is damaged, and its term cannot be guessed.
         """
         index = self.base_index + 1
         while index <= self.last_index:
@@ -288,14 +288,14 @@ class StoreJournal:
         raise InternalError("the log is replaced by a snapshot, never cleared")
 
     def setRaftCommitIndex(self, index: int) -> None:
-        """Remembered; stored along with the next transaction that is written anyway."""
+        """Set the commit index in memory. The next flush stores it."""
         self._commit = index
 
     def getRaftCommitIndex(self) -> int:
         return self._commit
 
     def setCurrentTerm(self, term: int, voted_for: str | None) -> None:
-        """Written to the open transaction; everything that reflects it is held until the commit."""
+        """Write the term and vote to the open transaction. Frames that depend on them await the flush."""
         if term == self._current_term and voted_for == self._voted_for:
             return
         rows.set_term_and_vote(self._store.writer(), term, voted_for)
@@ -318,7 +318,7 @@ class StoreJournal:
     # -- as the adapter sees it ----------------------------------------------------
 
     def term(self, index: int) -> int | None:
-        """Term of an entry of the live log (the base included); None outside it."""
+        """Return the term of an entry from the base to the end of the log, or else None."""
         if index >= self._starts[-1]:
             return self.last_term if index <= self.last_index else None
         if index < self.base_index:
@@ -326,11 +326,11 @@ class StoreJournal:
         return self._terms[bisect_right(self._starts, index) - 1]
 
     def term_start(self, index: int) -> int:
-        """First index of the run of equal terms that ``index`` is in."""
+        """Return the first index of the run of equal terms that ``index`` is in."""
         return self._starts[bisect_right(self._starts, index) - 1]
 
     def entry(self, index: int) -> Entry:
-        """One entry above the base (the base itself without its command)."""
+        """Return an entry of the live log. The base is returned without its command."""
         term = self.term(index)
         if term is None:
             raise IndexError(index)
@@ -339,14 +339,14 @@ class StoreJournal:
         return (self.command(index), index, term)
 
     def place(self, index: int) -> Entry:
-        """``entry`` for PySyncObj, which looks at index and term only: a damaged row has them too."""
+        """Return an entry, with an empty command if it is damaged: PySyncObj needs only index and term."""
         try:
             return self.entry(index)
         except DamagedRowError:
             return (_BASE, index, self.term(index) or 0)
 
     def command(self, index: int) -> Command:
-        """The entry's content.
+        """Return the entry's content.
 
         Raises:
             DamagedRowError: its row is damaged, or missing.
@@ -358,10 +358,10 @@ class StoreJournal:
         return command
 
     def batch(self, first: int, last: int, max_entries: int, max_bytes: int) -> list[Entry]:
-        """Entries from ``first``, at least one, within the bounds; none past ``last``.
+        """List the entries from ``first`` to ``last`` that fit the bounds, but at least one.
 
         Raises:
-            DamagedRowError: the first one is damaged; those before a damaged one are given.
+            DamagedRowError: the first entry is damaged. A later damaged entry only ends the list.
         """
         found: list[Entry] = []
         size = 0
@@ -382,12 +382,12 @@ class StoreJournal:
         return found
 
     def last_commands(self, count: int) -> Iterator[Command]:
-        """The newest entries, newest first."""
+        """Yield the readable commands among the last ``count`` entries, newest first."""
         for index in range(self.last_index, max(self.base_index, self.last_index - count), -1):
             try:
                 command = self.command(index)
             except DamagedRowError:
-                continue  # whoever needs it has it repaired
+                continue  # The code that needs this entry will request its repair.
             if command.kind == COMMAND:
                 yield command
 
@@ -400,7 +400,7 @@ class StoreJournal:
         return self._stamp.time_us
 
     def verified(self, index: int) -> Entry | None:
-        """The entry at ``index``, also below the base, its row checked; None when it is not here.
+        """Read and check the entry at ``index``, even below the base. Return None if it is not stored.
 
         Raises:
             DamagedRowError: the row is damaged.
@@ -414,8 +414,8 @@ class StoreJournal:
         self.needs_commit = True
 
     def index_behind(self, size: int) -> int:
-        """About the index that the newest ``size`` bytes of the log start at; the base when not known."""
-        # What was there at the start is not measured, and goes first.
+        """Estimate the index at which the log's last ``size`` bytes begin; the base if unknown."""
+        # Entries from before the journal was loaded are not measured. They are the first to be trimmed.
         wanted = self.appended_bytes - size
         if wanted <= 0:
             return self.base_index
@@ -424,7 +424,7 @@ class StoreJournal:
         return marks[at - 1][0] if at else self.base_index
 
     def configuration_applied(self, index: int) -> StoredConfiguration:
-        """The configuration entry at ``index`` is applied: those before it matter no more."""
+        """Return the configuration at ``index``, which is being applied, and drop older notes."""
         kept = [note for note in self._notes if note.index >= index]
         if not kept or kept[0].index != index:
             raise InternalError(f"the configuration of entry {index} was not recorded")
@@ -434,7 +434,7 @@ class StoreJournal:
         return kept[0]
 
     def set_applied(self, index: int) -> None:
-        """``index`` is applied by the effects in the open transaction."""
+        """Note that the open transaction holds the effects of the entries up to ``index``."""
         self.applied_index = index
 
     def keep_stamp(self, entry: bytes) -> int:
@@ -445,7 +445,7 @@ class StoreJournal:
         return self._stamp.time_us
 
     def before_show(self) -> None:
-        """Add what is applied to the transaction that readers are about to see."""
+        """Write the applied index and its time to the transaction that readers are about to see."""
         if self._stored_stamp is not self._stamp:
             rows.set_stamp(self._store.writer(), self._stamp)
             self._stored_stamp = self._stamp
@@ -461,7 +461,7 @@ class StoreJournal:
             self._stored_commit = self._commit
 
     def on_flush(self) -> None:
-        """The open transaction is durable."""
+        """Note that the open transaction has become durable."""
         self.durable_index = self.last_index
         self.durable_term = self._current_term
         self.needs_commit = False

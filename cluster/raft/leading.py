@@ -13,17 +13,17 @@ from holdfast.cluster.raft.state import LEADER
 
 
 class Leading(RaftParts):
-    """Counts what followers have. ``shipping.py`` sends it."""
+    """Tracks which entries the followers have confirmed. ``shipping.py`` sends the entries."""
 
     def confirmed_round(self) -> int:
-        """The newest round that a majority (self included) has answered."""
+        """Return the newest round that a majority (self included) has answered."""
         return quorum.reached_by_majority([self.round, *(f.answered_round for f in self.roster.voters)])
 
     def _on_append_reply(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         if self._SyncObj__raftState != LEADER:
             return
         if frame.term != self._SyncObj__raftCurrentTerm and self.cures.drop_stale_replies:
-            self._drop(follower.node_id, "earlier_term")  # 10
+            self._drop(follower.node_id, "earlier_term")  # See fault 10.
             return
         if follower.node not in self._SyncObj__raftNextIndex:
             # A removed broker has reconnected, and answers an append from the time when it was a member.
@@ -32,7 +32,8 @@ class Leading(RaftParts):
         reply = frame.append_reply
         commit = self._SyncObj__raftCommitIndex
         if not reply.success or reply.match_index > commit or reply.match_index < self.journal.last_index:
-            # Otherwise it says what two others have said: nothing to commit, nothing to send.
+            # An ack for a log that is already fully committed needs no tick: there is nothing to commit or
+            # send.
             self.stirred = True
         follower.storage_low = reply.storage_low
         follower.joining = reply.joining
@@ -51,7 +52,7 @@ class Leading(RaftParts):
             self._refused(follower, reply, now)
 
     def answered(self, follower: Follower, round_number: int, now: float) -> None:
-        """Any reply of the current term: the follower is there, and had not left us then."""
+        """Note a reply of the current term, which shows that the follower still accepts this leader."""
         self._SyncObj__lastResponseTime[follower.node] = now
         if round_number > follower.answered_round:
             follower.answered_round = round_number
@@ -71,12 +72,12 @@ class Leading(RaftParts):
                 node,
                 {"type": "next_node_idx", "reset": False, "success": True, "next_node_idx": match + 1},
             )
-        if self.cures.next_index_forward:  # 2
+        if self.cures.next_index_forward:  # See fault 2.
             self._SyncObj__raftNextIndex[node] = max(before, match + 1)
         follower.acked(match, now)
 
     def follower_has(self, follower: Follower, index: int, now: float, *, counts: bool = True) -> None:
-        """A snapshot up to ``index`` is installed there: go on with the log from it."""
+        """Resume sending the log to a follower that has installed a snapshot up to ``index``."""
         self.set_next_index(follower, index + 1)
         follower.reset()
         self._acked(follower, index, now, counts=counts)
@@ -98,14 +99,15 @@ class Leading(RaftParts):
         follower.refused()
 
     def quorum_is_full(self) -> bool:
-        """A leader's view: followers without room leave no majority that could take records."""
+        """Tell whether so many of this leader's followers are full that no majority can store records."""
         low = [follower.storage_low for follower in self.roster.voters if follower.connected]
         return self.leading and any(low) and 1 + low.count(False) < self.roster.majority
 
     def leave_to_room(self) -> str | None:
-        """A leader without room lets a follower that has some take over, if a majority has; its id.
+        """Hand over from a full leader to a follower with room, and return its id or None.
 
-        Then only a minority is full, and publishing goes on. Otherwise another leader could take no more.
+        This happens only if a majority has room, so that publishing can continue. Otherwise a new leader
+        could not accept records either.
         """
         roomy = [f for f in self.roster.voters if f.connected and not f.joining and not f.storage_low]
         if not self.storage_low or len(roomy) < self.roster.majority:
@@ -113,10 +115,10 @@ class Leading(RaftParts):
         return next((f.node_id for f in roomy if self.transfer_leadership(f.node_id)), None)
 
     def transfer_leadership(self, node_id: str | None = None) -> str | None:
-        """Ask a follower that has everything to stand at once; returns its id, None when there is none."""
+        """Ask an up-to-date follower to stand for election now. Return its id, or None."""
         return self.hand_over.tell_successor(node_id or "")
 
     def _SyncObj__sendAppendEntries(self) -> None:
-        """PySyncObj's timer fired, or it has just become leader: everybody is due a message."""
+        """Schedule a heartbeat to all followers. PySyncObj calls this on its timer and on election."""
         self._SyncObj__newAppendEntriesTime = self.clock.monotonic() + self.settings.heartbeat
         self.shipper.beat = True

@@ -1,10 +1,10 @@
-"""The time along the log."""
+"""Provides the log clock, with which the leader timestamps entries."""
 
 from __future__ import annotations
 
 from holdfast.cluster.ports import Clock
 
-#: Of a second, while wall time is behind; in millionths. Slower, so that wall time catches up.
+#: The microseconds that the log clock advances per second while it waits for the wall clock to catch up.
 _SLOWER_US = 900_000
 
 #: Clocks that differ by so many microseconds are not merely imprecise: one of them is wrong.
@@ -12,12 +12,12 @@ LARGE_JUMP_US = 300_000_000
 
 
 class LogClock:
-    """Wall time, as long as that is ahead of what entries have been stamped with.
+    """Follows the wall clock, but never goes back and never stands still.
 
-    Otherwise it goes on from there by the monotonic clock, slower, until wall time has caught up: it
-    never goes back, whoever leads and however clocks are set, and never stands still. Due times are
-    so long after an entry's stamp, and are compared with this: standing still, it would put off every
-    retry until wall time is there. Only an operator sets it back, with ``rewind``.
+    If the wall clock is behind the last entry's stamp, this clock continues from that stamp by the
+    monotonic clock, a little slower, until the wall clock has caught up. This holds across changes of
+    leader. Due times are compared with this clock, so a clock that stood still would delay every retry.
+    Only an operator sets it back, with ``rewind``.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -37,16 +37,16 @@ class LogClock:
         self._rewinds = True
 
     def now_us(self) -> int:
-        """Microseconds since the Unix epoch; from any thread."""
+        """Return the log time in microseconds since the Unix epoch; from any thread."""
         return self.read(self._clock.wall_us(), self._clock.monotonic())
 
     def read(self, wall_us: int, now: float) -> int:
-        """The same, of a reading of both clocks."""
+        """Return the log time for the given readings of the wall clock and the monotonic clock."""
         stamp, at = self._last
         return max(wall_us, stamp + int(max(0.0, now - at) * _SLOWER_US))
 
     def stamp(self, wall_us: int, now: float) -> int:
-        """The time of an entry that is made now; what comes later is no earlier."""
+        """Return the timestamp for a new entry, and make it the minimum for later ones."""
         if self._rewinds:
             self._rewinds, stamp = False, wall_us
         else:

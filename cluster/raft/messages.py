@@ -50,7 +50,7 @@ class Envelope:
         entries: Sequence[Entry] = (),
         apart: bool = False,
     ) -> PeerFrame:
-        """``apart``: the entries' commands go beside the frame."""
+        """Build an append frame. With ``apart`` it omits the commands, which are sent separately."""
         frame = PeerFrame(term=term, boot_id=self.boot_id)
         body = frame.append
         body.prev_index = prev_index
@@ -142,7 +142,7 @@ class Envelope:
         return PeerFrame(term=term, boot_id=self.boot_id, snapshot_reply=reply)
 
     def forward(self, term: int, requests: Sequence[tuple[int, bytes]]) -> PeerFrame:
-        """Operations for the leader: (id, op), at least one."""
+        """Build a frame that forwards one or more ``(id, operation)`` pairs to the leader."""
         frame = PeerFrame(term=term, boot_id=self.boot_id)
         if len(requests) == 1:
             frame.forward_request.id, frame.forward_request.op = requests[0]
@@ -153,7 +153,7 @@ class Envelope:
         return frame
 
     def forward_replies(self, term: int, replies: Sequence[peer_pb2.ForwardReply]) -> PeerFrame:
-        """Answers to forwarded operations, at least one."""
+        """Build a frame with one or more replies to forwarded operations."""
         if len(replies) == 1:
             return PeerFrame(term=term, boot_id=self.boot_id, forward_reply=replies[0])
         return PeerFrame(
@@ -196,7 +196,7 @@ def forward_reply(
 
 
 def entries_of(append: peer_pb2.AppendEntries, commands: Sequence[bytes] = ()) -> list[Entry]:
-    """The entries of an append, as PySyncObj's journal takes them; ``commands`` when they came beside it."""
+    """Convert an append's entries for the journal. Pass ``commands`` if they were sent separately."""
     if commands:
         pairs = zip(append.entries, commands, strict=True)
         return [(Command(e.kind, command), e.index, e.term) for e, command in pairs]
@@ -204,7 +204,7 @@ def entries_of(append: peer_pb2.AppendEntries, commands: Sequence[bytes] = ()) -
 
 
 def append_fault(append: peer_pb2.AppendEntries) -> str | None:
-    """Why an append cannot be what a correct leader sends; None when it can."""
+    """Return why an append is malformed, or None if it is well formed."""
     expected = append.prev_index
     term = append.prev_term
     for entry in append.entries:
@@ -218,7 +218,7 @@ def append_fault(append: peer_pb2.AppendEntries) -> str | None:
 
 
 def has_foreign_kind(append: peer_pb2.AppendEntries) -> bool:
-    """True when an entry is of no known kind (14, 15)."""
+    """Tell whether an append has an entry of an unknown kind (faults 14, 15)."""
     return any(entry.kind not in _KINDS for entry in append.entries)
 
 

@@ -23,15 +23,15 @@ class Outbox:
         self._last_ack: dict[str, tuple[int, int]] = {}
 
     def send(self, node_id: str, frame: PeerFrame) -> bool:
-        """Now. False when the transport dropped it."""
+        """Send a frame now. Return False if the transport dropped it."""
         return self._transport.send(node_id, frame)
 
     def send_append(self, node_id: str, frame: PeerFrame, commands: Sequence[bytes]) -> bool:
-        """An append whose entries lack their commands; now. False when the transport dropped it."""
+        """Send an append and its separate commands now. Return False if the transport dropped it."""
         return self._transport.send_append(node_id, frame, commands)
 
     def hold(self, node_id: str, frame: PeerFrame, *, ack: bool = False) -> None:
-        """After the commit. ``ack``: a success ack, which may stand for earlier ones."""
+        """Hold a frame until the flush. ``ack`` marks a success ack, which may replace the previous one."""
         if not self._hold:
             self._transport.send(node_id, frame)
             return
@@ -47,7 +47,7 @@ class Outbox:
         self._held.append((node_id, frame))
 
     def release(self, term: int) -> None:
-        """The commit is done: send what was held, except what a newer term has overtaken."""
+        """Send the held frames after the flush, dropping those of an earlier term."""
         if not self._held:
             return
         held, self._held = self._held, []

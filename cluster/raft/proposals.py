@@ -1,4 +1,4 @@
-"""Operations on their way into the log, and those waiting for what became of them."""
+"""Holds operations that wait to be appended, and appended ones that wait for their results."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ ENTRY_OVERHEAD = 16 * 1024
 
 @dataclass(slots=True)
 class Proposal:
-    """One operation.
+    """One proposed operation.
 
     Attributes:
-        origin: the peer that forwarded it; None: one of our own callers asked.
-        term: it is for this node to append, as the leader of this term, or not at all; 0: any leader may.
+        origin: the peer that forwarded it, or None for a local caller.
+        term: if not 0, only this node may append the operation, and only as the leader of this term.
     """
 
     op: bytes
@@ -33,15 +33,16 @@ class Proposal:
 
     @property
     def may_wait(self) -> bool:
-        """Another leader may take it: it waits for one, or is forwarded."""
+        """Tell whether the proposal may wait for another leader, or be forwarded to one."""
         return self.origin is None and not self.term
 
 
 class ProposalQueue:
-    """Bounded, first in first out; offered from any thread, taken on the engine's.
+    """A bounded FIFO queue. Any thread may add proposals, and the engine's thread takes them.
 
-    The bounds hold for everything not yet answered, wherever it waits. An eighth more is there for what
-    is no publish: acks, members, transactions and changes of topics go on when publishes are too many.
+    The bounds cover all unanswered proposals, even those already appended or forwarded. Operations other
+    than publishes may exceed the bounds by an eighth, so that acks, members, transactions and topic changes
+    keep working when publishes fill the queue.
     """
 
     def __init__(self, max_count: int, max_bytes: int) -> None:
@@ -57,8 +58,10 @@ class ProposalQueue:
         return self._count
 
     def offer(self, proposal: Proposal) -> None:
-        """Raises:
-        OverloadedError: too many operations, or too many bytes, are under way.
+        """Add a proposal to the queue.
+
+        Raises:
+            OverloadedError: too many operations, or too many bytes, are unanswered.
         """
         size = len(proposal.op)
         most, most_bytes = self._max_count, self._max_bytes
@@ -75,7 +78,7 @@ class ProposalQueue:
         self.waiting.append(proposal)
 
     def release(self, proposals: Iterable[Proposal]) -> None:
-        """These are answered."""
+        """Free the capacity that these answered proposals took."""
         count = size = 0
         for proposal in proposals:
             count += 1
@@ -102,14 +105,14 @@ class Waiters:
 
     def __init__(self) -> None:
         self._by_index: dict[int, Waiting] = {}
-        #: Set when leadership is lost: what has no outcome by then is unknown.
+        #: After leadership is lost, the time at which the remaining proposals fail with an unknown outcome.
         self.give_up_at: float | None = None
 
     def __len__(self) -> int:
         return len(self._by_index)
 
     def add(self, index: int, waiting: Waiting) -> Waiting | None:
-        """Returns what waited at this index before (of an older term, since replaced)."""
+        """Register an entry's proposals. Return those of an older term's entry that it replaces, if any."""
         before = self._by_index.get(index)
         self._by_index[index] = waiting
         return before
@@ -118,7 +121,7 @@ class Waiters:
         return self._by_index.pop(index, None)
 
     def pop_until(self, index: int) -> list[Waiting]:
-        """Everything at or below ``index`` (jumped by a snapshot)."""
+        """Remove and return the waiters up to ``index``, whose entries a snapshot has skipped."""
         gone = [at for at in self._by_index if at <= index]
         return [self._by_index.pop(at) for at in gone]
 
@@ -128,11 +131,11 @@ class Waiters:
         return gone
 
     def waits_below(self, index: int) -> bool:
-        """Whether something still waits at or below ``index``."""
+        """Tell whether something still waits at or below ``index``."""
         return any(at <= index for at in self._by_index)
 
     def expired(self, now: float) -> Iterator[Proposal]:
-        """Proposals past their deadline; they are forgotten here."""
+        """Remove and yield the proposals whose deadlines have passed."""
         for waiting in self._by_index.values():
             proposals = waiting.proposals
             for at, proposal in enumerate(proposals):

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from holdfast.cluster.results import QueueTimes
 
-#: The fastest one counts for so long, and up to as long again, in seconds.
+#: A minimum is remembered for one to two periods of this many seconds.
 _REMEMBERED_S = 30.0
 
 
 class Fastest:
-    """The shortest of some times lately."""
+    """Tracks the minimum of recent durations."""
 
     __slots__ = ("_before", "_next", "_now")
 
@@ -25,7 +25,7 @@ class Fastest:
             self._now = seconds
 
     def read(self) -> float:
-        """The shortest one; 0: there is none."""
+        """Return the shortest recent duration, or 0 if there is none."""
         found = min(self._now, self._before)
         return 0.0 if found == float("inf") else found
 
@@ -42,22 +42,22 @@ class QueueClock:
         self._answer = Fastest()
 
     def appended(self, waited_s: float) -> None:
-        """An entry was appended, whose oldest operation had waited so long."""
+        """Record how long the oldest operation of a new entry waited."""
         self._waited_s += max(0.0, waited_s)
         self._entries += 1
 
     def passed_on(self, took_s: float, now: float) -> None:
-        """The leader has answered an operation.
+        """Record the waiting time of a forwarded operation that the leader has answered.
 
         Args:
-            took_s: without the time in which the log stored it. What is beyond the fastest answer, it had
-                waited: here, for the link, or at the leader.
+            took_s: the round trip, minus the time that the leader took to store the operation. Any excess
+                over the fastest recent answer counts as waiting: here, on the link or at the leader.
         """
         self._answer.add(took_s, now)
         self.appended(took_s - self._answer.read())
 
     def flushed(self, took_s: float, now: float) -> None:
-        """The log was written to the disk."""
+        """Record the duration of a flush of the log."""
         self._flush.add(took_s, now)
 
     def read(self) -> QueueTimes:

@@ -1,4 +1,4 @@
-"""Linearizable reads on their way: rounds on the leader, questions to it on a follower (20)."""
+"""Confirms linearizable reads: a leader runs heartbeat rounds, and a follower asks it (fault 20)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from holdfast.cluster.raft.reads import Asked, Read, ReadBarriers, Round
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.errors import DeadlineExceededError
 
-#: Pause before a leader that says it is none is asked again, seconds.
+#: The seconds to wait before asking again after the presumed leader denies that it leads.
 _ASK_AGAIN = 0.005
 
 
@@ -23,9 +23,9 @@ class ReadRequests:
         self._reads = reads
         self._answers = answers
         self._core: RaftCore
-        #: A round was answered, so that one may be confirmed.
+        #: A follower has answered a round, so the round may have a majority now.
         self.check_rounds = False
-        #: The leader we know says that it is not: no use asking it without a pause.
+        #: The presumed leader has denied that it leads, and is not asked again before this time.
         self.blocked_until = 0.0
 
     def attach(self, core: RaftCore) -> None:
@@ -33,13 +33,13 @@ class ReadRequests:
 
     @property
     def due(self) -> bool:
-        """A leader has something to do here."""
+        """Tell whether the leader has a round to start or to check."""
         return bool(self._reads.fresh and self._core.ready_to_read) or self.check_rounds
 
     # -- the leader's side ---------------------------------------------------------
 
     def start_round(self) -> None:
-        """Start a round for what has come, and confirm the reads whose round is answered."""
+        """Start a round for new reads, and confirm the reads whose round a majority has answered."""
         core = self._core
         self.check_rounds = False
         reads = self._reads
@@ -91,7 +91,7 @@ class ReadRequests:
         return False
 
     def _own(self) -> list[Read]:
-        """What our own callers wait for; peers that think we lead are told."""
+        """Take the new reads of local callers, and refuse those of peers that think this node leads."""
         fresh = self._reads.fresh
         own: list[Read] = []
         while fresh:
@@ -103,13 +103,13 @@ class ReadRequests:
         return own
 
     def on_reply(self, frame: PeerFrame, now: float) -> bool:
-        """The leader's answer; False when it says that it does not lead."""
+        """Handle the leader's reply. Return False if the reply is an error."""
         reply = frame.read_index_reply
         asked = self._reads.asked.pop(reply.id, None)
         if asked is None:
             return True
         if reply.HasField("error"):
-            # Nothing is lost by asking again; their deadlines bound it.
+            # Asking again is harmless, and the reads' deadlines bound the retries.
             self.blocked_until = now + _ASK_AGAIN
             self._reads.fresh.extend(asked.reads)
             return False
@@ -117,7 +117,7 @@ class ReadRequests:
         return True
 
     def give_up_waiting(self, patience: float, now: float) -> None:
-        """No leader is known: end what has waited since before ``patience``, or for one of a peer."""
+        """Fail reads for lack of a leader: those of peers, late ones, and those queued by ``patience``."""
         fresh: deque[Read] = self._reads.fresh
         while fresh:
             read = fresh[0]
@@ -129,12 +129,12 @@ class ReadRequests:
     # -- both ------------------------------------------------------------------------
 
     def visible(self, index: int) -> None:
-        """A store snapshot taken now shows everything up to ``index``."""
+        """Complete the confirmed reads up to ``index``, which the store now shows."""
         for at, read in self._reads.visible(index):
             self._answers.read_done(read, at)
 
     def sweep(self, now: float) -> None:
-        """End what is past its deadline."""
+        """Fail the reads whose deadlines have passed."""
         fresh = self._reads.fresh
         while fresh and fresh[0].deadline <= now:
             self._fail_late(fresh.popleft())

@@ -55,7 +55,7 @@ class ReadBarriers:
         return bool(self.fresh or self.rounds or self.asked or self.confirmed)
 
     def start_over(self) -> None:
-        """Leadership moved: unconfirmed reads are asked again (a read has no effect)."""
+        """Requeue unconfirmed reads after a change of leader. This is safe, as reads have no effects."""
         again = [read for item in self.rounds for read in item.reads]
         again += [read for asked in self.asked.values() for read in asked.reads]
         self.rounds.clear()
@@ -63,13 +63,13 @@ class ReadBarriers:
         self.fresh.extendleft(reversed(again))
 
     def start_over_with(self, leader: str) -> None:
-        """The link to ``leader`` broke: what was asked of it is asked again."""
+        """Requeue the reads that were sent to ``leader``, whose link has broken."""
         gone = [key for key, asked in self.asked.items() if asked.leader == leader]
         for key in gone:
             self.fresh.extendleft(reversed(self.asked.pop(key).reads))
 
     def visible(self, index: int) -> list[tuple[int, Read]]:
-        """Confirmed reads whose index is visible now; they are forgotten here."""
+        """Remove and return the confirmed reads whose index is now visible."""
         if not self.confirmed:
             return []
         done = [item for item in self.confirmed if item[0] <= index]
@@ -78,7 +78,7 @@ class ReadBarriers:
         return done
 
     def expired(self, now: float) -> Iterator[Read]:
-        """Reads past their deadline; they are forgotten here."""
+        """Remove and yield the reads whose deadlines have passed."""
         for item in self.rounds:
             yield from _take_expired(item.reads, now)
         for asked in self.asked.values():

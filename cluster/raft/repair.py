@@ -1,30 +1,25 @@
-"""Damaged rows, fetched from another replica and written back.
+"""Fetches damaged rows from another replica and writes them back.
 
-A row is asked for by whoever met the damage: apply, a leader's shipping, a
-snapshot's export, a reader, the scrub. Peers are asked one after the other,
-the leader first. What comes is taken only when it cannot be anything else than
-what was there:
+Whatever finds the damage requests the repair: applying, shipping, a snapshot's export, a reader or the
+scrub. Peers are asked in turn, the leader first. A row is accepted only if it must equal the lost one:
 
-* a log entry of the live log: the terms of the live log are known apart from
-  the rows, and the same index and term is the same entry, committed or not;
-* a log entry below the base: committed here, so what is committed elsewhere at its
-  index is the same;
-* an index row: only rewrites change it. The peer has applied every rewrite of the
-  partition that is applied here, and the row's own last change is applied here.
-  So an older row never replaces a newer one. A node that is behind gets the row
-  with the rewrite itself, which does not need the damaged one;
-* an entry that a peer's vacuum has stripped: only below the base, and only if this node has applied as much
-  as that peer had.
+* An entry of the live log must have the right term. Terms are stored apart from the rows, and an index and
+  a term identify an entry, committed or not.
+* An entry below the base is committed here, so it must be committed on the peer too.
+* An index row changes only by rewrites. The peer must have applied every rewrite of the partition that this
+  node has, and this node must have applied the row's last change. So an older row never replaces a newer
+  one. A node that is behind gets the row from the rewrite, which does not need the damaged row.
+* An entry that a peer's vacuum has stripped is accepted only below the base, and only if this node has
+  applied as much as that peer had.
 
-Other rows of the state change with every entry and cannot be taken from a
-replica that stands elsewhere in the log. They are told about; apply stops at one
-it needs, and a leader at one it cannot lead without, when another node may lead.
+Other rows can change with every entry, so a replica at another log index cannot supply them. Their damage
+is only reported. Applying stops if it needs such a row. A leader that needs one exits, if another node can
+lead.
 
-A damaged entry above the commit index is not given up: its ack was counted,
-perhaps by a leader that is gone, and a vote that denied it could lose it. The node
-goes on claiming it, serves and applies nothing of it, and has it repaired. A leader that
-cannot get back what it must ship or apply ends, so that another one leads. With the entry nowhere else the
-cluster stands still until a replica that has it is back.
+A damaged entry above the commit index is not dropped. A leader may have counted this node's ack, so voting
+as if the entry were missing could lose it. The node keeps the entry's index and term, neither serves nor
+applies it, and requests a repair. A leader that cannot recover an entry that it must ship or apply exits,
+so that another node leads. If no running replica has the entry, the cluster waits for one that does.
 """
 
 from __future__ import annotations
@@ -54,11 +49,11 @@ logger = logging.getLogger(__name__)
 
 _HEAD = struct.Struct(">QQB")
 
-#: Rows wanted at a time; the scrub finds the others again.
+#: The maximum number of pending repairs. The scrub finds further damaged rows again later.
 MAX_WANTED = 1024
-#: Of which are asked for: a row may be as large as an entry.
+#: The maximum number of rows requested at once. It is small because a row may be a whole entry.
 _MAX_ASKED = 4
-#: Damage told about by other threads and not looked at yet.
+#: The maximum number of unprocessed damage reports from other threads.
 _MAX_NEWS = 4096
 
 _Key = tuple[Table, bytes]
@@ -66,7 +61,7 @@ _Key = tuple[Table, bytes]
 
 @dataclass(slots=True)
 class RepairCounters:
-    """Since the start."""
+    """Counts damaged rows and repairs since the broker started."""
 
     found: int = 0
     repaired: int = 0
@@ -82,7 +77,7 @@ class _Wanted:
     request_id: int
     since: float
     next_at: float
-    #: The log cannot go on here without it.
+    #: This node cannot apply or ship the log without the row.
     needed: bool = False
     tries: int = 0
     failed: bool = False
@@ -91,13 +86,13 @@ class _Wanted:
 
 
 class Repair:
-    """What is damaged here and who has been asked for it. On the engine's thread, but for ``tell``."""
+    """Tracks damaged rows and their repair. All methods except ``tell`` run on the engine's thread."""
 
     def __init__(self, core: RaftState) -> None:
         self._core = core
         self.counters = RepairCounters()
         self._wanted: dict[_Key, _Wanted] = {}
-        #: Told about and not repairable: once each.
+        #: The rows that cannot be repaired, kept so that each is reported only once.
         self._hopeless: set[_Key] = set()
         self._news: deque[tuple[DamagedRowError, object | None, float, bool]] = deque()
         self._repaired: list[object] = []
@@ -114,7 +109,7 @@ class Repair:
         *,
         needed: bool = False,
     ) -> None:
-        """From any thread: have it repaired; with a token, its end is delivered as ``Completed``.
+        """Request a repair from any thread. With a token, the outcome is delivered as ``Completed``.
 
         Args:
             needed: a leader cannot do its duties without it; see ``tick``.
@@ -127,13 +122,13 @@ class Repair:
         self._news.append((damage, token, deadline, needed))
 
     def want(self, damage: DamagedRowError, *, needed: bool = False) -> None:
-        """Have it repaired; ``needed``: the log cannot go on here without it."""
+        """Request a repair. ``needed`` means that the log cannot be applied or shipped without the row."""
         wanted = self._add(damage)
         if wanted is not None and needed:
             wanted.needed = True
 
     def blocks(self, index: int) -> bool:
-        """True while the entry at ``index`` is being repaired."""
+        """Tell whether the entry at ``index`` is being repaired."""
         return bool(self._wanted) and (Table.JOURNAL, rows.row_key(index)) in self._wanted
 
     def _add(self, damage: DamagedRowError) -> _Wanted | None:
@@ -166,7 +161,7 @@ class Repair:
     # -- time ------------------------------------------------------------------------
 
     def next_wakeup(self) -> float | None:
-        """When something here is due; None when nothing is."""
+        """Return when the next request or deadline is due, or None."""
         if self._news:
             return float("-inf")
         if not self._wanted:
@@ -179,7 +174,7 @@ class Repair:
         return due
 
     def tick(self, now: float) -> None:
-        """Ask for what is wanted.
+        """Process damage reports, and request the damaged rows from peers.
 
         Raises:
             StorageError: this leader cannot go on without a row that nobody has, or that cannot be taken
@@ -189,7 +184,7 @@ class Repair:
         while self._news:
             damage, token, deadline, needed = self._news.popleft()
             well = (damage.table, damage.key) not in self._wanted and self._reads(damage.table, damage.key)
-            # Read well: whoever told of it saw the store as it was before its repair.
+            # If the row is readable now, the reporter saw a snapshot from before its repair.
             wanted = None if well else self._add(damage)
             if needed and not well and damage.table not in REPAIRABLE and core.leading and core.followers:
                 raise damage
@@ -204,7 +199,7 @@ class Repair:
         if not self._wanted:
             return
         if core.leading and not self._led:
-            # A new leader asks anew before it says that it cannot lead.
+            # A new leader restarts its repairs before it gives up leading.
             for wanted in self._wanted.values():
                 wanted.since, wanted.next_at, wanted.failed = now, now, False
         self._led = core.leading
@@ -225,7 +220,7 @@ class Repair:
             del self._wanted[wanted.table, wanted.key]
             return
         wanted.next_at = now + (settings.repair_deadline if wanted.failed else settings.repair_retry)
-        # Behind those not asked for yet.
+        # Move this row to the end of the queue, so that other rows get their turn.
         self._wanted[wanted.table, wanted.key] = self._wanted.pop((wanted.table, wanted.key), wanted)
         peers = [follower for follower in core.followers.values() if follower.connected]
         if not peers:
@@ -243,7 +238,7 @@ class Repair:
         core.outbox.send(peer.node_id, core.envelope.row_request(core.term, request))
 
     def _may_go_on(self, wanted: _Wanted) -> bool:
-        """Nobody had it in time: whether it is asked for any longer."""
+        """Report that no peer supplied a row in time, and tell whether to keep asking."""
         core = self._core
         if not wanted.failed:
             wanted.failed = True
@@ -265,14 +260,14 @@ class Repair:
         return wanted.needed
 
     def _is_well(self, wanted: _Wanted) -> bool:
-        """True when nothing is to be repaired any more; who waits for it is told."""
+        """Tell whether a row no longer needs repair, and if so complete its waiters."""
         if not self._reads(wanted.table, wanted.key):
             return False
         self._done(wanted)
         return True
 
     def _reads(self, table: Table, key: bytes) -> bool:
-        """True when the row can be read, or is rightly gone: truncated or trimmed."""
+        """Tell whether a row is readable, or is absent because it was truncated or trimmed."""
         writer = self._core.store.writer()
         try:
             if table is Table.JOURNAL:
@@ -293,7 +288,7 @@ class Repair:
     # -- who has it ------------------------------------------------------------------------
 
     def on_request(self, follower: Follower, frame: PeerFrame, now: float) -> None:
-        """Give a row that is known to be right; what is damaged here as well is asked for here."""
+        """Send a peer a verified row. If the row is damaged here too, request its repair."""
         core = self._core
         request = frame.row_request
         reply = peer_pb2.RowReply(id=request.id)
@@ -329,7 +324,7 @@ class Repair:
         reply.crc32c = _crc(index, term, command)
 
     def on_reply(self, follower: Follower, frame: PeerFrame, now: float) -> None:
-        """Write back what was asked for, when it is that."""
+        """Check a row that a peer has sent, and write it back if it is the requested one."""
         core = self._core
         reply = frame.row_reply
         table = Table.INDEX if reply.index_key else Table.JOURNAL
@@ -388,7 +383,7 @@ class Repair:
         )
 
     def _fits(self, reply: peer_pb2.RowReply, command: Command) -> bool:
-        """True when it can be no other entry than the one that was here."""
+        """Tell whether a peer's entry is certainly the one that was damaged here."""
         known_kind = reply.kind <= NO_OP or reply.kind == rows.EntryKind.STRIPPED
         if not known_kind or _crc(reply.index, reply.term, command) != reply.crc32c:
             return False
@@ -405,7 +400,7 @@ class Repair:
         return not stripped or (index <= journal.base_index and stripped <= journal.applied_index)
 
     def _note_unvacuumed(self, index: int, command: Command, follower: Follower) -> None:
-        """Take back this node's vacuum as far as the entry of a peer may hold erased records."""
+        """Lower this node's vacuumed index, because a peer's entry may hold erased records."""
         w = self._core.store.writer()
         was_clean = not erasures.needs_vacuum(w)
         rows.set_vacuumed(w, min(rows.read_vacuumed(w), max(index - 1, stripped_at(*command))))
@@ -432,7 +427,7 @@ class Repair:
         self._ended += [Completed(token, None, error, 0) for token in tokens]
 
     def take_ended(self) -> list[Completed]:
-        """Callers to be told; asked when readers see what was written back."""
+        """Return the outcomes for waiting callers. Call this once readers can see the repaired rows."""
         if self._repaired:
             self._ended += [Completed(token, None, None, 0) for token in self._repaired]
             self._repaired.clear()
@@ -440,7 +435,7 @@ class Repair:
         return ended
 
     def replaced(self) -> None:
-        """The whole state is another one now, received whole."""
+        """End all repairs, because a snapshot has replaced the whole state."""
         for wanted in list(self._wanted.values()):
             self._done(wanted)
         self._hopeless.clear()

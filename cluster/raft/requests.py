@@ -38,14 +38,14 @@ from holdfast.v1 import log_pb2, peer_pb2
 
 logger = logging.getLogger(__name__)
 
-#: While a leader hands over, it looks this often whether it still does, seconds.
+#: The seconds between checks of whether a leader still holds back appends.
 _LOOK_AGAIN = 0.005
 #: What an operation costs on disk beside its bytes: index rows, producer state.
 _OP_OVERHEAD = 512
 
 
 class Requests:
-    """The queue, those in the log, those at the leader, and the reads. Implements ``core.Host``."""
+    """Tracks queued, appended and forwarded operations, and reads. Implements ``host.Host``."""
 
     def __init__(
         self, settings: EngineSettings, clock: Clock, emit: EventSink | None, watched: Callable[[], bool]
@@ -82,7 +82,7 @@ class Requests:
 
     @property
     def refuses(self) -> bool:
-        """Whether a leader refuses publishes for want of room, be it only large ones."""
+        """Tell whether a leader refuses publishes, or at least large ones, for lack of space."""
         return self.storage_full or self.refused_bytes > 0
 
     def attach(self, core: RaftCore) -> None:
@@ -111,7 +111,7 @@ class Requests:
                 raise RecordTooLargeError(
                     f"an operation of {len(op)} bytes; the limit is {self._settings.max_op_bytes}"
                 )
-            # A follower that is full forwards: whether there is room is the leader's to say.
+            # A full follower still forwards, because the leader decides whether there is room.
             if self.storage_full and self._core.leading and carries_batches(op):
                 raise _full()
             self.queue.offer(proposal)
@@ -165,7 +165,8 @@ class Requests:
                     continue
                 cost = length + _OP_OVERHEAD
                 if (cost > self.room or self.storage_full) and not self._fits_reserve(proposal.op, cost):
-                    # Until the next look: what comes after must not overtake it.
+                    # Refuse all records until the next check of space, so that later ones cannot overtake
+                    # this one.
                     self.storage_full = True
                     self.refused_bytes = max(self.refused_bytes, cost)
                     self._answers.fail(proposal, _full())
@@ -178,7 +179,7 @@ class Requests:
             if first is None:
                 return
             index = self._core.append(encode_entry(self._stamp(), ops))
-            # Other threads go on queueing meanwhile: by ``now`` the oldest of a later batch had not come yet.
+            # Read the clock again, because other threads may have queued this batch after ``now``.
             appended_at = now if self._emit is None else self._clock.monotonic()
             self.queue_clock.appended(now - first.queued_at)
             waiting_here = Waiting(self._core.term, appended_at, first.queued_at, size, batch)
@@ -249,7 +250,7 @@ class Requests:
             forwarding.blocked_until = now + ASK_AGAIN
 
     def _wait_for_leader(self, now: float) -> None:
-        """No leader is known: wait for a while, it may be there in a moment."""
+        """Fail the requests that cannot wait any longer for a leader to be known."""
         patience = now - self._settings.leader_wait
         waiting = self.queue.waiting
         while waiting:
@@ -292,11 +293,11 @@ class Requests:
             )
 
     def take_completed(self) -> list[Completed]:
-        """What is answered since the last call; answers to peers are sent by it."""
+        """Send the collected answers to peers, and return those for local callers."""
         return self._answers.take()
 
     def visible(self, index: int) -> None:
-        """A store snapshot taken now shows everything up to ``index``."""
+        """Complete the confirmed reads up to ``index``, which the store now shows."""
         self._read_requests.visible(index)
 
     # -- core.Host -------------------------------------------------------------------------------
@@ -333,7 +334,7 @@ class Requests:
         self.reads.start_over_with(node_id)
 
     def jumped(self, index: int) -> None:
-        """22: a snapshot replaced the log up to ``index``; what waited there is not known."""
+        """Fail the waiters up to ``index``, because a snapshot has hidden their outcomes (fault 22)."""
         self._meet_last_entry(self._clock.monotonic())
         for waiting in self.waiters.pop_until(index):
             self._answers.unknown(waiting, "a snapshot replaced the log here")
@@ -368,7 +369,7 @@ class Requests:
     # -- deadlines ----------------------------------------------------------------------------
 
     def next_wakeup(self, now: float) -> float | None:
-        """When something here is due; None when nothing waits."""
+        """Return when a request next needs attention, or None if none waits."""
         core = self._core
         if core.leading:
             if self.queue.waiting and self._uncommitted_bytes < self._settings.max_uncommitted_bytes:
@@ -387,7 +388,7 @@ class Requests:
         return None
 
     def sweep(self, now: float) -> None:
-        """End what is past its deadline; looked at a few times a second."""
+        """Fail the requests whose deadlines have passed. This runs at most every 50 ms."""
         if now < self._next_sweep:
             return
         self._next_sweep = now + 0.05

@@ -51,9 +51,9 @@ class EngineSettings:
     # -- replication
     message_bytes: int = 1 * MIB
     message_entries: int = 1024
-    #: Commands of this size together go beside their frame, which would copy them.
+    #: Commands of at least this total size are sent apart from their frame, which avoids copying them.
     apart_bytes: int = 16 * KIB
-    #: In flight to one follower.
+    #: The limits of unacknowledged data for one follower.
     window_bytes: int = 8 * MIB
     window_messages: int = 256
     cache_bytes: int = 32 * MIB
@@ -65,7 +65,7 @@ class EngineSettings:
     # -- apply
     apply_entries: int = 512
     apply_bytes: int = 8 * MIB
-    #: A turn that applied for this long goes on to the heartbeats.
+    #: A turn stops applying after this long, so that heartbeats are not delayed.
     apply_time: float = 0.02
 
     # -- log trimming: what is kept behind the applied index, whichever is less,
@@ -85,7 +85,7 @@ class EngineSettings:
 
     # -- snapshots
     snapshot_window_bytes: int = 8 * MIB
-    #: One chunk; signs of life wait behind it, so that a slow link wants it small.
+    #: Heartbeats queue behind a chunk, so chunks must be small enough for a slow link.
     snapshot_chunk_bytes: int = 128 * KIB
     snapshot_retry: float = 0.5
     snapshot_stall: float = 30.0

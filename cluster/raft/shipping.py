@@ -21,7 +21,7 @@ from holdfast.storage.damage import DamagedRowError
 
 
 class _Made(NamedTuple):
-    """A frame of entries for whoever is at the same index and is to hear the same commit index."""
+    """Holds a built frame, shared by followers with the same next index and commit index."""
 
     frame: PeerFrame
     commands: Sequence[bytes]
@@ -126,7 +126,7 @@ class Shipper:
         """Send followers their entries, each with the commit index that the follower is to hear."""
         # Followers that keep up are at the same index: one frame serves all.
         made: dict[tuple[int, int], _Made] = {}
-        # In turns, so that the same frame goes out to all in a row: the transport encodes it once.
+        # Send round by round, so that one frame goes to all followers in a row and is encoded only once.
         while hungry:
             hungry = {f: commit for f, commit in hungry.items() if self._entries(f, last, commit, now, made)}
 
@@ -164,7 +164,7 @@ class Shipper:
             try:
                 item = made[next_index, commit] = self._frame(next_index, last, commit)
             except DamagedRowError as damage:
-                # Nothing of it leaves; signs of life go on until it is repaired.
+                # The damaged entry is not sent. Heartbeats continue until it is repaired.
                 self._repair.want(damage, needed=True)
                 return False
         upto, size = item.upto, item.size
@@ -177,7 +177,7 @@ class Shipper:
         follower.sent_round = core.round
         follower.told_commit = commit
         if follower.probing:
-            # Next moves on when the probe is answered.
+            # The next index advances only when the probe is answered.
             follower.probe_sent = True
             return False
         follower.sent(upto, size, now)

@@ -54,7 +54,7 @@ class _Sending:
         self.snapshot_id = snapshot_id
         self.began = now
         self.progress_at = now
-        #: When what is not acknowledged was sent again; that is no progress.
+        #: When the unacknowledged chunks were last resent. Resending does not count as progress.
         self.resent_at = now
         self._context: AbstractContextManager[Reader] | None = store.read()
         reader = self._context.__enter__()
@@ -64,7 +64,7 @@ class _Sending:
         self.taken = 0
         #: The next chunk to send has this offset.
         self.send_at = 0
-        #: The follower has everything below.
+        #: The follower has all bytes below this offset.
         self.confirmed = 0
         self.exhausted = False
         try:
@@ -104,7 +104,7 @@ class _Sending:
 
 
 def _cut(pieces: Iterator[bytes], size: int) -> Iterator[bytes]:
-    """Pieces of at most ``size``: one row may be large, and a heartbeat waits behind each chunk."""
+    """Split pieces to at most ``size``, because a row may be large and heartbeats queue behind it."""
     for piece in pieces:
         for at in range(0, len(piece), size):
             yield piece[at : at + size]
@@ -121,7 +121,7 @@ class _Receiving:
 
 
 class Replication(Protocol):
-    """Takes the news of a transfer, which counts like an append or like the reply to one."""
+    """Receives the events of a transfer, which count like appends and their replies."""
 
     def answered(self, follower: Follower, round_number: int, now: float) -> None: ...
 
@@ -158,22 +158,22 @@ class Snapshots:
         try:
             sent = self._feed(follower, now)
         except DamagedRowError as damage:
-            # Not handed on as good: repaired first, or read from another leader.
+            # A damaged row is never sent. It is repaired first, or another leader sends the snapshot.
             self._abandon(follower, now, str(damage))
             self._repair.want(damage)
             if damage.table not in REPAIRABLE:
                 self._hand_over.tell_successor()
             sent = False
         except StorageError as error:
-            # 19: the follower keeps what it has and the log goes on to the
-            # others; the state is read anew after a while.
+            # Fault 19: this follower keeps its state, and the others still get the log. The transfer
+            # restarts after a pause.
             self._abandon(follower, now, str(error))
             sent = False
         if not sent and (beat or follower.sent_round < self._core.round):
             self._sign_of_life(follower, self._sending.get(follower.node_id))
 
     def _feed(self, follower: Follower, now: float) -> bool:
-        """True when something was sent, or cannot be now.
+        """Send the next chunks. Return True if one was sent, or if the link refused one.
 
         Raises:
             StorageError: the state could not be read.
@@ -188,7 +188,7 @@ class Snapshots:
                 core.store, core.rng.getrandbits(62) | 1, now, settings.snapshot_chunk_bytes
             )
         if now - sending.progress_at > settings.snapshot_stall:
-            # A read transaction pins pages: it is not kept for a follower that takes nothing.
+            # An open read transaction keeps pages from being reused, so a stalled transfer is abandoned.
             self._abandon(follower, now, "the follower makes no progress")
             return False
         if (
@@ -249,7 +249,7 @@ class Snapshots:
             follower.told_commit = core.commit_index
 
     def on_reply(self, follower: Follower, frame: PeerFrame, now: float) -> None:
-        """A follower's progress, or the end."""
+        """Handle a follower's report of progress, installation or refusal."""
         core = self._core
         if not core.leading or (frame.term != core.term and core.cures.drop_stale_replies):
             return
@@ -307,12 +307,12 @@ class Snapshots:
             sending.close()
 
     def not_needed(self, follower: Follower) -> None:
-        """The log reaches the follower after all: a late ack came while its snapshot was on the way."""
+        """Cancel a transfer, because a late ack has shown that the log is enough for the follower."""
         if self._sending:
             self._drop(follower)
 
     def link_lost(self, follower: Follower) -> None:
-        """What was under way to or from this peer begins anew on a new link."""
+        """Cancel the transfers to and from a peer. They restart on a new link."""
         self._drop(follower)
         self._catching_up.pop(follower.node_id, None)
         receiving = self._receiving
@@ -320,7 +320,7 @@ class Snapshots:
             self.stop_receiving()
 
     def stop_sending(self) -> None:
-        """Leadership is lost, or the engine ends."""
+        """Cancel all outgoing transfers, because leadership is lost or the engine stops."""
         for sending in self._sending.values():
             sending.close()
         self._sending.clear()
@@ -334,7 +334,7 @@ class Snapshots:
     # -- follower's side --------------------------------------------------------------
 
     def heard_append(self, leader: str) -> None:
-        """Another node leads now, or the log suffices: what was half received is of no use."""
+        """Discard a partly received snapshot if it comes from another node than ``leader``."""
         receiving = self._receiving
         if receiving is not None and receiving.leader != leader:
             self.stop_receiving()
@@ -369,7 +369,7 @@ class Snapshots:
         receiving = self._receiving
         if receiving is None or (receiving.snapshot_id != chunk.snapshot_id and checked):
             if chunk.offset != 0 and checked:
-                return  # next_offset 0: from the beginning
+                return  # The reply's next_offset of 0 asks the leader to start again.
             self.stop_receiving()
             try:
                 self._check_room(chunk.store_bytes)
@@ -380,7 +380,7 @@ class Snapshots:
         if checked and (
             chunk.offset != receiving.next_offset or google_crc32c.value(chunk.data) != chunk.crc32c
         ):
-            # 17: what is missing or damaged is asked for again.
+            # Fault 17: ask again for a missing or damaged chunk.
             reply.next_offset = receiving.next_offset
             return
         try:
@@ -395,7 +395,7 @@ class Snapshots:
             self.stop_receiving()
             reply.refused = True
         except StorageError as error:
-            # 4: it was whole on the way, so what was read from it is wrong.
+            # Fault 4: the chunks arrived intact, so the snapshot itself is bad.
             self.stop_receiving()
             if core.cures.halt_on_bad_snapshot:
                 raise
@@ -403,10 +403,12 @@ class Snapshots:
             core.note_problem(f"snapshot: {error}")
 
     def _check_room(self, size: int) -> None:
-        """The state in use shares the disk with the one that comes: its reserve is not for this.
+        """Check that ``size`` bytes of a snapshot fit on the disk without using the reserve.
+
+        The live store shares the disk and needs that reserve.
 
         Raises:
-            StorageFullError: it would be touched.
+            StorageFullError: the bytes do not fit.
         """
         free = self._core.store.usage().disk_free
         if free < size + self._core.settings.follower_reserve:
@@ -416,8 +418,8 @@ class Snapshots:
         core = self._core
         if receiving.importer.covers != snapshot.SnapshotPoint(chunk.last_index, chunk.last_term):
             raise StorageError("the snapshot does not cover what its chunks say")
-        # The present transaction (a new term, perhaps) goes first: install
-        # carries term and vote over from what is committed.
+        # Commit first: the open transaction may hold a new term, and ``install`` copies the committed term
+        # and vote.
         core.commit_store()
         receiving.importer.install(chunk.stamp_us)
         self._receiving = None
@@ -435,7 +437,7 @@ class Snapshots:
     # -- timers ---------------------------------------------------------------------------
 
     def next_wakeup(self) -> float | None:
-        """When a transfer needs a look though nothing arrived."""
+        """Return when a transfer must be checked for lost chunks, or None if there is no transfer."""
         if not self._sending:
             return None
         retry = self._core.settings.snapshot_retry

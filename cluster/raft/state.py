@@ -67,8 +67,8 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     outbox: Outbox
     envelope: messages.Envelope
     followers: dict[str, Follower]
-    #: What the engine found when it last looked at the store: no more log is
-    #: taken as a follower, no more records as a leader, bytes until the former.
+    #: The result of the engine's last check of free space. With ``no_room`` a follower refuses entries, and
+    #: with ``storage_low`` a leader refuses records. ``room`` is the bytes left until ``no_room``.
     no_room: bool
     storage_low: bool
     room: int
@@ -77,18 +77,18 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     groups_changed: set[str]
     topics_index: int
     access_index: int
-    #: Of the present turn.
+    #: These counters cover the current turn.
     applied_ops: int
     applied_entries: int
     apply_s: float
-    #: Of the entry applied last.
+    #: The seconds that applying the last entry took.
     entry_apply_s: float
     #: The commit index that a leader told last, which may lie beyond this node's log; 0: none has yet.
     heard_commit: int = 0
     #: The present round of heartbeats. Followers echo the number, which dates their replies.
     round: int = 1
     _heard_leader_at: float
-    #: The election deadline has passed since.
+    #: The election deadline has passed since the leader was last heard.
     _leader_silent: bool
     #: The commit index at the beginning of the tick.
     _commit_floor: int
@@ -109,13 +109,13 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     @property
     def leader_id(self) -> str | None:
-        """The leader; None while none is known, or it has been silent for an election timeout."""
+        """Return the leader's id, or None if it is unknown or has been silent for an election timeout."""
         leader = self.last_leader_id
         return None if self._leader_silent and leader != self.node_id else leader
 
     @property
     def last_leader_id(self) -> str | None:
-        """The leader of this term, silent or not."""
+        """Return the leader of this term, silent or not."""
         leader = self._SyncObj__raftLeader
         return None if leader is None else leader.id
 
@@ -129,7 +129,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     @property
     def ready_to_read(self) -> bool:
-        """A leader knows the commit index once an entry of its own term is committed."""
+        """Tell whether this leader has committed an entry of its own term, and so knows the commit index."""
         noop = self._SyncObj__noopIDx
         return self.leading and noop is not None and self._SyncObj__raftCommitIndex >= noop
 
@@ -143,9 +143,9 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._SyncObj__raftNextIndex[follower.node] = index
 
     def confirmed_index(self, follower: Follower) -> int | None:
-        """How far a follower has confirmed the log to this leader; None: it has not answered it yet.
+        """Return the index that a follower has confirmed to this leader, or None before its first ack.
 
-        The match index is 0 then, which would look like a log that has everything to come.
+        The match index is 0 before the first ack, which would wrongly suggest an empty log.
         """
         if not self.leading:
             return None
@@ -174,7 +174,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             self.journal.setCurrentTerm(self._SyncObj__raftCurrentTerm, self.node_id)
 
     def count_voters(self, voters: Iterable[Follower]) -> None:
-        """Hand PySyncObj the other voters, by whom it counts, and whom else it should keep indexes for."""
+        """Tell PySyncObj which peers vote, and which only receive the log."""
         now = self.clock.monotonic()
         peers = self.followers.values()
         self._SyncObj__otherNodes = {follower.node for follower in voters}
@@ -185,7 +185,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             self._SyncObj__lastResponseTime.setdefault(follower.node, now)
 
     def forget_peer(self, follower: Follower) -> None:
-        """Drop all that is known of a peer: one of its name that comes later is another one."""
+        """Drop all state of a peer, because a later peer with the same id is a different broker."""
         del self.followers[follower.node_id]
         for known in (
             self._SyncObj__raftNextIndex,

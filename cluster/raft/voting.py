@@ -29,7 +29,7 @@ class Voting(RaftParts):
         )
 
     def _SyncObj__connectedToAnyone(self) -> bool:
-        """PySyncObj asks this when its election deadline has passed: may it stand? (21)"""
+        """Tell PySyncObj, whose election deadline has passed, whether it may stand (fault 21)."""
         self._leader_silent = True
         self._transfer_asked = self._SyncObj__transferInProgress
         if self.rejoin.joining or not self.roster.votes:
@@ -70,7 +70,7 @@ class Voting(RaftParts):
                 )
 
     def _hears_leader(self, now: float) -> bool:
-        """Stickiness: a live leader is known, so no other is needed."""
+        """Tell whether a live leader is known, in which case candidates are refused."""
         if self._SyncObj__raftState == LEADER:
             return True
         leader = self.last_leader_id
@@ -102,7 +102,7 @@ class Voting(RaftParts):
         if request.term < current or (
             request.term == current and self._SyncObj__votedForNodeId == follower.node_id
         ):
-            # An old candidate learns the term; one that lost its grant gets it again.
+            # Tell an outdated candidate the current term, or repeat a vote whose reply was lost.
             granted = request.term == current and self._up_to_date(request)
             self.outbox.hold(
                 follower.node_id, self.envelope.vote_reply(current, for_term=request.term, granted=granted)
@@ -136,7 +136,8 @@ class Voting(RaftParts):
     def _on_vote_reply(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         reply = frame.vote_reply
         if follower not in self.roster.voters or not follower.trusted:
-            return  # its vote counts in another configuration, or was given by the one it replaces
+            # The peer is no voter in this configuration, or runs on another data directory than the voter.
+            return
         if reply.pre_vote:
             if reply.granted and self._SyncObj__raftState != LEADER:
                 self.pre_vote.grant(follower.node_id, reply.term)
@@ -147,7 +148,7 @@ class Voting(RaftParts):
         if (reply.term != current or frame.term != current) and self.cures.drop_stale_replies:
             return
         if (current, follower.node_id) in self._votes and self.cures.count_voters_once:
-            return  # 11
+            return  # See fault 11.
         self._votes.add((current, follower.node_id))
         # Of three voters one other vote is a majority, so the votes that are held back are not needed later.
         if self.released_peers.allow_election({voter for _, voter in self._votes}):
@@ -158,7 +159,7 @@ class Voting(RaftParts):
             self._stock_receive(follower.node, {"type": "timeout_now", "term": frame.term})
 
     def _send_stock(self, node: Node, message: dict[str, Any]) -> bool:
-        """What PySyncObj sends itself: vote requests and votes. Both wait for the commit (6)."""
+        """Convert PySyncObj's vote requests and votes to frames, held until the flush (fault 6)."""
         kind = message["type"]
         if kind == "request_vote":
             if node.id in self.followers and self.followers[node.id].connected:

@@ -1,14 +1,15 @@
 """Makes the changes of members and feature level that need no operator, one step at a time.
 
-* The level rises once every member can follow, and a waiting time has passed in which all of them may go back
-  to the release before. A cluster that no older release has run waits for nothing.
-* A voter that lost its data directory, or has an old copy of it, came back as another broker: it is removed
-  as a voter, gets the log as a learner, and votes again.
-* Learners that have caught up vote, as long as that makes the number of voters odd: an even one survives no
-  more losses than the odd one below it. So two brokers that are added to one, or to three, vote one right
-  after the other, and a single one stands by with all data.
-* What a broker replaces is removed once it votes, or, if that stood by without a vote, once it has all data.
-  Addresses that have changed are written down.
+* The level rises once every member supports it and the time for a rollback has passed. A cluster that no
+  older release has run does not wait.
+* A voter that returns with an empty or outdated data directory counts as a new broker. It becomes a
+  learner, receives the log, and then votes again.
+* Learners that have caught up are promoted if that leads to an odd number of voters, because an even number
+  survives no more failures than the odd one below it. So two brokers added to one or three are promoted one
+  after the other, while a single one stays a learner with all data.
+* A replaced voter is removed once its replacement votes. A replaced learner is removed once its replacement
+  has caught up.
+* Changed addresses are written to the configuration.
 """
 
 from __future__ import annotations
@@ -29,9 +30,10 @@ from holdfast.cluster.results import LevelStatus
 from holdfast.errors import FailedPreconditionError, HoldfastError
 from holdfast.storage import incarnation
 
-#: Between two looks, seconds.
+#: The seconds between two checks.
 _INTERVAL = 0.1
-#: Two brokers under one name, an operator's mistake, end each other's links sooner than this. Seconds.
+#: The seconds for which a link must last before a new data directory is accepted. Two brokers that were
+#: given the same id by mistake displace each other's links sooner than this.
 _SURE_AFTER = 1.0
 #: A wall clock that falls behind the monotonic one by more than this was set back. Microseconds.
 _SET_BACK_US = 1_000_000
@@ -90,11 +92,11 @@ class AutomaticChanges:
             core.note_problem(f"members stay as they are: {error}")
 
     def _in_reach(self, wanted: Configuration | None) -> Configuration | None:
-        """A member that is away is no problem to report: the step waits for it."""
+        """Return ``wanted`` if a majority of its voters is reachable. Otherwise the step just waits."""
         return None if wanted is None or self._roster.out_of_reach(wanted) else wanted
 
     def status(self) -> LevelStatus:
-        """How the feature level stands, as far as this node sees."""
+        """Return the feature level and what keeps it from rising, as this node sees it."""
         core = self._core
         present = self._roster.configuration.level
         highest = core.settings.max_level
@@ -106,7 +108,7 @@ class AutomaticChanges:
         return LevelStatus(present, highest, blockers, ends if waits and self._able_since_us else 0)
 
     def raised(self, old: Configuration, without: Collection[str] = ()) -> Configuration:
-        """The configuration at the highest level that this release knows.
+        """Return the configuration at the highest level that this release knows.
 
         Args:
             without: members that are gone, and are not waited for. They are refused until they are upgraded.
@@ -124,7 +126,7 @@ class AutomaticChanges:
                 raise FailedPreconditionError(
                     f"feature level {highest} waits for {node_id}, which {why}", metadata={"node": node_id}
                 )
-        # From level 2 on the log knows the members' directories: another one is another broker.
+        # From level 2 on, keep the stored directories, because a different directory is a different voter.
         members = tuple(map(self.introduced, old.members)) if old.level == FIRST else old.members
         history = old.history or self._histories.new_id()
         return Configuration(members, highest, level(highest).release, history, old.removed)
@@ -155,11 +157,12 @@ class AutomaticChanges:
                 yield member.node_id, "is away"
             elif max(follower.hello.max_level, FIRST) < wanted:
                 yield member.node_id, "runs an older release"
-            elif follower.joining and core.leading:  # others hear of its end late
+            elif follower.joining and core.leading:
+                # Only the leader learns promptly that a member has finished joining.
                 yield member.node_id, "has lost its data and does not vote yet"
 
     def _is_new(self, wanted: int) -> bool:
-        """No release before that of the level has ever run this cluster: there is no way back to keep."""
+        """Tell whether no release below level ``wanted`` has run this cluster, so none needs a rollback."""
         made_at = [follower.hello.made_at_level for follower in self._roster.voters]
         return min([self._core.directory.made_at_level, *made_at]) >= wanted
 
@@ -222,7 +225,7 @@ class AutomaticChanges:
                         member,
                         directory=follower.hello.directory,
                         votes=False,
-                        # One that stood by without a vote goes on to.
+                        # A former voter "replaces" itself to get its vote back. A learner stays a learner.
                         replaces=member.replaces or (member.node_id if member.votes else ""),
                     )
                 )
@@ -237,10 +240,10 @@ class AutomaticChanges:
         again = chosen.replaces == chosen.node_id
         replaced = None if again else old.member(chosen.replaces)
         if chosen.replaces and not again and replaced is None:
-            # What it was to replace was removed meanwhile: it is one more broker.
+            # The member to replace was removed meanwhile, so this is now an ordinary new broker.
             return old.with_member(replace(chosen, replaces=""))
         if replaced is not None and not replaced.votes:
-            # It stands by, as the other one did.
+            # The replaced member was a learner, so its replacement stays a learner.
             return old.without(replaced.node_id).with_member(replace(chosen, replaces=""))
         if again or replaced is not None or len(old.voters) % 2 == 0 or len(ready) > 1:
             return old.with_member(replace(chosen, votes=True, replaces="" if again else chosen.replaces))

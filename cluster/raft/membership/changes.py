@@ -1,8 +1,8 @@
-"""Changes of the configuration on their way into the log, one at a time.
+"""Appends changes of the configuration to the log, one at a time.
 
-The rule for single servers, with its correction: a leader begins a change only when an entry of its own term
-is committed and so is the last change. Else two leaders could each count on a majority that the other one's
-change has taken apart.
+This is Raft's single-server membership change, with its published correction: a leader begins a change only
+after both the last change and an entry of its own term are committed. Otherwise two leaders could use
+majorities that do not overlap.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from holdfast.errors import (
 )
 from holdfast.v1 import log_pb2
 
-#: From the present configuration to the wanted one; raises a HoldfastError where there is no way.
+#: Maps the current configuration to the wanted one, or raises HoldfastError if that is impossible.
 Change = Callable[[Configuration], Configuration]
 
-#: Changes that wait at a time: operators type them.
+#: The maximum number of waiting changes. It is small because operators request them by hand.
 MAX_WAITING = 64
 
 
@@ -41,9 +41,9 @@ class _Asked:
 
 
 class Changes:
-    """What waits for its turn, and what is in the log and not committed.
+    """Tracks the queued changes, and the one that is appended but not committed.
 
-    On the engine's thread, but for ``ask``.
+    All methods except ``ask`` run on the engine's thread.
     """
 
     def __init__(self, core: RaftState, roster: Roster, hand_over: HandOver) -> None:
@@ -66,20 +66,20 @@ class Changes:
         self._waiting.append(_Asked(change, token, deadline))
 
     def take_ended(self) -> list[Completed]:
-        """The ends of changes since the last call."""
+        """Return the outcomes of the changes that have ended since the last call."""
         ended, self._ended = self._ended, []
         return ended
 
     @property
     def ready(self) -> bool:
-        """A leader may begin a change."""
+        """Tell whether this node leads and may begin a change."""
         core = self._core
         settled = core.ready_to_read and core.journal.configuration_index <= core.commit_index
         return settled and not self._hand_over.holds_appends
 
     @property
     def busy(self) -> bool:
-        """A change waits, or is not committed."""
+        """Tell whether a change is queued or uncommitted."""
         return bool(self._waiting) or self._appended is not None
 
     def tick(self, now: float) -> None:
@@ -131,9 +131,9 @@ class Changes:
                     Completed(asked.token, log_pb2.OpResult(), None, core.journal.configuration_index)
                 )
                 return
-            check_step(old, new)  # before a leader steps back for it
+            check_step(old, new)  # Check first, so that the leader does not hand over for an invalid change.
             if core.node_id not in new.voters:
-                # A leader counts itself: another one has to remove it.
+                # A leader always counts itself as a voter, so another leader must remove it.
                 self._hand_over.ask("", asked.deadline)
                 raise NoLeaderError(
                     f"{core.node_id} is the leader and is being removed: another broker has to lead first"

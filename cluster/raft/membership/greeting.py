@@ -1,4 +1,4 @@
-"""With whom this node links: what brokers say of themselves when they meet, and who is refused.
+"""Builds this node's handshake, and decides which peers to refuse.
 
 A broker of the first release says nothing of its data directory, level or history, and is linked with as long
 as the log is at the first feature level.
@@ -36,11 +36,11 @@ class Greeting:
         self._rejoin = rejoin
         with core.store.read() as reader:
             self._seen = incarnation.read_seen(reader)
-        #: Runs of the peers' processes, as long as this one lasts.
+        #: The boot id of each peer's process. These ids are kept only in memory.
         self._boots: dict[str, int] = {}
 
     def hello(self) -> peer_pb2.Hello:
-        """What this node says of itself."""
+        """Build this node's handshake message."""
         core = self._core
         return peer_pb2.Hello(
             max_level=core.settings.max_level,
@@ -56,10 +56,10 @@ class Greeting:
         )
 
     def _was_member(self) -> bool:
-        """Whether this node is or was a member, as far as its own log says.
+        """Tell whether this node's own log shows that it is or was a member.
 
-        A new one that is catching up meets configurations of before its time, and is not to be taken for one
-        that was removed by members that do not know it yet.
+        A new node that is catching up receives configurations from before it was added. Members that do not
+        know it yet must not mistake it for a removed node.
         """
         own = (self._core.node_id, self._core.directory.name)
         return self._core.directory.was_removed or any(
@@ -69,7 +69,7 @@ class Greeting:
         )
 
     def refusal(self, hello: peer_pb2.Hello, boot_id: int) -> Refusal | None:
-        """Why this node does not link with a peer; None: it does."""
+        """Return the reason to refuse a peer, or None to accept it."""
         core = self._core
         configuration = core.journal.configuration
         if configuration is not None and max(hello.max_level, FIRST) < configuration.level:
@@ -105,10 +105,11 @@ class Greeting:
         )
 
     def is_stranger(self, node_id: str, hello: peer_pb2.Hello) -> bool:
-        """Tell whether a peer has no business here.
+        """Tell whether a peer must be refused because it is not a member.
 
-        Once members are in the log, others may know newer ones than this node does. So may whoever calls a
-        node that has no data yet. A node that has missed the first configuration relies on its members.
+        A node whose log has a configuration accepts unknown peers, because they may be newer members. So
+        does a node without data. A node that has missed the first configuration accepts an unknown peer
+        only if one of its members has shown the same history.
         """
         core = self._core
         if node_id in core.followers or core.journal.configuration is not None or self._rejoin.joining:
@@ -116,7 +117,7 @@ class Greeting:
         return not self._histories.is_shared_by_member(hello)
 
     def met(self, hello: peer_pb2.Hello, boot_id: int) -> None:
-        """Remember the data directory of a peer that a link is up to."""
+        """Remember the data directory of a peer that has just connected."""
         if not hello.directory:
             return
         self._boots[hello.node_id] = boot_id
@@ -125,7 +126,7 @@ class Greeting:
             known = self._core.followers
             self._seen = {node_id: seen for node_id, seen in self._seen.items() if node_id in known}
             self._seen[hello.node_id] = found
-            # Along with the next transaction that is written anyway.
+            # This needs no flush of its own; the next flush includes it.
             incarnation.write_seen(self._core.store.writer(), self._seen)
 
     def _is_old_copy(self, hello: peer_pb2.Hello, boot_id: int) -> bool:
@@ -137,8 +138,8 @@ class Greeting:
         known_run = self._boots.get(hello.node_id)
         if hello.starts == seen.starts and known_run not in (None, boot_id):
             return True
-        # While one leader leads, nothing that it had confirmed leaves a follower's log. In a later term a new
-        # leader may have replaced it, of which this one has not heard.
+        # Within one term, a follower never loses entries that it has confirmed. In a later term, a leader
+        # that this node has not heard of may have replaced them.
         core = self._core
         follower = core.followers.get(hello.node_id)
         return (

@@ -1,4 +1,4 @@
-"""A node whose store was empty at its start may have had a past: what it may do before it knows.
+"""Restricts a node that started with an empty store, because it may have lost an earlier disk.
 
 It may have confirmed entries and given votes, and has forgotten both. Until it
 is known that this can do no harm, it is *joining*: it takes appends and
@@ -86,7 +86,7 @@ from holdfast.storage.membership import Membership
 
 @dataclass(frozen=True, slots=True)
 class _Answer:
-    """What a member said last."""
+    """Holds a member's last reply to a join query."""
 
     term: int
     fresh: bool
@@ -105,9 +105,9 @@ class Rejoin:
         self._unmarked = found is None
         self._membership = found or Membership.NEW
         self._forgets = core.cures.joining_does_not_vote
-        #: No vote, no candidacy.
+        #: While joining, this node neither votes nor stands for election.
         self.joining = self._forgets and self._membership is not Membership.JOINED
-        #: What this node confirms counts for nothing yet.
+        #: While this is set, leaders do not count this node's acks.
         self.uncounted = self.joining
         self._answers: dict[str, _Answer] = {}
         #: The term and the commit index that its leader named after ``uncounted`` ended.
@@ -117,7 +117,7 @@ class Rejoin:
 
     @property
     def fresh(self) -> bool:
-        """Never a term, never an entry, and no word of a cluster that has any."""
+        """Tell whether this node has no term, no entry, and no evidence that the cluster has any."""
         journal = self._core.journal
         return (
             self._membership is not Membership.REJOINING
@@ -163,21 +163,22 @@ class Rejoin:
     # -- the node that joins ------------------------------------------------------
 
     def connected(self, follower: Follower, now: float) -> None:
-        """A link is up: ask at once. Comes before any frame of that link."""
+        """Query a peer that has just connected. This runs before any frame of the link is handled."""
         self._begin(now)
         if self.joining:
             if not self._core.settings.auto_found:
-                # It may be back with another disk: an operator's request must rest on a new answer.
+                # The peer may have returned with another disk, so founding needs a new answer from it.
                 self._answers.pop(follower.node_id, None)
             self._ask(follower)
 
     def tick(self, now: float) -> None:
-        """Ask again what is due, and see whether the joining is over."""
+        """Repeat the join queries when they are due, and check whether joining is complete."""
         self._begin(now)
         if not self.joining:
             return
         if self._is_known_by_directory():
-            # Who votes is in the log, by data directory: what was promised on another one binds nobody.
+            # The log identifies voters by data directory, so the votes of a lost directory do not bind this
+            # one.
             self.joining = self.uncounted = False
             self._mark(Membership.JOINED)
             return
@@ -199,11 +200,11 @@ class Rejoin:
         return own is None or own.directory == core.directory.name
 
     def forget(self) -> None:
-        """The data directory is an older copy: mark it as one that has forgotten, in the open transaction."""
+        """Mark the store as rejoining in the open transaction, because it is an outdated copy."""
         self._mark(Membership.REJOINING)
 
     def next_wakeup(self) -> float:
-        """When a joining node asks again, or has waited long enough."""
+        """Return when a joining node next queries its peers and checks its progress."""
         return self._next_query
 
     def _begin(self, now: float) -> None:
@@ -221,7 +222,7 @@ class Rejoin:
         core.outbox.send(follower.node_id, core.envelope.join_query(core.term, core.envelope.boot_id))
 
     def on_reply(self, follower: Follower, frame: PeerFrame, now: float) -> None:
-        """One member's answer; a higher term in it has been adopted already."""
+        """Handle a member's reply. The caller has already adopted a higher term in it."""
         core = self._core
         reply = frame.join_reply
         if not self.joining or reply.nonce != core.envelope.boot_id:
@@ -244,7 +245,7 @@ class Rejoin:
             return
         if self.uncounted and self._knows_all_terms():
             self.uncounted = False
-            # It may have voted in this term.
+            # This node may have voted in this term before it lost its disk.
             core.block_vote()
             if core.emit is not None:
                 core.emit(events.JoiningCounts(core.term))
@@ -258,7 +259,11 @@ class Rejoin:
             self._joined(born=False)
 
     def _is_birth(self, now: float) -> bool:
-        """Nobody knows of a past; a majority says so, and the others are there or were waited for."""
+        """Tell whether the cluster is new.
+
+        Every answer must say so, and the answers must come from all members, or from a majority after
+        ``birth_wait``.
+        """
         if not self.fresh or not all(answer.fresh for answer in self._answers.values()):
             return False
         members = len(self._core.followers) + 1
@@ -284,18 +289,17 @@ class Rejoin:
     def _mark(self, mark: Membership) -> None:
         self._membership = mark
         membership.write(self._core.store.writer(), mark)
-        # Votes and acks wait for the commit that holds it.
+        # Votes and acks must wait until the mark is durable.
         self._core.journal.needs_commit = True
 
     # -- the others ---------------------------------------------------------------
 
     def on_query(self, follower: Follower, frame: PeerFrame, now: float) -> None:
-        """Tell a joining node where this one stands.
+        """Tell a joining node this node's term and state.
 
-        The link belongs to the asker's present run by now: whatever an earlier
-        one confirmed counts no more, so the commit index covers all that it
-        ever helped to commit. The answer waits for the commit: what it says is
-        not taken back by a crash.
+        The link belongs to the asker's current run, so acks of earlier runs no longer count. The commit
+        index therefore covers every entry that the asker ever helped to commit. The reply is held until the
+        flush, so that a crash cannot undo what it reports.
         """
         core = self._core
         reply = core.envelope.join_reply(

@@ -1,8 +1,8 @@
-"""The members as the newest configuration in the log has them, and who of them votes.
+"""Tracks the members and voters of the newest configuration in the log.
 
-A configuration counts from the moment it is in the log (``cluster/configuration.py``) until it is replaced or
-truncated. Votes are given to whoever asks, member or not: a voter that lags may not know the one that a
-majority is waiting for. They are counted by the configuration of the one that asked.
+A configuration is in effect from the moment it is appended (``cluster/configuration.py``) until it is
+replaced or truncated. A node may vote for a candidate that it does not know as a member, because its own
+log may lag. The candidate counts the votes by its own configuration.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from holdfast.errors import RemovedError
 
 
 def removed(node_id: str) -> RemovedError:
-    """What a broker that was removed ends with."""
+    """Build the error with which a removed broker exits."""
     return RemovedError(
         f"{node_id} was removed from the cluster; to add it again, empty its data directory, start it with "
         "--join and run `holdfast cluster add`"
@@ -40,15 +40,16 @@ class Roster:
         self.configuration = founding
         self.voters: tuple[Follower, ...] = ()
         self.votes = False
-        #: A configuration without this node, which waits until a leader has said how far the log goes.
+        #: The index of a configuration that removes this node. It is applied only after a leader has
+        #: reported its commit index.
         self.holds_at = 0
-        #: Up to here it has to be seen whether this node, which was removed, has been added again.
+        #: This node was removed, and exits at this applied index unless it was added again.
         self._removed_until = 0
         self.adopt(core.journal.configuration or founding)
 
     @property
     def alone(self) -> bool:
-        """This node is the only voter: it has nobody to wait for."""
+        """Tell whether this node is the only voter."""
         return self.votes and not self.voters
 
     @property
@@ -58,11 +59,11 @@ class Roster:
 
     @property
     def waits(self) -> bool:
-        """The node belongs to no cluster yet, and waits to be added to one."""
+        """Tell whether this node belongs to no cluster yet, and waits to be added."""
         return not self.configuration.members
 
     def refresh(self) -> None:
-        """Take what the log says by now."""
+        """Adopt the log's newest configuration if it has changed."""
         newest = self._core.journal.configuration or self._founding
         if newest is not self.configuration:
             self.adopt(newest)
@@ -94,14 +95,14 @@ class Roster:
 
     def accepts_directory(self, expected: bytes, directory: bytes) -> bool:
         """Tell whether a node's data directory passes for the one that the configuration expects."""
-        # The settings know no directories, and the rules for nodes that lost theirs are others (rejoin.py).
+        # At level 1 the settings name no directories, and rejoin.py handles lost disks instead.
         return self.configuration.level == FIRST or expected == directory
 
     def may_apply(self, applied: Configuration, before: Configuration | None, index: int) -> bool:
-        """See whether a committed configuration removes this node.
+        """Tell whether a committed configuration may be applied, checking if it removes this node.
 
-        One that is catching up meets older configurations, which do not know it yet, or knew another data
-        directory of its name, or removed it before it was added again.
+        A node that is catching up also applies old configurations. These may not list it yet, list its id
+        with another data directory, or remove it before a later one adds it again.
 
         Returns:
             False: it removes this node, and no leader has said yet whether more follows.
@@ -144,9 +145,9 @@ class Roster:
         return peer.connected and peer.forgot
 
     def out_of_reach(self, wanted: Configuration) -> list[str]:
-        """The voters that a leader does not reach, if a configuration could not be committed without them.
+        """List the unreachable voters of ``wanted`` if the others are no majority; else nothing.
 
-        Those that lost their data are among them.
+        Voters that have lost their data count as unreachable.
         """
         core = self._core
         away = [
@@ -180,7 +181,7 @@ class Roster:
             self._core.forget_peer(follower)
 
     def _count(self) -> None:
-        """Have PySyncObj count by the new voters."""
+        """Pass the new voters to PySyncObj, and the new addresses to the transport."""
         core = self._core
         core.count_voters(self.voters)
         core.transport.set_peers(self.addresses())
@@ -195,6 +196,6 @@ class Roster:
             )
 
     def addresses(self) -> dict[str, str]:
-        """Where the other members are; empty: as the settings have it."""
+        """Return the other members' addresses. An empty address stands for the one in the settings."""
         own = self._core.node_id
         return {member.node_id: member.peer for member in self.configuration.members if member.node_id != own}
