@@ -26,19 +26,19 @@ _VERSION = 1
 _HEAD = struct.Struct(">BqI")
 _OP = struct.Struct(">II")
 
-#: How a serialised Op begins that is an AuditedOp: the tag of field 18.
+#: The first bytes of a serialised Op that holds an AuditedOp: the tag of field 18.
 _AUDITED = b"\x92\x01"
 
-#: How one begins that is a RewriteOp: the tag of field 36.
+#: The first bytes of a serialised Op that holds a RewriteOp: the tag of field 36.
 _REWRITE = b"\xa2\x02"
 
-#: How one begins that is an AppendOp: the tag of field 1.
+#: The first byte of a serialised Op that holds an AppendOp: the tag of field 1.
 _APPEND = b"\x0a"
 
-#: How one begins that is an EraseStepOp: the tag of field 40.
+#: The first bytes of a serialised Op that holds an EraseStepOp: the tag of field 40.
 _ERASE_STEP = b"\xc2\x02"
 
-#: How one begins that is a MeasureOp: the tag of field 45.
+#: The first bytes of a serialised Op that holds a MeasureOp: the tag of field 45.
 _MEASURE = b"\xea\x02"
 
 #: Bytes an entry adds to its operations, and an operation to its content.
@@ -47,7 +47,7 @@ OP_OVERHEAD = _OP.size
 
 
 def encode_op(op: log_pb2.Op, batches: Sequence[bytes] = ()) -> bytes:
-    """One framed operation: what is proposed, and forwarded to a leader."""
+    """Frame an operation and its batches, ready to be proposed or forwarded to a leader."""
     head = op.SerializeToString()
     return b"".join((_OP.pack(len(head), sum(map(len, batches))), head, *batches))
 
@@ -55,19 +55,19 @@ def encode_op(op: log_pb2.Op, batches: Sequence[bytes] = ()) -> bytes:
 def encode_audited(
     op: log_pb2.Op | None, record: bytes, timestamp_us: int, batches: Sequence[bytes] = ()
 ) -> bytes:
-    """One framed operation whose record goes to the audit topic, if it changes anything; as ``encode_op``.
+    """Frame an operation with an audit record, which is appended if the operation changes anything.
 
     Args:
-        op: None: what is recorded has been done already, outside of the state.
-        record: a batch with one record (``holdfast.records.encode_batch``), who asked for it and why.
-        timestamp_us: the record's.
+        op: the operation, or None to record a change that was made outside the state machine.
+        record: a batch with one record that says who asked for the change and why.
+        timestamp_us: the timestamp of that record.
     """
     wrapped = log_pb2.AuditedOp(op=op, batch_length=len(record), timestamp_us=timestamp_us)
     return encode_op(log_pb2.Op(audited=wrapped), (*batches, record))
 
 
 def encode_entry(time_us: int, ops: Sequence[bytes]) -> bytes:
-    """An entry of operations framed by ``encode_op``."""
+    """Build an entry of operations framed by ``encode_op``."""
     return b"".join((_HEAD.pack(_VERSION, time_us, len(ops)), *ops))
 
 
@@ -95,7 +95,7 @@ def check_op(framed: bytes) -> log_pb2.Op:
 
 
 def decode_entry(entry: bytes) -> tuple[int, list[DecodedOp]]:
-    """Time stamp and operations of an entry.
+    """Return the timestamp and the operations of an entry.
 
     Raises:
         StorageError: unknown layout, or lengths that do not add up.
@@ -130,7 +130,7 @@ def _parse_op(data: bytes) -> log_pb2.Op:
 
 
 def entry_time_us(entry: bytes) -> int:
-    """The stamped time of an entry, without parsing its operations.
+    """Return the stamped time of an entry, without parsing its operations.
 
     Raises:
         StorageError: unknown layout.
@@ -142,7 +142,7 @@ def entry_time_us(entry: bytes) -> int:
 
 
 def is_publish(framed: bytes) -> bool:
-    """True when a framed operation appends records and does nothing else."""
+    """Tell whether a framed operation only appends records."""
     return framed.startswith(_APPEND, _OP.size)
 
 
@@ -153,10 +153,10 @@ def frees_space(framed: bytes) -> bool:
 
 
 def carries_batches(framed: bytes) -> bool:
-    """True when a framed operation brings records of callers, for which a full disk has no room.
+    """Tell whether a framed operation carries records that a full broker must refuse.
 
-    What is recorded about a change is none: a topic can be deleted to make room.
-    Nor is a step of an erasure, which must not have to wait for free space.
+    An audit record does not count, so that a topic can be deleted to make room. Nor does a step of an
+    erasure, which must not wait for free space, or a rewrite that is marked ``on_full_disk``.
     """
     op_length, blob_length = _OP.unpack_from(framed)
     if not blob_length or framed.startswith(_ERASE_STEP, _OP.size):

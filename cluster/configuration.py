@@ -21,7 +21,7 @@ from holdfast.storage.configuration import read_applied
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 
-#: Brokers of one cluster. Each gets the whole log from the leader: more of them make no cluster faster.
+#: The maximum size of a cluster. Each broker gets the whole log from the leader, so more are not faster.
 MAX_MEMBERS = 32
 #: From this level on a configuration names the brokers that were removed last, at most ``MAX_MEMBERS``.
 _REMOVED_SINCE = 4
@@ -73,24 +73,24 @@ class Configuration:
         return any(member.node_id == node_id for member in self.members)
 
     def member(self, node_id: str) -> Member | None:
-        """A member by id; None for a stranger."""
+        """Return the member with this id, or None."""
         return next((member for member in self.members if member.node_id == node_id), None)
 
     def with_member(self, member: Member) -> Configuration:
-        """The configuration with a member added, or in the place of the one of its id."""
+        """Return a copy with this member added, replacing any member of the same id."""
         others = [other for other in self.members if other.node_id != member.node_id]
         removed = tuple(node_id for node_id in self.removed if node_id != member.node_id)
         return replace(self, members=(*others, member), removed=removed)
 
     def without(self, node_id: str) -> Configuration:
-        """The configuration without a member."""
+        """Return the configuration without a member."""
         removed = self.removed
         if node_id in self and self.level >= _REMOVED_SINCE:
             removed = (*removed, node_id)[-MAX_MEMBERS:]
         return replace(self, members=tuple(m for m in self.members if m.node_id != node_id), removed=removed)
 
     def encode(self) -> bytes:
-        """The content of a configuration entry."""
+        """Encode the content of a configuration entry."""
         return log_pb2.Configuration(
             level=self.level,
             release=self.release,
@@ -101,10 +101,10 @@ class Configuration:
 
     @classmethod
     def decode(cls, data: bytes) -> Configuration:
-        """The configuration of an entry, or of a stored row.
+        """Decode the content of a configuration entry or of a stored row.
 
         Raises:
-            StorageError: the bytes are none.
+            StorageError: the bytes do not parse.
         """
         try:
             found = log_pb2.Configuration.FromString(data)
@@ -153,12 +153,12 @@ def short_id(history: bytes) -> str:
 
 
 def founding(node_ids: Iterable[str]) -> Configuration:
-    """The members that the settings name, before any configuration is in the log."""
+    """Build the configuration from the settings' members, for a log that has no configuration yet."""
     return Configuration(tuple(Member(node_id) for node_id in node_ids))
 
 
 def applied_level(r: Reader) -> int:
-    """The feature level by whose rules the next entry is applied.
+    """Return the feature level by whose rules the next entry is applied.
 
     Raises:
         StorageError: this program does not know it.

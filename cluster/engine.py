@@ -112,11 +112,11 @@ class Engine:
         self._next_commit = float("-inf")
         self._full = False
         self._usage: Usage | None = None
-        # With less room than two turns can take, it is measured every turn.
+        # Free space is measured every turn once it is less than two turns can write.
         self._near_full = 2 * (settings.turn_append_bytes + settings.max_op_bytes)
         self._delivered: tuple[object, ...] = ()
         self._again = False
-        #: Taken since the last turn that did something.
+        #: The number of transport events since the last turn that did any work.
         self._frames = 0
         self._standstill: tuple[Callable[[], None], float, float] | None = None
 
@@ -206,16 +206,16 @@ class Engine:
         self._transport.wake()
 
     def stand_still(self, work: Callable[[], None], seconds: float) -> None:
-        """Run work that stops the whole process, between two turns; from any thread.
+        """Run work that pauses the whole process, between two turns; from any thread.
 
-        A leader first asks its followers to wait so many seconds longer for it. The next turn begins with
-        what peers have sent meanwhile, so no timeout is judged by old news. Work that waits is replaced.
+        A leader first asks its followers to wait ``seconds`` longer for it. The next turn reads the peers'
+        frames before it checks any timeout. A new call replaces work that has not run yet.
         """
         self._standstill = work, seconds, self._clock.monotonic() + self._settings.max_pause
         self._transport.wake()
 
     def stamp_us(self) -> int:
-        """What an entry would be stamped with now, if this node leads; from any thread."""
+        """Return the timestamp that this node would give a new entry as leader; from any thread."""
         return self._requests.log_clock.now_us()
 
     def last_stamp_us(self) -> int:
@@ -234,7 +234,7 @@ class Engine:
         *,
         needed: bool = False,
     ) -> None:
-        """Have a damaged row fetched from another node; what found it goes on meanwhile.
+        """Request that a damaged row be fetched from another node, without blocking the caller.
 
         ``needed``: a leader cannot do its duties without it. If it cannot be taken from others, a
         leader that is not alone ends, so that another one leads.
@@ -255,11 +255,11 @@ class Engine:
 
     @property
     def repairs(self) -> RepairCounters:
-        """Damage found and repaired since the start."""
+        """Return the counts of damaged and repaired rows since the start."""
         return self.core.repair.counters
 
     def status(self) -> EngineStatus:
-        """A moment of the engine; cheap."""
+        """Return the engine's current status. This is cheap."""
         core = self.core
         leader = core.leader_id
         peers = tuple(
@@ -303,11 +303,11 @@ class Engine:
         )
 
     def configuration(self) -> Configuration:
-        """The newest configuration in this node's log, or that of its settings; from any thread."""
+        """Return the newest configuration in this node's log, or that of its settings; from any thread."""
         return self.core.roster.configuration
 
     def waits_below(self, index: int) -> bool:
-        """Whether a caller waits for the outcome of an entry at or below ``index``; for the simulator."""
+        """Tell the simulator whether a caller waits for an entry at or below ``index``."""
         return self._requests.waiters.waits_below(index)
 
     def stop(self) -> None:
@@ -326,7 +326,7 @@ class Engine:
             self._transport.start()
 
     def run(self) -> None:
-        """Turn until stopped.
+        """Run turns until ``stop`` is called.
 
         Raises:
             HoldfastError: the store failed, or replicas have diverged.
@@ -336,7 +336,7 @@ class Engine:
             while not self._stopping:
                 self.turn(1.0)
             self._hand_over()
-            # What was applied and shown since the last commit needs no second applying.
+            # Commit, so that the next start need not apply the latest entries again.
             self.core.commit_store()
         finally:
             self.core.snapshots.stop_sending()
@@ -355,7 +355,7 @@ class Engine:
             self.turn(_HAND_OVER_TURN)
 
     def next_wakeup(self, now: float) -> float:
-        """When a turn is due though nothing arrives, on the engine's clock."""
+        """Return the monotonic time at which a turn is due even if no event arrives."""
         if self._again:
             return now
         due = self.core.next_wakeup(now) + _TICK
@@ -368,10 +368,10 @@ class Engine:
         return max(due, now)
 
     def turn(self, timeout: float) -> None:
-        """One turn; waits up to ``timeout`` seconds when there is nothing to do.
+        """Run one turn, waiting up to ``timeout`` seconds if there is nothing to do.
 
         Raises:
-            HoldfastError: the engine is over, see the class.
+            HoldfastError: the engine has failed for good; see the class docstring.
         """
         try:
             self._turn(timeout)
@@ -388,7 +388,7 @@ class Engine:
         if core.leading:
             queued = any(self._transport.backlog(voter.node_id) for voter in core.roster.voters)
             if queued and self._clock.monotonic() < latest:
-                return  # the announcement would wait behind that, until after the pause
+                return  # The announcement would be stuck behind the queued frames until after the pause.
             core.shipper.announce_pause(min(seconds, self._settings.max_pause))
         self._standstill = None
         work()
@@ -401,7 +401,8 @@ class Engine:
         self._again = False
         if wait > 0:
             self._idle = True
-            # A request that came before the flag was up has woken nobody.
+            # Check again, because a request that arrived before ``_idle`` was set did not wake the
+            # transport.
             due = requests.next_wakeup(now)
             if due is not None:
                 wait = max(0.0, min(wait, due - now))
@@ -415,14 +416,14 @@ class Engine:
             core.on_event(event, began)
         self._frames += len(arrived)
         if arrived and not core.stirred and self.next_wakeup(began) > began:
-            return  # the last of three acks, when two were enough
+            return  # Nothing needs a tick, for example after an ack for an entry that is already committed.
         core.stirred = False
         requests.sweep(began)
         store, journal, settings = self._store, core.journal, self._settings
         flushed = False
         flush_s = 0.0
         if journal.needs_commit and not core.leading:
-            # The leader waits for the ack; nobody waits for what is applied here.
+            # Flush and ack before applying, because the leader waits for the ack and not for the apply.
             before = clock()
             core.persist_store()
             flushed = True
@@ -439,8 +440,8 @@ class Engine:
         if settings.early_results:
             self._report(completed=requests)
         if journal.needs_commit:
-            # A leader could put this off while both followers keep up, and count their copies alone. That
-            # publishes no more, and the slowest deliveries take longer.
+            # A leader could delay its flush while both followers keep up, and count only their copies. That
+            # does not raise throughput, and it worsens the slowest deliveries.
             before = clock()
             core.persist_store()
             flushed = True
@@ -473,7 +474,7 @@ class Engine:
         core.apply_s = 0.0
 
     def _report(self, completed: Requests) -> None:
-        """Tell what is visible now, and whatever ended since."""
+        """Deliver the completed requests and the node's progress to the sink."""
         core = self.core
         completed.visible(self._visible)
         ended = completed.take_completed() + core.repair.take_ended() + core.changes.take_ended()
@@ -514,7 +515,8 @@ class Engine:
         settings = self._settings
         self._next_usage = now + settings.usage_interval
         if (self._full or self.core.no_room or self._requests.refuses) and now >= self._next_commit:
-            # Deleted rows leave room once they are committed, which small writes put off for long.
+            # Deleted rows free space only at an LMDB commit, which small writes can postpone for a long
+            # time.
             self._next_commit = now + _COMMIT_FULL
             self.core.commit_store()
             self._store.commit()
@@ -538,5 +540,5 @@ class Engine:
             follower_reserve + follower_reserve // 8 if self.core.no_room else follower_reserve
         )
         if full and now >= self._next_leave and self.core.leave_to_room() is not None:
-            # It has the time to stand before it is asked again.
+            # Give the successor time to stand for election before asking again.
             self._next_leave = now + settings.election_max

@@ -1,6 +1,6 @@
-"""What a group is: topics, semantics, ordering, retries; and how long a retry waits.
+"""Checks and compares group definitions, and computes the delays of retries.
 
-Integers only: apply and the leader work the same things out from it.
+All arithmetic uses integers, so that the state machine and the leader get identical results.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _E = TypeVar("_E", bound=IntEnum)
 DAY_MS = 86_400_000
 MAX_TOPICS = 64
 MAX_PATTERNS = 8
-#: What ``fair_by`` says of a group whose tenants are its keys; anything else is the name of a header.
+#: The value of ``fair_by`` that makes each key a tenant. Any other value names a header.
 BY_KEY = "key"
 #: How far a group with tenants or a filter may read ahead of a partition's first unsettled record.
 MAX_UNACKED_FAR = 1_000_000
@@ -81,7 +81,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     dead_letter_filter_errors: bool = False
 
     def reads(self, topic: str) -> bool:
-        """Whether the group reads the topic of this name."""
+        """Tell whether the group reads the topic of this name."""
         return topic in self.topics or (fits_any(topic, self.patterns) and not fits_any(topic, self.exclude))
 
     def names_all_of(self, other: Definition) -> bool:
@@ -108,7 +108,7 @@ _NUMBERS = (
     _Bounded("max_ms", 0, 7 * DAY_MS, in_retry=True),
     _Bounded("multiplier_milli", 1_000, 10_000, in_retry=True),
     _Bounded("jitter_permille", 0, 1_000, in_retry=True),
-    # A third of it is the heartbeat: of less, most would be noise of the network.
+    # The heartbeat interval is a third of this timeout. A shorter one would be dominated by network jitter.
     _Bounded("ack_timeout_ms", 5_000, DAY_MS),
     _Bounded("max_unacked", 1, 200_000),
     _Bounded("max_retrying", 1, 16_384),
@@ -124,14 +124,14 @@ _LIMITS = (
 )
 
 
-#: Records in flight and rows of retries would mean something else.
+#: These fields never change, because records in flight and retry rows would change their meaning.
 _FIXED = ("semantics", "ordering")
 
 
 def check(message: bus_pb2.GroupDefinition) -> Definition:
-    """A definition from what somebody wrote; what is absent is the default.
+    """Check a caller's definition, and return it with defaults for absent fields.
 
-    That the topics exist is not looked at.
+    This does not check that the topics exist.
 
     Raises:
         InvalidArgumentError: ``metadata["field"]`` names the field at fault.
@@ -211,7 +211,7 @@ def sources_of(message: bus_pb2.GroupDefinition) -> Definition:
 
 
 def to_message(definition: Definition) -> bus_pb2.GroupDefinition:
-    """The definition with every field set: what is stored, and what members are told."""
+    """Convert a definition to the complete message that is stored and sent to members."""
     message = bus_pb2.GroupDefinition(
         topics=definition.topics,
         patterns=definition.patterns,
@@ -249,14 +249,13 @@ def to_message(definition: Definition) -> bus_pb2.GroupDefinition:
 def conflict(
     asked: bus_pb2.GroupDefinition, has: Definition, *, fixed_only: bool = False, may_read_more: bool = False
 ) -> GroupConflictError | None:
-    """What a member that asks for this has to be told of a group defined otherwise; None: they agree.
+    """Return the error for a member whose request conflicts with its group, or None.
 
-    Fields that are not set agree with anything: two versions of a program may
-    differ in what they do not care about.
+    Unset fields match anything, so two versions of a program may differ in options that they omit.
 
     Args:
-        fixed_only: what a group can be redefined in agrees, too.
-        may_read_more: a group that has further topics or patterns agrees, whatever it leaves out.
+        fixed_only: compare only the fields that can never be changed.
+        may_read_more: accept a group with additional topics or patterns, whatever it excludes.
 
     Raises:
         InvalidArgumentError: a field is malformed.
@@ -274,7 +273,7 @@ def conflict(
 
 
 def fixed_conflict(wanted: Definition, has: Definition) -> GroupConflictError | None:
-    """As ``conflict``, for a redefinition: semantics and ordering stay as they are for ever."""
+    """Return the error for a redefinition that changes semantics or ordering, or None."""
     for field in _FIXED:
         if getattr(wanted, field) != getattr(has, field):
             return conflict_of(field, wanted, has)
@@ -282,7 +281,7 @@ def fixed_conflict(wanted: Definition, has: Definition) -> GroupConflictError | 
 
 
 def difference(wanted: Definition, has: Definition) -> GroupConflictError | None:
-    """The error that names the first field in which two definitions differ; None: they are equal."""
+    """Return an error that names the first differing field, or None if the definitions are equal."""
     for field, differs in _COMPARED:
         if differs(wanted, has):
             return conflict_of(field, wanted, has)
@@ -290,7 +289,7 @@ def difference(wanted: Definition, has: Definition) -> GroupConflictError | None
 
 
 def conflict_of(field: str, wanted: Definition, has: Definition) -> GroupConflictError:
-    """The error that names a field in which two definitions differ."""
+    """Build the error that names a field in which two definitions differ."""
     group_has, asked = _shown(has, field), _shown(wanted, field)
     cure = (
         "ask for its current definition, redefine it (put_group, holdfast group update), or use another group"
@@ -319,11 +318,11 @@ def starting_at(definition: Definition, start: bus_pb2.Position | None) -> Defin
 
 
 def backoff_ms(definition: Definition, identity: bytes, attempts: int) -> int:
-    """How long a record waits after its ``attempts``-th failure.
+    """Return how long a record waits after its ``attempts``-th failure.
 
     Args:
-        identity: of the record in its group: the jitter is drawn from it, so that every node
-            and every reader of the log finds the same.
+        identity: identifies the record in its group. The jitter is derived from it, so that every node
+            computes the same delay.
     """
     wait = definition.initial_ms
     for _ in range(attempts - 1):
@@ -339,7 +338,7 @@ def backoff_ms(definition: Definition, identity: bytes, attempts: int) -> int:
 
 
 def _parse(message: bus_pb2.GroupDefinition) -> Definition:
-    """Every field looked at by itself."""
+    """Parse a definition, checking each field on its own."""
     found: dict[str, Any] = {
         "topics": _topics(message),
         "patterns": _patterns(message),
@@ -406,8 +405,8 @@ def check_exclude(patterns: Iterable[str]) -> tuple[str, ...]:
 
 @lru_cache(maxsize=1_024)
 def _compiled(pattern: str) -> re.Pattern[str]:
-    # What stands between two stars is found once, where it comes first, and not looked for again further
-    # on: a plain ".*" for each would take as many steps as there are ways to share out the name among them.
+    # ``translate`` matches the text between two stars at its first occurrence, without backtracking. A
+    # plain ".*" for each star would try every way to divide the name among the stars.
     return re.compile(translate(pattern))
 
 
@@ -441,7 +440,7 @@ def _tenant(name: str) -> str:
 
 
 def _distinct(names: Iterable[str]) -> tuple[str, ...]:
-    """Sorted, each once: two ways to write one set are one definition."""
+    """Sort names and drop duplicates, so that equal sets give equal definitions."""
     return tuple(sorted(set(names)))
 
 
@@ -481,7 +480,8 @@ def _check_together(d: Definition) -> None:
     if d.dead_letter_topic and d.reads(d.dead_letter_topic):
         raise _invalid("dead_letter_topic", f"{d.dead_letter_topic!r} is a topic the group reads")
     if d.semantics == Semantics.AT_MOST_ONCE:
-        # Settled before it is handed out: there is nothing to try again, nor for a key to wait for.
+        # A record is settled before it is delivered, so there are no retries and a key has nothing to wait
+        # for.
         if d.ordering == Ordering.KEY:
             raise _invalid("ordering", "by key needs semantics other than at_most_once")
         if d.max_attempts:

@@ -30,9 +30,9 @@ class Level(NamedTuple):
 
     @property
     def format_version(self) -> int:
-        """Of the data directories of brokers that have the level in their log.
+        """Return the format of a data directory whose log has this level.
 
-        Each level has its own: by it a program refuses the data of a level that it does not know.
+        Each level has its own format, so that a release refuses the data of a level that it does not know.
         """
         return identity.format_of_level(self.number)
 
@@ -50,12 +50,12 @@ LATEST = LEVELS[-1].number
 
 
 def level(number: int) -> Level:
-    """The level of a number from ``FIRST`` to ``LATEST``."""
+    """Return the level of a number from ``FIRST`` to ``LATEST``."""
     return LEVELS[number - FIRST]
 
 
 def mark_store(w: Writer, number: int) -> None:
-    """Have programs refuse the store that do not know the level.
+    """Set the store's format, so that releases which do not know this level refuse to open it.
 
     Call it in the transaction that appends a configuration entry of another level than the one before, and
     in the one that truncates it, with the highest level that is left in the log.

@@ -18,14 +18,14 @@ from holdfast.v1 import peer_pb2
 
 
 class Clock(Protocol):
-    """Time. Both in seconds / microseconds of a real or a virtual clock."""
+    """A real or a virtual clock."""
 
     def monotonic(self) -> float:
-        """Seconds, never going back; for timers."""
+        """Return a time in seconds that never goes back, for timers."""
         ...
 
     def wall_us(self) -> int:
-        """Microseconds since the Unix epoch; for stamping commands only."""
+        """Return microseconds since the Unix epoch; for stamping commands only."""
         ...
 
 
@@ -87,21 +87,21 @@ TransportEvent = PeerConnected | PeerDisconnected | PeerMessage | PeerActive | P
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """Why there is no link with a peer; it is told."""
+    """The reason for refusing a link, which is sent to the peer."""
 
     reason: str
     message: str
 
 
 class Greeter(Protocol):
-    """Who this node is to others, and whom it links with. On the engine thread."""
+    """Builds handshakes and decides which peers to accept, on the engine thread."""
 
     def hello(self) -> peer_pb2.Hello:
-        """What to say of this node; the transport adds names and addresses of its own."""
+        """Build this node's handshake. The transport adds names and addresses."""
         ...
 
     def refusal(self, hello: peer_pb2.Hello, boot_id: int) -> Refusal | None:
-        """Why there can be no link with whoever says this; None: there can."""
+        """Return the reason to refuse the peer that sent this handshake, or None to accept it."""
         ...
 
 
@@ -113,13 +113,13 @@ class Transport(Protocol):
     """
 
     def attach(self, greeter: Greeter) -> None:
-        """Have handshakes decided by the engine; before ``start``."""
+        """Set the greeter that decides handshakes. Call this before ``start``."""
         ...
 
     def set_peers(self, peers: Mapping[str, str]) -> None:
-        """Keep links to these nodes, at host:port each; without an address: as it was told before.
+        """Keep links to these nodes, each at host:port. An empty address keeps the known one.
 
-        A link to another node stays while it lasts, and is not made again.
+        An existing link to any other node stays open, but is not reconnected.
         """
         ...
 
@@ -138,11 +138,11 @@ class Transport(Protocol):
         ...
 
     def send_append(self, node_id: str, frame: peer_pb2.PeerFrame, commands: Sequence[bytes]) -> bool:
-        """As ``send``; the append's entries lack their ``commands``, which need not be copied into it."""
+        """Send an append like ``send``, with its ``commands`` apart so that they need not be copied."""
         ...
 
     def backlog(self, node_id: str) -> int:
-        """Bytes queued for the peer and not yet handed to the network."""
+        """Return the bytes queued for the peer and not yet handed to the network."""
         ...
 
     def wake(self) -> None:

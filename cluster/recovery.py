@@ -1,7 +1,7 @@
-"""Going on from one data directory alone: after a restore, or when a majority of a cluster is lost for good.
+"""Restarts a cluster from one data directory, after a restore or the permanent loss of a majority.
 
-The directory becomes that of a cluster of one, whose log has a history of its own: brokers of the history
-before are refused, for the same log index means something else there.
+The directory becomes a cluster of one broker with a new history. Brokers of the old history are refused,
+because the same log index names a different entry there.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Survivor:
 
 
 def examine(r: Reader, node_id: str) -> Survivor:
-    """See what would be gone on with."""
+    """Describe the data that a recovery from this directory would keep."""
     meta = journal.read_meta(r)
     notes = configuration.read_notes(r)
     members = tuple(configuration.read_founders(r) or ())
@@ -75,13 +75,13 @@ def recover(w: Writer, own: Member, history: bytes) -> None:
     index = meta.last_index + 1
     journal.append(w, index, term, journal.EntryKind.CONFIGURATION, alone.encode())
     configuration.write_notes(w, [*notes, StoredConfiguration(index, alone.encode())])
-    # Committed by decision: a leader of the old history cannot take it back.
+    # Declare the entry committed, so that a leader of the old history cannot truncate it.
     journal.set_commit(w, index)
     _begin(w, own, alone.level)
 
 
 def begin_history(w: Writer, own: Member, history: bytes, index: int, *, min_term: int = 0) -> None:
-    """Make restored data, which covers the log up to ``index``, that of a cluster of one.
+    """Turn restored data, which covers the log up to ``index``, into a cluster of one broker.
 
     Data of the first feature level goes on at the second, the first one that can name a history.
 

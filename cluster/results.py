@@ -28,7 +28,7 @@ class Role(StrEnum):
 
 
 class Completed(msgspec.Struct, frozen=True):
-    """The end of one proposal or read barrier.
+    """The outcome of one proposal or read barrier.
 
     ``token`` is what the caller handed in. Exactly one of ``result`` and
     ``error`` is set for a proposal; a read barrier that succeeded has neither.
@@ -104,7 +104,7 @@ class LevelStatus:
 
 @dataclass(frozen=True, slots=True)
 class QueueTimes:
-    """What says whether a broker keeps up with its callers, or its leader with what it passes on.
+    """Shows whether a broker keeps up with its callers, and its leader with forwarded operations.
 
     Attributes:
         waited_s: waiting times of the oldest operation of each entry, before it was appended, added up.
@@ -119,7 +119,7 @@ class QueueTimes:
 
 @dataclass(frozen=True, slots=True)
 class EngineStatus:
-    """A moment of the engine; from any thread."""
+    """The engine's status at one moment, for use on any thread."""
 
     node_id: str
     role: Role
@@ -136,11 +136,11 @@ class EngineStatus:
     pending_proposals: int
     #: It does not vote yet: it lost its disk, or is a learner.
     joining: bool = False
-    #: The newest one in this node's log, or that of its settings; and its log index, 0 for the latter.
+    #: The newest configuration in the log, and its index. Without one: that of the settings, and 0.
     configuration: Configuration | None = None
     configuration_index: int = 0
     level: LevelStatus = LevelStatus(FIRST, FIRST)
-    #: A leader refuses no publish for want of room, neither all nor those of a size it has refused.
+    #: False while this node leads and refuses publishes, or at least large ones, for lack of space.
     has_room: bool = True
     #: Names its data directory.
     directory: bytes = b""
@@ -150,7 +150,7 @@ class EngineStatus:
     other_histories: frozenset[str] = frozenset()
     #: It is empty, knows of no cluster, and may not found one without an operator.
     waits_for_founding: bool = False
-    #: Of its store, as it was last measured.
+    #: The space that the store used at the last measurement.
     usage: Usage | None = None
     queue: QueueTimes = QueueTimes()
 
@@ -159,7 +159,7 @@ class ResultSink(Protocol):
     """Where results go; ``rpc`` carries them to its event loop."""
 
     def deliver(self, completed: Sequence[Completed], progress: Progress) -> None:
-        """Called on the engine thread, at most once a turn: results, and what has changed.
+        """Receive results and progress, on the engine thread and at most once per turn.
 
         Must not block and must not raise.
         """

@@ -23,18 +23,18 @@ logger = logging.getLogger(__name__)
 
 KIB = 1024
 
-#: A small row costs time, not bytes: it counts as so many.
+#: The minimum cost of a row in bytes, because even a small row takes time to read.
 _ROW_BYTES = 2 * KIB
 _TABLES = tuple(Table)
-#: What every key of a table follows.
+#: This sorts before every key.
 _FIRST = b""
-#: A base that no entry is above.
+#: Stands for an unreadable base. It is above every index, so no entry is reported as missing.
 _UNKNOWN = 1 << 64
 
 
 @dataclass(slots=True)
 class ScrubCounters:
-    """Since the start."""
+    """Counts the scrub's work since the broker started."""
 
     rows: int = 0
     bytes: int = 0
@@ -77,7 +77,7 @@ class Scrub:
         self._index = 0
 
     def step(self, now: float) -> float:
-        """Read on; when the next step is due, on the clock of ``now`` (seconds).
+        """Check the next rows, and return when the next step is due, in seconds on the clock of ``now``.
 
         Raises:
             StorageError: a table cannot be read at all; the next step goes on with the next one.
@@ -106,7 +106,7 @@ class Scrub:
         return now + max(cost, _ROW_BYTES) / self._rate
 
     def _read(self, reader: Reader, base: int, budget: int) -> int:
-        """Read on in the present table, to its end or until ``budget`` is used up; what it cost."""
+        """Read the current table until it ends or ``budget`` is used up, and return the cost."""
         table = _TABLES[self._table]
         counters = self.counters
         cost = 0
@@ -162,4 +162,4 @@ def _base(reader: Reader) -> int:
     try:
         return journal.read_meta(reader).base_index
     except DamagedRowError:
-        return _UNKNOWN  # found when its table is read
+        return _UNKNOWN  # The scrub reports this damage when it reaches the table META.
