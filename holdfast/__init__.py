@@ -20,6 +20,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from holdfast.client.appender import Appender, NewRecord
     from holdfast.client.blocking.client import SyncClient, SyncSubscription, connect_sync
     from holdfast.client.blocking.membership import SyncMembership
     from holdfast.client.blocking.table import SyncTable
@@ -105,6 +106,7 @@ if TYPE_CHECKING:
 #: The public names and where they live. Loaded when first asked for, so that
 #: brokers and command lines that use none of them do not pay for them.
 _HOMES = {
+    "client.appender": ("Appender", "NewRecord"),
     "client.model.access": ("AccessCheck", "Grant", "TokenInfo"),
     "client.model.backlog": ("BacklogLimit", "GroupBacklog"),
     "client.model.compaction": ("CompactionProgress",),
@@ -199,6 +201,7 @@ __all__ = [
     "AckRefused",
     "Activity",
     "ActivitySample",
+    "Appender",
     "Assigned",
     "BacklogLimit",
     "Batch",
@@ -238,6 +241,7 @@ __all__ = [
     "MemberInfo",
     "Membership",
     "Nack",
+    "NewRecord",
     "Outcome",
     "ParkRecord",
     "PartitionDigest",

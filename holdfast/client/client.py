@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 from asyncio import _get_running_loop  # without an exception where there is none
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from datetime import datetime, timedelta
 from types import TracebackType
 from typing import Literal
@@ -39,11 +40,14 @@ from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.times import seconds_of, to_seconds
 from holdfast.client.model.types import Ack, PublishSummary
 from holdfast.client.options import ClientOptions
+from holdfast.client.process.green_threads import check_threads
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.session import Session
 from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.connection import Connection, parse_endpoints
 from holdfast.client.transport.effects import REAL, Effects
+from holdfast.client.transport.endpoint import Endpoint
+from holdfast.client.transport.survey import Survey
 from holdfast.client.transport.target import FileName, Target, find
 from holdfast.errors import ClosedError
 
@@ -339,6 +343,32 @@ class Client(
             raise ClosedError("the client is not open yet: use it inside `async with holdfast.connect(...)`")
         session.check_caller()
         return session
+
+    @asynccontextmanager
+    async def _survey(self, timeout: float | timedelta | None) -> AsyncIterator[Survey]:
+        shared: dict[str, Endpoint] = {}
+        if self._session is None and not self._closed:
+            check_threads()
+            credentials = self._effects.credentials(self.options)
+        else:
+            credentials = self._connected.credentials
+            shared = {each.address: each for each in self._connected.endpoints}
+        # A connection drops the brokers of another history, but a survey has to show them.
+        own: dict[str, Endpoint] = {}
+
+        def endpoint(address: str) -> Endpoint:
+            if address in shared and shared[address] in self._connected.endpoints:
+                return shared[address]
+            if address not in own:
+                own[address] = Endpoint(address, self._effects.channel, credentials)
+            return own[address]
+
+        addresses = list(shared) or parse_endpoints(self._endpoints)
+        seconds = to_seconds(timeout, self.options.timeout)
+        try:
+            yield Survey(addresses, endpoint, seconds, discover=self.options.discover)
+        finally:
+            await asyncio.gather(*[each.close() for each in own.values()])
 
     @property
     def _connected(self) -> Connection:

@@ -129,7 +129,11 @@ class LocalChannel:
             raise grpc.aio.UsageError("Channel is closed.")
         self._on_call(path)
         details: Any = _Details(path)
-        return next(method for each in self._handlers if (method := each.service(details)) is not None)
+        for each in self._handlers:
+            if (method := each.service(details)) is not None:
+                return method
+        nothing = grpc.aio.Metadata()
+        raise grpc.aio.AioRpcError(grpc.StatusCode.UNIMPLEMENTED, nothing, nothing, "Method not found!", None)
 
 
 class LocalStream:

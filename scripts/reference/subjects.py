@@ -26,7 +26,7 @@ SUBJECTS = (
     Subject(
         "publishing",
         "Publishing",
-        "publishing transaction",
+        "publishing transaction appender",
         "Client.publish Client.send Client.publish_many Client.flush Client.drain Client.transaction "
         "Ack BatchAck PublishSummary",
     ),

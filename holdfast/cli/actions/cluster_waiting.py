@@ -1,23 +1,20 @@
-"""Waits until every broker of a cluster is ready, for ``holdfast cluster status --wait``."""
+"""Waits until a cluster is founded, or until all its brokers are ready."""
 
 from __future__ import annotations
 
+import asyncio
 import time
 
-from holdfast.cli.actions.overview import gather_status, gather_unready
+from holdfast import Client, ClusterHealth
 from holdfast.cli.output.printing import note
-from holdfast.client.model.cluster_health import StatusView
-from holdfast.client.transport.target import Target
-from holdfast.errors import UnavailableError
+from holdfast.errors import FailedPreconditionError, HoldfastError, UnavailableError
 
 #: The time that brokers have to answer one round of questions, and the pause between two rounds.
 _ANSWER_S = 3.0
 _PAUSE_S = 0.25
 
 
-def wait_until_ready(
-    addresses: list[str], timeout: float, target: Target, *, quiet: bool
-) -> tuple[StatusView, str]:
+async def wait_until_ready(bus: Client, timeout: float, *, quiet: bool) -> tuple[ClusterHealth, str]:
     """Return the last view of the cluster, and what is still not ready after the timeout; else an empty text.
 
     Args:
@@ -30,17 +27,38 @@ def wait_until_ready(
     told = ""
     while True:
         try:
-            view = gather_status(addresses, min(timeout, _ANSWER_S), target)
+            view = await bus.cluster_health(readiness=True, timeout=min(timeout, _ANSWER_S))
         except UnavailableError:
             if time.monotonic() >= deadline:
                 raise
             missing = "no broker answers"
         else:
-            unready = gather_unready(view, min(timeout, _ANSWER_S), target)
-            missing = ", ".join(f"{node_id} {reason}" for node_id, reason in unready.items())
+            missing = ", ".join(f"{each.node_id} {each.unready}" for each in view.brokers if each.unready)
             if not missing or time.monotonic() >= deadline:
                 return view, missing
         if missing != told and not quiet:
             note(f"waiting: {missing}")
         told = missing
-        time.sleep(_PAUSE_S)
+        await asyncio.sleep(_PAUSE_S)
+
+
+async def found_when_up(bus: Client, timeout: float) -> str | None:
+    """Found the cluster as soon as its brokers run. If it was founded before, return its leader instead.
+
+    Raises:
+        FailedPreconditionError: the timeout ended, or a broker has data.
+    """
+    deadline = time.monotonic() + timeout
+    while True:
+        try:
+            if await bus.found_cluster(timeout=max(deadline - time.monotonic(), _ANSWER_S)):
+                return None
+            return (await bus.cluster_health()).leader_id or "no broker"
+        except HoldfastError as error:
+            if not error.retriable:
+                raise
+            if time.monotonic() >= deadline:
+                raise FailedPreconditionError(
+                    f"the cluster was not founded within {timeout:g} s: {error.message}"
+                ) from error
+        await asyncio.sleep(_PAUSE_S)

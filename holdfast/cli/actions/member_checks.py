@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from holdfast import ClusterInfo
 from holdfast.errors import BrokerExistsError, FailedPreconditionError, UnknownBrokerError
-from holdfast.v1.cluster_pb2 import ClusterStatus
 
 #: The client and the peer address of each broker, by node id.
 Addresses = Mapping[str, tuple[str, str]]
 
 
-def check_names(status: ClusterStatus, node_ids: Collection[str]) -> None:
+def check_names(status: ClusterInfo, node_ids: Collection[str]) -> None:
     """Check that each name is that of a member, or of a broker that was removed.
 
     Raises:
@@ -27,7 +27,7 @@ def check_names(status: ClusterStatus, node_ids: Collection[str]) -> None:
         )
 
 
-def still_to_remove(status: ClusterStatus, node_ids: Collection[str]) -> list[str]:
+def still_to_remove(status: ClusterInfo, node_ids: Collection[str]) -> list[str]:
     """Return those of the brokers that are still members, the unreachable ones first.
 
     In that order every step has a majority if the last one has.
@@ -54,7 +54,7 @@ def still_to_remove(status: ClusterStatus, node_ids: Collection[str]) -> list[st
     return sorted(leaving, key=lambda node_id: members[node_id].connected)
 
 
-def still_to_add(status: ClusterStatus, brokers: Addresses) -> Addresses:
+def still_to_add(status: ClusterInfo, brokers: Addresses) -> Addresses:
     """Return those of the brokers that are not members yet.
 
     Raises:
@@ -73,7 +73,7 @@ def still_to_add(status: ClusterStatus, brokers: Addresses) -> Addresses:
     return {node_id: addresses for node_id, addresses in brokers.items() if node_id not in members}
 
 
-def describe_progress(status: ClusterStatus, adding: Collection[str], removing: Collection[str]) -> list[str]:
+def describe_progress(status: ClusterInfo, adding: Collection[str], removing: Collection[str]) -> list[str]:
     """Return lines that say how far an interrupted change has come, and how to finish or undo it."""
     members = {member.node_id: member for member in status.members}
     added = [node_id for node_id in adding if node_id in members]
@@ -89,7 +89,7 @@ def describe_progress(status: ClusterStatus, adding: Collection[str], removing: 
     return [*lines, *fragile_pair(status), f"run the same command again to finish{undo}"]
 
 
-def fragile_pair(status: ClusterStatus, without: Collection[str] = ()) -> list[str]:
+def fragile_pair(status: ClusterInfo, without: Collection[str] = ()) -> list[str]:
     """Return a warning if exactly two brokers vote, not counting those of ``without``."""
     voters = [each.node_id for each in status.members if not each.learner and each.node_id not in without]
     if len(voters) != 2:

@@ -6,14 +6,13 @@ import asyncio
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
-from holdfast.cli.actions.appending import Appender
+from holdfast import Appender, Client
 from holdfast.cli.input.events import Event
 from holdfast.cli.input.feed import Feed
 from holdfast.cli.input.sources import Source
 from holdfast.cli.output.printing import note, print_json, say
 from holdfast.cli.output.progress import ProgressBar
 from holdfast.client.model.types import BatchAck
-from holdfast.client.transport.connection import Connection
 from holdfast.errors import HoldfastError
 from holdfast.records import Headers
 from holdfast.text.places import format_place
@@ -77,7 +76,7 @@ class Wishes:
     priority: str | None = None
 
 
-async def publish_all(connection: Connection, topic: str, source: Source, wishes: Wishes) -> Published:
+async def publish_all(bus: Client, topic: str, source: Source, wishes: Wishes) -> Published:
     """Publish every event of the source, in order, and wait for all acknowledgements.
 
     Raises:
@@ -86,10 +85,10 @@ async def publish_all(connection: Connection, topic: str, source: Source, wishes
     """
     published = Published(topic)
     appender = Appender(
-        connection,
+        bus,
         topic,
-        source.name,
-        wishes.timeout,
+        source=source.name,
+        timeout=wishes.timeout,
         headers=wishes.headers,
         partition=wishes.partition,
         priority=wishes.priority,

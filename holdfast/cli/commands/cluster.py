@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
-from holdfast.cli.commands.cluster_changes import level_line, register
-from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout, find_target
+from holdfast.cli.commands.cluster_changes import register
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.output.printing import say
 from holdfast.text.sizes import counted
@@ -44,24 +44,33 @@ def status(
     The exit code is 1 if there is no leader, or if the brokers have different histories.
     """
     from holdfast.cli.actions.cluster_waiting import wait_until_ready
-    from holdfast.cli.actions.overview import gather_status
-    from holdfast.cli.output.cluster_health import check_health, failures_line, status_table, vacuum_line
+    from holdfast.cli.framework.session import with_unopened_client
+    from holdfast.cli.output.cluster_health import (
+        check_health,
+        failures_line,
+        level_line,
+        status_dict,
+        status_table,
+        vacuum_line,
+    )
     from holdfast.cli.output.printing import print_json, print_table
     from holdfast.errors import DeadlineExceededError
 
-    addresses, target = find_target(endpoints)
     if wait:
-        view, unready = wait_until_ready(addresses, timeout or 300.0, target, quiet=as_json)
+        view, unready = with_unopened_client(
+            endpoints, lambda bus: wait_until_ready(bus, timeout or 300.0, quiet=as_json)
+        )
     else:
-        view, unready = gather_status(addresses, timeout or 3.0, target), ""
+        view = with_unopened_client(endpoints, lambda bus: bus.cluster_health(timeout=timeout or 3.0))
+        unready = ""
     if as_json:
-        print_json(view.as_dict())
+        print_json(status_dict(view))
     else:
         print_table(*status_table(view))
         if view.may_fail is not None:
             say(failures_line(view.may_fail))
-        if view.level is not None:
-            say(level_line(view.level))
+        if view.leader_id is not None:
+            say(level_line(view.info))
         if line := vacuum_line(view):
             say(line)
     check_health(view)
@@ -82,11 +91,11 @@ def digest(
 
     The exit code is 1 if the copies differ at the same log position.
     """
-    from holdfast.cli.actions.overview import gather_digests
+    from holdfast.cli.actions.digests import compare_replicas
+    from holdfast.cli.framework.session import with_unopened_client
     from holdfast.cli.output.printing import print_json, print_table
 
-    addresses, target = find_target(endpoints)
-    view = gather_digests(addresses, topic, timeout, target)
+    view = with_unopened_client(endpoints, lambda bus: compare_replicas(bus, topic, timeout))
     if as_json:
         print_json(view.as_dict())
     else:

@@ -12,8 +12,7 @@ from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, T
 from holdfast.cli.output.printing import note, print_json, print_result
 
 if TYPE_CHECKING:
-    from holdfast.client.blocking.client import SyncClient
-    from holdfast.v1.cluster_pb2 import ClusterStatus
+    from holdfast import ClusterHealth, ClusterInfo, SyncClient
 
 #: How often the cluster is asked how far it is, seconds.
 _LOOK_S = 0.25
@@ -62,39 +61,12 @@ def found(
 
     All brokers must be running and have no data.
     """
-    import time
+    from holdfast.cli.actions.cluster_waiting import found_when_up
+    from holdfast.cli.framework.session import with_unopened_client
 
-    from holdfast.cli.actions.overview import gather_status, request_founding
-    from holdfast.errors import FailedPreconditionError, UnavailableError
-
-    addresses, target = find_target(endpoints)
-    deadline = time.monotonic() + timeout
-    while True:
-        try:
-            view = gather_status(addresses, _STATUS_S, target)
-        except UnavailableError as error:
-            problem = error.message  # the brokers may still be starting
-        else:
-            if view.leader_id is not None:
-                print_result(
-                    f"the cluster was founded before; {view.leader_id} leads",
-                    {"founded": False},
-                    as_json=as_json,
-                )
-                return
-            if with_data := [node.node_id for node in view.nodes if node.status and node.status.history]:
-                raise FailedPreconditionError(
-                    f"the cluster was founded before, and its data is on {', '.join(with_data)}; "
-                    "`holdfast cluster status` says why it has no leader"
-                )
-            address = next(node.address for node in view.nodes if node.status is not None)
-            problem = request_founding(address, max(deadline - time.monotonic(), _STATUS_S), target)
-            if not problem:
-                print_result("the cluster is founded", {"founded": True}, as_json=as_json)
-                return
-        if time.monotonic() >= deadline:
-            raise FailedPreconditionError(f"the cluster was not founded within {timeout:g} s: {problem}")
-        time.sleep(_LOOK_S)
+    leader = with_unopened_client(endpoints, lambda bus: found_when_up(bus, timeout))
+    text = "the cluster is founded" if leader is None else f"the cluster was founded before; {leader} leads"
+    print_result(text, {"founded": leader is None}, as_json=as_json)
 
 
 def add(
@@ -119,8 +91,8 @@ def add(
 
     wanted = _parse(brokers)
     with _connect(endpoints, timeout) as bus:
-        new = still_to_add(_status(endpoints), wanted)
-        with _reporting_progress(endpoints, adding=new):
+        new = still_to_add(_status(bus), wanted)
+        with _reporting_progress(bus, adding=new):
             if new:
                 bus.add_brokers(new)
             for node_id in wanted:
@@ -129,7 +101,7 @@ def add(
                     f"{'was added and is copying all data' if node_id in new else 'is a member already'}"
                 )
             if not no_wait:
-                _follow(endpoints, list(wanted))
+                _follow(bus, list(wanted))
     if as_json:
         print_json({"added": list(new)})
 
@@ -154,7 +126,7 @@ def replace(
         raise typer.BadParameter("name one new broker.", param_hint=_BROKER_HINT)
     ((node_id, (client, peer)),) = wanted.items()
     with _connect(endpoints, timeout) as bus:
-        status = _status(endpoints)
+        status = _status(bus)
         check_names(status, [old])
         is_new = bool(still_to_add(status, wanted))
         begun = any(each.node_id == node_id and each.replaces == old for each in status.members)
@@ -163,14 +135,14 @@ def replace(
                 f"{node_id} is a member of this cluster, and does not replace {old}; take {old} out with "
                 "`holdfast cluster remove`. Nothing was changed"
             )
-        with _reporting_progress(endpoints, adding=[node_id], removing=[old]):
+        with _reporting_progress(bus, adding=[node_id], removing=[old]):
             if is_new:
                 bus.replace_broker(old, node_id, client=client, peer=peer)
                 note(f"{node_id} was added and is copying all data; {old} is removed when {node_id} votes")
             else:
                 note(f"{node_id} was added in the place of {old} already")
             if not no_wait:
-                _follow(endpoints, [node_id], gone=old)
+                _follow(bus, [node_id], gone=old)
     if as_json:
         print_json({"added": [node_id] if is_new else [], "replaces": old})
 
@@ -188,12 +160,12 @@ def remove(
     from holdfast.cli.actions.member_checks import fragile_pair, still_to_remove
 
     with _connect(endpoints, timeout) as bus:
-        status = _status(endpoints)
+        status = _status(bus)
         leaving = still_to_remove(status, brokers)
         for node_id in dict.fromkeys(brokers):
             if node_id not in leaving:
                 note(f"{node_id} was removed already")
-        with _reporting_progress(endpoints, removing=leaving):
+        with _reporting_progress(bus, removing=leaving):
             for node_id in leaving:
                 bus.remove_broker(node_id)
                 note(f"{node_id} was removed; its data directory is no longer needed")
@@ -236,7 +208,7 @@ def upgrade(
 
     with _connect(endpoints, timeout) as bus:
         if without:
-            check_names(_status(endpoints), without)
+            check_names(_status(bus), without)
         bus.upgrade_cluster(without=without or ())
         level = bus.status().level
     print_result(f"the cluster is at feature level {level}", {"level": level}, as_json=as_json)
@@ -253,30 +225,6 @@ def rewind_clock(
     with _connect(endpoints, timeout) as bus:
         bus.rewind_clock()
     print_result("new records are stamped with the leader's wall clock", {"rewound": True}, as_json=as_json)
-
-
-def level_line(status: Any) -> str:
-    """A line about the feature level of a cluster, and what holds it back.
-
-    Args:
-        status: a ``ClusterStatus``, of a broker that knows the newest level.
-    """
-    from holdfast.client.model.times import from_us
-    from holdfast.text.plain_text import readable
-
-    level, highest = max(status.level, 1), max(status.highest_level, 1)
-    line = f"feature level {level}"
-    if level >= highest:
-        return line
-    if status.level_blockers:
-        why = "; ".join(f"{b.node_id} {b.reason}" for b in status.level_blockers)
-        return f"{line}, not {highest} yet: {readable(why.encode())}"
-    if status.level_rises_at_us:
-        at = from_us(status.level_rises_at_us).astimezone().isoformat(" ", "seconds")
-        return (
-            f"{line}; {highest} from {at}, or with `holdfast cluster upgrade`; until then you can downgrade"
-        )
-    return f"{line}, {highest} in a moment"
 
 
 def _connect(endpoints: str, timeout: float) -> SyncClient:
@@ -299,17 +247,20 @@ def _parse(texts: list[str]) -> dict[str, tuple[str, str]]:
     return {node_id: (member["client"], member["peer"]) for node_id, member in members.items()}
 
 
-def _status(endpoints: str) -> ClusterStatus:
+def _status(bus: SyncClient) -> ClusterInfo:
     """Return the leader's view of the members, or the newest one of another broker."""
-    from holdfast.cli.actions.overview import gather_status
+    health = bus.cluster_health(timeout=_STATUS_S)
+    answers = [broker.info for broker in health.brokers if broker.info is not None]
+    return _leader(health) or max(answers, key=lambda info: info.last_log_index)
 
-    addresses, target = find_target(endpoints)
-    return gather_status(addresses, _STATUS_S, target).newest
+
+def _leader(health: ClusterHealth) -> ClusterInfo | None:
+    return next((broker.info for broker in health.brokers if broker.node_id == health.leader_id), None)
 
 
 @contextmanager
 def _reporting_progress(
-    endpoints: str, adding: Collection[str] = (), removing: Collection[str] = ()
+    bus: SyncClient, adding: Collection[str] = (), removing: Collection[str] = ()
 ) -> Iterator[None]:
     """Say what is done and what is left after Ctrl-C, and after an error in the middle of a change."""
     from holdfast.cli.actions.member_checks import describe_progress
@@ -319,7 +270,7 @@ def _reporting_progress(
         yield
     except (KeyboardInterrupt, HoldfastError) as error:
         try:
-            status = _status(endpoints)
+            status = _status(bus)
         except HoldfastError:
             note("the change may be incomplete; `holdfast cluster status` shows the members")
             raise error from None
@@ -333,7 +284,7 @@ def _reporting_progress(
         raise
 
 
-def _follow(endpoints: str, node_ids: list[str], gone: str = "") -> None:
+def _follow(bus: SyncClient, node_ids: list[str], gone: str = "") -> None:
     """Say how far new brokers are, until each votes or stands by and ``gone`` is no member any more.
 
     Raises:
@@ -341,15 +292,13 @@ def _follow(endpoints: str, node_ids: list[str], gone: str = "") -> None:
     """
     import time
 
-    from holdfast.cli.actions.overview import gather_status
     from holdfast.errors import UnavailableError
 
-    addresses, target = find_target(endpoints)
     told: dict[str, str] = {}
     began = time.monotonic()
     seen = dict.fromkeys(node_ids, began)
     while True:
-        leader = gather_status(addresses, _STATUS_S, target).leader
+        leader = _leader(bus.cluster_health(timeout=_STATUS_S))
         members = {} if leader is None else {member.node_id: member for member in leader.members}
         now = time.monotonic()
         seen |= {node_id: now for node_id in node_ids if node_id not in members or members[node_id].connected}

@@ -165,7 +165,7 @@ def publish(
     """
     from holdfast.cli.actions.delaying import When, delay_all
     from holdfast.cli.actions.publishing import Wishes, publish_all
-    from holdfast.cli.framework.session import with_client, with_connection
+    from holdfast.cli.framework.session import with_client
     from holdfast.cli.input.csv_files import Layout, parse_separator
     from holdfast.cli.input.events import Fields
     from holdfast.cli.input.formats import Reading
@@ -187,7 +187,7 @@ def publish(
             events = source.events
             with_client(endpoints, lambda bus: delay_all(bus, topic, events, when, wishes, as_json=as_json))
             return
-        published = with_connection(endpoints, lambda found: publish_all(found, topic, source, wishes))
+        published = with_client(endpoints, lambda bus: publish_all(bus, topic, source, wishes))
     published.show(as_json=as_json)
 
 

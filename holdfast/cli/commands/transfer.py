@@ -146,13 +146,11 @@ def import_topic(
     """
     from contextlib import ExitStack
 
+    from holdfast import Appender, Client
     from holdfast.cli.actions.importing import placed_events
     from holdfast.cli.actions.publishing import Published, Wishes, publish_all
-    from holdfast.cli.framework.session import with_connection
+    from holdfast.cli.framework.session import with_client
     from holdfast.cli.input.sources import sized, standard_input
-    from holdfast.client.transport.connection import Connection
-    from holdfast.client.transport.endpoint import GET_TOPIC
-    from holdfast.v1.topics_pb2 import GetTopicRequest
 
     if file is None and sys.stdin.isatty():
         raise typer.BadParameter("nothing to import: give --file FILE, or pipe an export in.")
@@ -160,10 +158,10 @@ def import_topic(
         stream = standard_input() if file is None else stack.enter_context(file.open("rb"))
         source = sized(stream, "standard input" if file is None else str(file))
 
-        async def publish(connection: Connection) -> Published:
-            found = await connection.call(GET_TOPIC, GetTopicRequest(name=topic, to_publish=True), timeout)
-            source.events = placed_events(stream, source, topic, found.partitions, partition_by)
-            return await publish_all(connection, topic, source, Wishes(timeout, skip))
+        async def publish(bus: Client) -> Published:
+            partitions = await Appender(bus, topic, timeout=timeout).partitions()
+            source.events = placed_events(stream, source, topic, partitions, partition_by)
+            return await publish_all(bus, topic, source, Wishes(timeout, skip))
 
-        published = with_connection(endpoints, publish)
+        published = with_client(endpoints, publish)
     published.show(as_json=as_json)

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AsyncExitStack, suppress
 from typing import Any, TypeVar
 
 import holdfast
 from holdfast.cli.framework.options import find_target
-from holdfast.client.options import ClientOptions
-from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.target import CERTIFICATE_PORT
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 
-S = TypeVar("S")
 T = TypeVar("T")
 
 #: For a broker that takes connections to answer on them.
@@ -29,40 +26,21 @@ _AGAIN_SECONDS = 0.1
 _NEXT_ADDRESS_SECONDS = 0.25
 #: Seconds that a script gives brokers to start.
 _WAIT = "HOLDFAST_CLI_WAIT"
+_START_A_BROKER = (
+    "start one (`holdfast serve`, or three: `holdfast up`) or name one "
+    "(--endpoint HOST:PORT, or --context NAME)"
+)
 
 
 def with_client(endpoints: str, work: Callable[[holdfast.Client], Awaitable[T]]) -> T:
     """Connect, do the work, close; Ctrl-C cancels the work, and is a KeyboardInterrupt."""
-    return _run(
-        endpoints,
-        lambda addresses, security: holdfast.connect(
-            addresses,
-            context="",
-            connect_timeout=_ANSWER_SECONDS,
-            zone=os.environ.get("HOLDFAST_ZONE"),
-            **security,
-        ),
-        work,
-    )
-
-
-def with_connection(endpoints: str, work: Callable[[Connection], Awaitable[T]]) -> T:
-    """As ``with_client``, for what speaks to brokers itself."""
-    return _run(endpoints, _connection, work)
-
-
-def _run(
-    endpoints: str,
-    open_at: Callable[[list[str], dict[str, Any]], AbstractAsyncContextManager[S]],
-    work: Callable[[S], Awaitable[T]],
-) -> T:
     addresses, target = find_target(endpoints)
 
     async def run() -> T:
         async with AsyncExitStack() as stack:
             try:
                 await _find_listener(addresses)
-                opened = await stack.enter_async_context(open_at(addresses, target.security))
+                opened = await stack.enter_async_context(_client(addresses, target.security))
             except TlsError as error:  # somebody is there
                 if any(target.security.values()):
                     raise
@@ -77,22 +55,27 @@ def _run(
                         f"context add NAME --use --endpoint {secured} --certificate FOLDER`"
                     ) from error
                 raise UnavailableError(
-                    f"no broker answers at {', '.join(addresses)}; start one (`holdfast serve`, or three: "
-                    "`holdfast up`) or name one (--endpoint HOST:PORT, or --context NAME)"
+                    f"no broker answers at {', '.join(addresses)}; {_START_A_BROKER}"
                 ) from error
             return await work(opened)
 
     return asyncio.run(run())
 
 
-@asynccontextmanager
-async def _connection(addresses: list[str], security: dict[str, Any]) -> AsyncIterator[Connection]:
-    connection = Connection(addresses, ClientOptions(connect_timeout=_ANSWER_SECONDS, **security))
-    await connection.start()
+def with_unopened_client(endpoints: str, work: Callable[[holdfast.Client], Coroutine[Any, Any, T]]) -> T:
+    """Run calls that ask each broker, and that say by themselves why a broker does not answer."""
+    addresses, target = find_target(endpoints)
     try:
-        yield connection
-    finally:
-        await connection.close()
+        return asyncio.run(work(_client(addresses, target.security)))
+    except UnavailableError as error:
+        if "addresses" not in error.metadata:
+            raise
+        raise UnavailableError(f"{error.message}; {_START_A_BROKER}") from error
+
+
+def _client(addresses: list[str], security: dict[str, Any]) -> holdfast.Client:
+    zone = os.environ.get("HOLDFAST_ZONE")
+    return holdfast.connect(addresses, context="", connect_timeout=_ANSWER_SECONDS, zone=zone, **security)
 
 
 async def _find_listener(addresses: list[str]) -> None:

@@ -5,31 +5,22 @@ from __future__ import annotations
 import difflib
 import json
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
+from holdfast import NewRecord
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.time_text import parse_time
 
 
 @dataclass(slots=True)
-class Event:
-    """A record to be published.
+class Event(NewRecord):
+    """Holds a record of an input.
 
     Attributes:
-        timestamp_us: None: stamped when it is published.
-        partition: None: by key.
-        line: where it was read, from 1.
         exported_partitions: the number of partitions of the topic that it was exported from; 0: not known.
     """
 
-    value: bytes
-    key: bytes | None = None
-    timestamp_us: int | None = None
-    idempotency_key: bytes | None = None
-    headers: tuple[tuple[str, bytes], ...] = ()
-    partition: int | None = None
-    line: int = field(default=0, compare=False)
     exported_partitions: int = 0
 
 

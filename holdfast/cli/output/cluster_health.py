@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from holdfast.client.model.cluster_health import Node, StatusView, health_fault
-from holdfast.cluster.configuration import short_id
+from typing import Any
+
+from holdfast import BrokerHealth, ClusterHealth, ClusterInfo
+from holdfast.client.model.times import to_us
+from holdfast.errors import FailedPreconditionError, NoLeaderError
 from holdfast.text.plain_text import readable
 from holdfast.text.sizes import human_bytes
 
@@ -22,9 +25,9 @@ _COLUMNS = [
 ]
 
 
-def status_table(view: StatusView) -> tuple[list[str], list[list[object]]]:
+def status_table(view: ClusterHealth) -> tuple[list[str], list[list[object]]]:
     """Return the columns, and one row for each broker."""
-    return _COLUMNS, [_row(node) for node in view.nodes]
+    return _COLUMNS, [_row(node) for node in view.brokers]
 
 
 def failures_line(may_fail: int) -> str:
@@ -34,25 +37,75 @@ def failures_line(may_fail: int) -> str:
     return f"{may_fail} more {'broker' if may_fail == 1 else 'brokers'} may fail"
 
 
-def vacuum_line(view: StatusView) -> str:
+def level_line(status: ClusterInfo) -> str:
+    """Return the line about the feature level of a cluster, and what holds it back."""
+    level, highest = status.level, status.highest_level
+    line = f"feature level {level}"
+    if level >= highest:
+        return line
+    if status.level_blockers:
+        why = "; ".join(f"{node_id} {reason}" for node_id, reason in status.level_blockers.items())
+        return f"{line}, not {highest} yet: {readable(why.encode())}"
+    if status.level_rises_at:
+        at = status.level_rises_at.astimezone().isoformat(" ", "seconds")
+        return (
+            f"{line}; {highest} from {at}, or with `holdfast cluster upgrade`; until then you can downgrade"
+        )
+    return f"{line}, {highest} in a moment"
+
+
+def vacuum_line(view: ClusterHealth) -> str:
     """Return the line that names the brokers that need a vacuum; empty: none does."""
-    names = ", ".join(node.node_id for node in view.nodes if node.status and node.status.needs_vacuum)
+    names = ", ".join(node.node_id for node in view.brokers if node.info and node.info.needs_vacuum)
     return names and f"the files of {names} may hold bytes of erased records; `holdfast vacuum` removes them"
 
 
-def check_health(view: StatusView) -> None:
+def check_health(view: ClusterHealth) -> None:
     """Check that the brokers are one cluster with a leader.
 
     Raises:
         FailedPreconditionError: brokers have different histories.
         NoLeaderError: no broker knows a leader.
     """
-    if (fault := health_fault(view)) is not None:
-        raise fault
+    if view.problem:
+        raise (NoLeaderError if view.leader_id is None else FailedPreconditionError)(view.problem)
 
 
-def _row(node: Node) -> list[object]:
-    answer = node.status
+def status_dict(view: ClusterHealth) -> dict[str, Any]:
+    """Return the status for JSON."""
+    nodes = [_broker_dict(broker) for broker in view.brokers]
+    found: dict[str, Any] = {"leader": view.leader_id, "may_fail": view.may_fail, "nodes": nodes}
+    if view.leader_id is None:
+        return found
+    rises_at = view.info.level_rises_at
+    return found | {
+        "level": view.info.level,
+        "highest_level": view.info.highest_level,
+        "level_blockers": dict(view.info.level_blockers),
+        "level_rises_at_us": 0 if rises_at is None else to_us(rises_at),
+    }
+
+
+def _broker_dict(broker: BrokerHealth) -> dict[str, Any]:
+    found: dict[str, Any] = {"node_id": broker.node_id, "address": broker.address, "role": broker.role}
+    info = broker.info
+    if info is None:
+        return found | {"problem": broker.problem}
+    for name in (
+        *("cluster_id", "version", "leader_id", "term", "commit_index", "applied_index", "first_log_index"),
+        *("last_log_index", "uptime_seconds", "data_bytes", "quota_bytes", "accepting_writes", "joining"),
+        "needs_vacuum",
+    ):
+        found[name] = getattr(info, name)
+    return found | {
+        "leader_id": info.leader_id or "",
+        "lag_entries": broker.lag_entries,
+        "history": info.history,
+    }
+
+
+def _row(node: BrokerHealth) -> list[object]:
+    answer = node.info
     if answer is None:
         return [node.node_id, node.address, f"unreachable: {node.problem}", *[""] * (len(_COLUMNS) - 3)]
     # Without a leader nobody takes writes; only with one is it the lack of capacity.
@@ -64,9 +117,9 @@ def _row(node: Node) -> list[object]:
         answer.term,
         answer.commit_index,
         answer.applied_index,
-        "" if node.lag is None else node.lag,
+        "" if node.lag_entries is None else node.lag_entries,
         f"{human_bytes(answer.data_bytes)} of {human_bytes(answer.quota_bytes)}",
         "yes" if answer.accepting_writes else refused,
         readable(answer.version.encode()) or "-",
-        short_id(answer.history) or "-",
+        answer.history[:8] or "-",
     ]

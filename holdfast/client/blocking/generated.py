@@ -227,13 +227,18 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.check_access(identity, action, resource, timeout=timeout))
 
-    def cluster_health(self, *, timeout: float | timedelta = 2.0) -> ClusterHealth:
+    def cluster_health(self, *, readiness: bool = False, timeout: float | timedelta = 2.0) -> ClusterHealth:
         """Ask every broker for its state, and judge the cluster as ``holdfast cluster status`` does.
+
+        The call needs no leader, and also works before the client is opened.
+
+        Args:
+            readiness: also ask each broker whether it votes and has caught up; see ``BrokerHealth.unready``.
 
         Raises:
             UnavailableError: no broker answered.
         """
-        return self._inner.run(self._client.cluster_health(timeout=timeout))
+        return self._inner.run(self._client.cluster_health(readiness=readiness, timeout=timeout))
 
     def compact_topic(
         self,
@@ -603,6 +608,18 @@ class BlockingCalls:
             )
         )
 
+    def found_cluster(self, *, timeout: float | timedelta | None = None) -> bool:
+        """Found a cluster whose empty brokers run with ``auto_found=false``; return False if it has a leader.
+
+        The call makes one attempt, and also works before the client is opened.
+
+        Raises:
+            UnavailableError: not all brokers are running yet; try again.
+            FailedPreconditionError: a broker has data.
+            PermissionDeniedError: the caller is not in the brokers' setting ``auth.admins``.
+        """
+        return self._inner.run(self._client.found_cluster(timeout=timeout))
+
     def grants(self, identity: str = "", *, timeout: float | timedelta | None = None) -> list[Grant]:
         """List all grants, or those of one identity."""
         return self._inner.run(self._client.grants(identity, timeout=timeout))
@@ -873,6 +890,20 @@ class BlockingCalls:
     ) -> list[ReplayInfo]:
         """List the named replays of one group or of all, by name. Finished ones stay until cancelled."""
         return self._inner.run(self._client.replays(group, timeout=timeout))
+
+    def replica_digests(
+        self, topic: str = "", *, timeout: float | timedelta | None = None
+    ) -> dict[str, list[PartitionDigest]]:
+        """Return the ``digest`` of every broker by its id, once each has applied what any has committed.
+
+        The call needs no leader, and also works before the client is opened.
+
+        Raises:
+            UnavailableError: a broker of the cluster did not answer.
+            FailedPreconditionError: a broker has another history than the leader.
+            UnknownTopicError: no such topic.
+        """
+        return self._inner.run(self._client.replica_digests(topic, timeout=timeout))
 
     @deprecated("use restore_parked; this call does not restore a backup", category=None)
     def restore(

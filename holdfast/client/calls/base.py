@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractAsyncContextManager
+from datetime import timedelta
+
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import Effects
+from holdfast.client.transport.survey import Survey
 
 
 class Calls:
@@ -16,4 +20,8 @@ class Calls:
     @property
     def _connected(self) -> Connection:
         """Return the connection of the open client."""
+        raise NotImplementedError
+
+    def _survey(self, timeout: float | timedelta | None) -> AbstractAsyncContextManager[Survey]:
+        """Return a survey of the brokers. The client need not be open."""
         raise NotImplementedError

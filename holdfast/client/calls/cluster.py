@@ -9,11 +9,21 @@ from typing import Any, TypeVar
 from holdfast.client.calls.base import Calls
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
-from holdfast.errors import BrokerExistsError, UnknownBrokerError
+from holdfast.client.transport.survey import NoAnswer
+from holdfast.errors import (
+    BrokerExistsError,
+    FailedPreconditionError,
+    NoLeaderError,
+    PermissionDeniedError,
+    UnknownBrokerError,
+)
 from holdfast.v1 import cluster_pb2
 
 _T = TypeVar("_T")
 
+_FOUND: Method[cluster_pb2.FoundClusterRequest, cluster_pb2.ChangeClusterResponse] = Method(
+    "Cluster", "FoundCluster", cluster_pb2.ChangeClusterResponse
+)
 _ADD: Method[cluster_pb2.AddBrokersRequest, cluster_pb2.ChangeClusterResponse] = Method(
     "Cluster", "AddBrokers", cluster_pb2.ChangeClusterResponse
 )
@@ -30,6 +40,8 @@ _REWIND: Method[cluster_pb2.RewindClockRequest, cluster_pb2.ChangeClusterRespons
     "Cluster", "RewindClock", cluster_pb2.ChangeClusterResponse
 )
 
+#: A broker that hangs must not use up the time for the founding.
+_STATUS_SECONDS = 2.0
 #: A change waits for other brokers.
 _TRY_SECONDS = 30.0
 #: Rewinding the clock may rewrite millions of idempotency keys.
@@ -38,6 +50,38 @@ _REWIND_SECONDS = 120.0
 
 class ClusterCalls(Calls):
     """The part of ``Client`` that changes the cluster."""
+
+    async def found_cluster(self, *, timeout: float | timedelta | None = None) -> bool:
+        """Found a cluster whose empty brokers run with ``auto_found=false``; return False if it has a leader.
+
+        The call makes one attempt, and also works before the client is opened.
+
+        Raises:
+            UnavailableError: not all brokers are running yet; try again.
+            FailedPreconditionError: a broker has data.
+            PermissionDeniedError: the caller is not in the brokers' setting ``auth.admins``.
+        """
+        async with self._survey(_STATUS_SECONDS) as survey:
+            view = await survey.status()
+        if view.leader_id is not None:
+            return False
+        if with_data := [node.node_id for node in view.nodes if node.status and node.status.history]:
+            raise FailedPreconditionError(
+                f"the cluster was founded before, and its data is on {', '.join(with_data)}; "
+                "`holdfast cluster status` says why it has no leader"
+            )
+        address = next(node.address for node in view.nodes if node.status is not None)
+        async with self._survey(timeout) as survey:
+            answer = (await survey.ask([address], _FOUND, cluster_pb2.FoundClusterRequest()))[address]
+        if not isinstance(answer, NoAnswer):
+            return True
+        if isinstance(answer.error, NoLeaderError):
+            # Before a broker refuses a caller, it asks the leader for the newest grants.
+            raise PermissionDeniedError(
+                "a cluster that is not founded has no grants and no tokens; use the certificate of an "
+                "identity in the brokers' setting auth.admins"
+            )
+        raise answer.error
 
     async def add_broker(
         self,

@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from datetime import datetime, timedelta
-from typing import TypeVar
-
-import grpc
-from google.protobuf.message import Message
 
 from holdfast.client.calls.base import Calls
-from holdfast.client.calls.topic_requests import to_cluster_info
-from holdfast.client.model.cluster_health import BrokerHealth, ClusterHealth, Node, health_fault, view_of
+from holdfast.client.calls.topic_requests import to_cluster_info, to_digests
+from holdfast.client.model.cluster_health import BrokerHealth, ClusterHealth, health_fault
 from holdfast.client.model.inputs import to_key, to_whole
 from holdfast.client.model.monitoring import (
     Activity,
@@ -22,13 +17,12 @@ from holdfast.client.model.monitoring import (
     merge_activity,
 )
 from holdfast.client.model.times import to_seconds, to_us
-from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
-from holdfast.errors import HoldfastError, UnavailableError
+from holdfast.client.model.types import PartitionDigest
+from holdfast.client.transport.endpoint import GET_DIGEST, Method
+from holdfast.client.transport.survey import NoAnswer
+from holdfast.errors import FailedPreconditionError, UnavailableError
 from holdfast.v1 import cluster_pb2
 from holdfast.v1 import monitoring_pb2 as pb
-
-_Request = TypeVar("_Request", bound=Message)
-_Response = TypeVar("_Response", bound=Message)
 
 _ACTIVITY: Method[pb.GetActivityRequest, pb.GetActivityResponse] = Method(
     "Monitoring", "GetActivity", pb.GetActivityResponse
@@ -44,23 +38,22 @@ _STUCK: Method[pb.ListStuckRecordsRequest, pb.ListStuckRecordsResponse] = Method
 class MonitoringCalls(Calls):
     """Adds to ``Client`` the calls from which the console builds its pages."""
 
-    async def cluster_health(self, *, timeout: float | timedelta = 2.0) -> ClusterHealth:
+    async def cluster_health(
+        self, *, readiness: bool = False, timeout: float | timedelta = 2.0
+    ) -> ClusterHealth:
         """Ask every broker for its state, and judge the cluster as ``holdfast cluster status`` does.
+
+        The call needs no leader, and also works before the client is opened.
+
+        Args:
+            readiness: also ask each broker whether it votes and has caught up; see ``BrokerHealth.unready``.
 
         Raises:
             UnavailableError: no broker answered.
         """
-        answers = await self._ask_every_broker(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout)
-        nodes = {
-            answer.node_id: Node(answer.node_id, address, answer)
-            for address, answer in answers.items()
-            if not isinstance(answer, HoldfastError)
-        }
-        for member in [member for node in nodes.values() for member in node.members]:
-            failure = answers.get(member.client_address)
-            problem = failure.message if isinstance(failure, HoldfastError) else "this client cannot reach it"
-            nodes.setdefault(member.node_id, Node(member.node_id, member.client_address, problem=problem))
-        view = view_of(nodes)
+        async with self._survey(timeout) as survey:
+            view = await survey.status()
+            unready = await survey.unready(view) if readiness else None
         brokers = [
             BrokerHealth(
                 node.node_id,
@@ -69,6 +62,7 @@ class MonitoringCalls(Calls):
                 node.problem,
                 node.lag,
                 None if node.status is None else to_cluster_info(node.status),
+                None if unready is None else unready.get(node.node_id, ""),
             )
             for node in view.nodes
         ]
@@ -77,6 +71,39 @@ class MonitoringCalls(Calls):
         return ClusterHealth(
             view.leader_id, view.may_fail, "" if fault is None else fault.message, tuple(brokers), described
         )
+
+    async def replica_digests(
+        self, topic: str = "", *, timeout: float | timedelta | None = None
+    ) -> dict[str, list[PartitionDigest]]:
+        """Return the ``digest`` of every broker by its id, once each has applied what any has committed.
+
+        The call needs no leader, and also works before the client is opened.
+
+        Raises:
+            UnavailableError: a broker of the cluster did not answer.
+            FailedPreconditionError: a broker has another history than the leader.
+            UnknownTopicError: no such topic.
+        """
+        async with self._survey(timeout) as survey:
+            nodes = (await survey.status()).nodes
+            if foreign := ", ".join(node.node_id for node in nodes if node.foreign):
+                raise FailedPreconditionError(
+                    f"the replicas cannot be compared: the leader has another history than {foreign}; "
+                    "see `holdfast cluster status`"
+                )
+            commits = {node.address: node.status.commit_index for node in nodes if node.status is not None}
+            request = cluster_pb2.GetDigestRequest(topic=topic, min_applied_index=max(commits.values()))
+            answers = await survey.ask(commits, GET_DIGEST, request)
+        digests = {}
+        for node in nodes:
+            answer = None if node.status is None else answers[node.address]
+            if isinstance(answer, NoAnswer) and not answer.error.retriable:
+                raise answer.error
+            if answer is None or isinstance(answer, NoAnswer):
+                why = node.problem if answer is None else answer.reason
+                raise UnavailableError(f"cannot compare all replicas: no answer from {node.node_id} ({why})")
+            digests[node.node_id] = to_digests(answer)
+        return digests
 
     async def activity(self, *, since: datetime | None = None, timeout: float | timedelta = 2.0) -> Activity:
         """Return the last hour's throughput, latency, lag and disk use, and the recent elections.
@@ -91,8 +118,9 @@ class MonitoringCalls(Calls):
             FailedPreconditionError: the cluster runs release 0.3 or earlier.
         """
         request = pb.GetActivityRequest(after_us=0 if since is None else to_us(since, "since"))
-        answers = await self._ask_every_broker(_ACTIVITY, request, timeout)
-        by_node = {each.node_id: each for each in answers.values() if not isinstance(each, HoldfastError)}
+        async with self._survey(timeout) as survey:
+            answers = await survey.ask_known(_ACTIVITY, request)
+        by_node = {each.node_id: each for each in answers.values() if not isinstance(each, NoAnswer)}
         return merge_activity([by_node[node_id] for node_id in sorted(by_node)])
 
     async def summary(
@@ -148,24 +176,3 @@ class MonitoringCalls(Calls):
         held_ms = to_whole(round(to_seconds(held_for, 30.0) * 1000), "held_for")
         request = pb.ListStuckRecordsRequest(group=group, limit=to_whole(limit, "limit"), held_ms=held_ms)
         return list(map(from_stuck_record, (await self._connected.call(_STUCK, request, timeout)).records))
-
-    async def _ask_every_broker(
-        self, method: Method[_Request, _Response], request: _Request, timeout: float | timedelta
-    ) -> dict[str, _Response | HoldfastError]:
-        """Return each known broker's answer or error by its address, unless all of them fail."""
-        seconds = to_seconds(timeout, self.options.timeout)
-
-        async def ask(endpoint: Endpoint) -> _Response | HoldfastError:
-            try:
-                return await endpoint.unary(method, request, seconds)
-            except grpc.aio.AioRpcError as failure:
-                return await endpoint.explain(failure)
-
-        endpoints = self._connected.endpoints
-        answers = await asyncio.gather(*map(ask, endpoints))
-        errors = [answer for answer in answers if isinstance(answer, HoldfastError)]
-        if len(errors) == len(answers):
-            addresses = ", ".join(endpoint.address for endpoint in endpoints)
-            refusal = next((error for error in errors if not error.retriable), None)
-            raise refusal or UnavailableError(f"no broker answers at {addresses}")
-        return {endpoint.address: answer for endpoint, answer in zip(endpoints, answers, strict=True)}

@@ -142,19 +142,7 @@ class Admin:
         self, topic: str, min_applied_index: int, timeout: float | timedelta | None
     ) -> list[PartitionDigest]:
         request = cluster_pb2.GetDigestRequest(topic=topic, min_applied_index=min_applied_index)
-        answer = await self._connection.call(GET_DIGEST, request, timeout)
-        return [
-            PartitionDigest(
-                part.topic,
-                part.partition,
-                part.start_offset,
-                part.end_offset,
-                part.digest,
-                part.digest_before,
-                part.rewrite_digest,
-            )
-            for part in answer.partitions
-        ]
+        return to_digests(await self._connection.call(GET_DIGEST, request, timeout))
 
     async def statuses(self, timeout: float) -> dict[str, ClusterInfo | HoldfastError]:
         """Every known broker's own view, or why it gave none, by address."""
@@ -195,6 +183,24 @@ def _topic(topic: topics_pb2.Topic) -> TopicInfo:
     )
 
 
+def to_digests(answer: cluster_pb2.GetDigestResponse) -> list[PartitionDigest]:
+    """Build one broker's digests from its answer."""
+    return [
+        PartitionDigest(
+            part.topic,
+            part.partition,
+            part.start_offset,
+            part.end_offset,
+            part.digest,
+            part.digest_before,
+            part.rewrite_digest,
+            answer.applied_index,
+            part.rewritten_at,
+        )
+        for part in answer.partitions
+    ]
+
+
 def to_cluster_info(status: cluster_pb2.ClusterStatus) -> ClusterInfo:
     """Build a broker's view of its cluster from its message."""
     return ClusterInfo(
@@ -231,6 +237,7 @@ def to_cluster_info(status: cluster_pb2.ClusterStatus) -> ClusterInfo:
         joining=status.joining,
         history=status.history.hex(),
         zone=status.zone,
+        removed=tuple(status.removed),
         needs_vacuum=status.needs_vacuum,
         level=max(status.level, 1),
         highest_level=max(status.highest_level, 1),

@@ -1,11 +1,10 @@
-"""Judges a cluster by the answers of all its brokers, for the client and for the command line."""
+"""Judges a cluster by the answers of all its brokers."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
 
 from holdfast.client.model.types import ClusterInfo
 from holdfast.errors import FailedPreconditionError, HoldfastError, NoLeaderError
@@ -24,6 +23,7 @@ class BrokerHealth:
             "foreign" if it has another history than the leader; or "unreachable".
         problem: why it gave no answer; then ``info`` is None.
         lag_entries: log entries by which it is behind the leader. With None, that is not known.
+        unready: why it is not ready, or an empty text if it is. With None, readiness was not asked for.
     """
 
     node_id: str
@@ -32,6 +32,7 @@ class BrokerHealth:
     problem: str
     lag_entries: int | None
     info: ClusterInfo | None
+    unready: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,20 +135,6 @@ class StatusView:
         up = sum(member.connected and member.node_id not in idle for member in voters)
         return max(0, up - (len(voters) // 2 + 1))
 
-    def as_dict(self) -> dict[str, Any]:
-        found: dict[str, Any] = {
-            "leader": self.leader_id,
-            "may_fail": self.may_fail,
-            "nodes": [_node_dict(node) for node in self.nodes],
-        }
-        told = self.level
-        if told is not None:
-            found["level"] = max(told.level, 1)
-            found["highest_level"] = max(told.highest_level, 1)
-            found["level_blockers"] = {b.node_id: b.reason for b in told.level_blockers}
-            found["level_rises_at_us"] = told.level_rises_at_us
-        return found
-
 
 def view_of(nodes: Mapping[str, Node]) -> StatusView:
     """Compare the answers of the brokers, by node id, with the answer of their leader."""
@@ -227,17 +214,3 @@ def _why_no_leader(view: StatusView) -> str:
 
 def _names(nodes: Iterable[Node]) -> str:
     return ", ".join(node.node_id for node in nodes)
-
-
-def _node_dict(node: Node) -> dict[str, Any]:
-    found: dict[str, Any] = {"node_id": node.node_id, "address": node.address, "role": node.role}
-    status = node.status
-    if status is None:
-        return found | {"problem": node.problem}
-    for name in (
-        *("cluster_id", "version", "leader_id", "term", "commit_index", "applied_index", "first_log_index"),
-        *("last_log_index", "uptime_seconds", "data_bytes", "quota_bytes", "accepting_writes", "joining"),
-        "needs_vacuum",
-    ):
-        found[name] = getattr(status, name)
-    return found | {"lag_entries": node.lag, "history": status.history.hex()}

@@ -481,6 +481,8 @@ class ClusterInfo:
     zone: str = ""
     #: The broker's files may hold bytes of erased records, until ``holdfast vacuum`` has run.
     needs_vacuum: bool = False
+    #: The ids of brokers that were removed from the cluster.
+    removed: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -490,6 +492,8 @@ class PartitionDigest:
     Attributes:
         digest_before: as it was before the batch at ``start_offset``; empty: not known.
         rewrite_digest: covers what compaction and erase have changed; empty: nothing.
+        applied_index, rewritten_at: the log index at which the broker read the partition, and that of its
+            last rewrite. ``==`` ignores both.
     """
 
     topic: str
@@ -499,3 +503,5 @@ class PartitionDigest:
     digest: bytes
     digest_before: bytes = b""
     rewrite_digest: bytes = b""
+    applied_index: int = field(default=0, compare=False)
+    rewritten_at: int = field(default=0, compare=False)

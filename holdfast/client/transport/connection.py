@@ -20,6 +20,7 @@ from holdfast.client.process.green_threads import check_threads
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.broker_search import BrokerSearch, Condition
 from holdfast.client.transport.circuit_breaker import CircuitBreaker
+from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
 from holdfast.client.transport.failures import is_uncertain, said_by_broker
@@ -148,6 +149,10 @@ class Connection:
     def address(self) -> str:
         """Of the broker that was asked last; empty: none was. Asking for it is no try, as ``any`` is."""
         return "" if self._preferred is None else self._preferred.address
+
+    @property
+    def credentials(self) -> Credentials:
+        return self._credentials
 
     @property
     def closed(self) -> bool:

@@ -34,8 +34,10 @@ _Response = TypeVar("_Response", bound=Message)
 class Method(Generic[_Request, _Response]):
     """A call of the wire contract that takes one request."""
 
-    def __init__(self, service: str, name: str, response: type[_Response]) -> None:
-        self.path = f"/holdfast.v1.{service}/{name}"
+    def __init__(
+        self, service: str, name: str, response: type[_Response], package: str = "holdfast.v1"
+    ) -> None:
+        self.path = f"/{package}.{service}/{name}"
         self.response = response
 
 

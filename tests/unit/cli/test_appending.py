@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from holdfast.cli.actions.appending import Appender
+from holdfast import Appender
 from holdfast.cli.input.events import Event
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.effects import REAL
@@ -100,7 +101,7 @@ def events(count: int, bad: int | None = None) -> list[Event]:
 
 
 def appender(broker: Broker, timeout: float = 30.0, **options: Any) -> Appender:
-    return Appender(broker, "t", "orders.csv", timeout, **options)  # type: ignore[arg-type]
+    return Appender(SimpleNamespace(_connected=broker), "t", source="orders.csv", timeout=timeout, **options)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("bad", [0, 1, 499, 998, 999])
@@ -146,6 +147,8 @@ async def test_without_any_answer_the_doubtful_ones_are_counted() -> None:
     with pytest.raises(DeadlineExceededError, match="no acknowledgement within"):
         await appending.append(events(5))
     assert (appending.done, appending.doubtful) == (10, 5)
+    with pytest.raises(FailedPreconditionError, match="use a new Appender"):
+        await appending.append(events(5))
 
 
 async def test_an_interrupted_one_waits_for_its_last_answer() -> None:
@@ -157,6 +160,9 @@ async def test_an_interrupted_one_waits_for_its_last_answer() -> None:
         await task
     assert len(broker.stored) == 10
     assert (appending.done, appending.doubtful) == (10, 0)
+    broker.before = broker.after = lambda _: None
+    await appending.append(events(10))
+    assert len(broker.stored) == 20
 
 
 async def test_batches_are_of_a_size_that_readers_like() -> None:
@@ -200,3 +206,10 @@ async def test_idempotency_keys_of_records_stored_before() -> None:
     assert broker.requests == 3, "brokers take 1,000 at a time"
     with pytest.raises(FailedPreconditionError, match="--idempotency-ttl"):
         await appender(Broker()).append(records)
+
+
+async def test_concurrent_calls_with_and_without_idempotency_keys_store_each_record_once() -> None:
+    broker = Broker(partitions=1, idempotency_ttl_ms=60_000)
+    appending, keyed = appender(broker), Event(b"k", idempotency_key=b"1")
+    await asyncio.gather(*[appending.append([Event(value), keyed]) for value in (b"a", b"b")])
+    assert broker.stored == [b"a", b"k", b"b"]

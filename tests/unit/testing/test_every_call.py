@@ -67,6 +67,9 @@ async def groups(test, bus):
     assert await bus.stuck_records("g") == []
     assert "g" in [group.name for group in (await bus.summary()).groups]
     assert (await bus.cluster_health()).leader_id == "test"
+    assert [broker.unready for broker in (await bus.cluster_health(readiness=True)).brokers] == [""]
+    assert await bus.replica_digests() == {"test": await bus.digest()}
+    assert not await bus.found_cluster()
     assert (await bus.activity()).samples == ()
     assert not await bus.retries("g")
     await bus.restore("g")

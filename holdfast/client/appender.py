@@ -1,6 +1,6 @@
 """Publishing in order, so that one number says how far it has come.
 
-The client library has many batches under way: after a refusal, records behind
+``Client.publish`` has many batches under way: after a refusal, records behind
 the refused one are stored. Here it is one request at a time, which brokers store
 whole or not at all. Whatever stops it, the records before that are stored, and
 those after it are not.
@@ -10,14 +10,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import dataclass, field
+from datetime import timedelta
 from itertools import count
 from typing import Any
 
 import grpc
 
-from holdfast.cli.input.events import Event
+from holdfast.client.client import Client
+from holdfast.client.model.times import seconds_of
 from holdfast.client.model.types import BatchAck
-from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_TOPIC, PUBLISH, Endpoint
 from holdfast.client.transport.failures import from_rpc, is_uncertain, said_by_broker
 from holdfast.client.transport.tasks import settle
@@ -48,151 +50,183 @@ _TRY_SECONDS = 15.0
 #: After Ctrl-C the answer to what has left is worth a moment: with it the count is exact.
 _LAST_ANSWER_SECONDS = 1.0
 
-#: Said of an event; the others of its request may be fine.
+#: Said of a record; the others of its request may be fine.
 _REFUSALS = (InvalidArgumentError, UnknownPartitionError)
 
-Groups = dict[int, list[Event]]
+
+@dataclass(slots=True)
+class NewRecord:
+    """Holds a record for an ``Appender``, which stores it exactly as given.
+
+    Attributes:
+        timestamp_us: the event time. The default is the time of the request.
+        partition: the default is the appender's partition, or else that of the key.
+        line: where the record was read, for the message if it is refused.
+    """
+
+    value: bytes
+    key: bytes | None = None
+    timestamp_us: int | None = None
+    idempotency_key: bytes | None = None
+    headers: tuple[tuple[str, bytes], ...] = ()
+    partition: int | None = None
+    line: int = field(default=0, compare=False)
+
+
+Groups = dict[int, list[NewRecord]]
 
 
 class Appender:
-    """Appends events to a topic.
+    """Loads records into a topic so that a failed load can resume, as ``holdfast publish`` does.
+
+    If a record is refused, the records before it are stored, and those after it are not.
 
     Args:
-        source: where the events come from, for messages; empty: the command line.
-        timeout: seconds to try each request for.
-        headers: go onto every event.
-        partition: of every event that names none; None: by key.
-        priority: of every event; None: the topic's.
+        bus: an open asynchronous client.
+        source: the name of the input, for messages.
+        timeout: how long to try each request.
+        headers: are added to every record.
+        partition: for every record that names none. The default is the partition of the key.
+        priority: of every record. The default is the topic's.
 
     Attributes:
-        done: so many events, the first ones, are stored, now or before under their idempotency keys.
-        doubtful: so many events after these may be stored or not.
-        repeated: of those done, how many had been stored before.
+        done: the number of records, from the first one, that are stored.
+        doubtful: the number of records after these that may or may not be stored.
+        repeated: how many of ``done`` had been stored before under their idempotency keys.
     """
 
     def __init__(
         self,
-        connection: Connection,
+        bus: Client,
         topic: str,
-        source: str,
-        timeout: float,
+        *,
+        source: str = "",
+        timeout: float | timedelta = 30.0,
         headers: Headers = (),
         partition: int | None = None,
         priority: str | None = None,
     ) -> None:
         self._priority: Any = 0 if priority is None else int(parse_priority(priority))
-        self._connection = connection
+        self._connection = bus._connected
+        self._turn = asyncio.Lock()
         self._topic = topic
         self._source = source
-        self._timeout = timeout
+        self._timeout = seconds_of(timeout, "timeout")
         self._headers = tuple(headers)
         self._partition = partition
         self._partitions = 0
         self._key_seconds = 0.0
-        self._producer_id = connection.effects.producer_id()
+        self._producer_id = self._connection.effects.producer_id()
         self._sequences: dict[int, int] = {}
         self._turns = count(self._producer_id)
         self._leader: Endpoint | None = None
         self.done = self.doubtful = self.repeated = 0
 
-    async def append(self, events: Sequence[Event]) -> list[BatchAck]:
-        """Store these in their order; where the new ones are.
+    async def append(self, records: Sequence[NewRecord]) -> list[BatchAck]:
+        """Store records in their order, and return the places of the new ones.
 
         Raises:
-            HoldfastError: an event was refused, and the message names its line; or brokers did not answer.
+            FailedPreconditionError: an earlier call has left records in doubt.
+            HoldfastError: a record was refused, and the message names its line; or brokers did not answer.
         """
+        async with self._turn:
+            if self.doubtful:
+                # Brokers would take new records under the same sequence numbers for a repeat, and drop them.
+                raise FailedPreconditionError("earlier records may or may not be stored; use a new Appender")
+            await self.partitions()
+            acks: list[BatchAck] = []
+            at = 0
+            while at < len(records):
+                end = self._fitting(records, at)
+                await self._store(records[at:end], acks)
+                at = end
+            return acks
+
+    async def partitions(self) -> int:
+        """Return the topic's number of partitions. The permission to publish is enough for this call."""
         if not self._partitions:
-            await self._look_up()
-        acks: list[BatchAck] = []
-        at = 0
-        while at < len(events):
-            end = self._fitting(events, at)
-            await self._store(events[at:end], acks)
-            at = end
-        return acks
+            request = topics_pb2.GetTopicRequest(name=self._topic, to_publish=True)
+            found = await self._connection.call(GET_TOPIC, request, self._timeout)
+            self._partitions = found.partitions
+            self._key_seconds = found.limits.idempotency_ttl_ms / 1000
+        return self._partitions
 
-    async def _look_up(self) -> None:
-        request = topics_pb2.GetTopicRequest(name=self._topic, to_publish=True)
-        found = await self._connection.call(GET_TOPIC, request, self._timeout)
-        self._partitions = found.partitions
-        self._key_seconds = found.limits.idempotency_ttl_ms / 1000
-
-    def _fitting(self, events: Sequence[Event], at: int) -> int:
-        """Where a request ends that begins with the event ``at``."""
+    def _fitting(self, records: Sequence[NewRecord], at: int) -> int:
+        """Where a request ends that begins with the record ``at``."""
         size = 0
-        most = at + _KEYED_RECORDS if events[at].idempotency_key else len(events)
-        for number in range(at, min(len(events), most)):
-            event = events[number]
-            size += len(event.value) + len(event.key or b"")
-            if size > _REQUEST_BYTES and number > at:
+        keyed = bool(records[at].idempotency_key)
+        most = at + _KEYED_RECORDS if keyed else len(records)
+        for number in range(at, min(len(records), most)):
+            record = records[number]
+            size += len(record.value) + len(record.key or b"")
+            # Either all records of a request have idempotency keys, or none has.
+            if (size > _REQUEST_BYTES and number > at) or bool(record.idempotency_key) != keyed:
                 return number
-        return min(len(events), most)
+        return min(len(records), most)
 
-    async def _store(self, events: Sequence[Event], acks: list[BatchAck]) -> None:
+    async def _store(self, records: Sequence[NewRecord], acks: list[BatchAck]) -> None:
         """Store these, or all before the one that is refused."""
         response = None
         try:
-            groups = self._spread(events)
+            groups = self._spread(records)
             if max(map(len, groups.values())) <= _BATCH_RECORDS:
-                response = await self._answer(self._request(groups), len(events))
+                response = await self._answer(groups)
         except _REFUSALS as error:
-            if len(events) == 1:
-                raise self._refused(error, events[0]) from error
+            if len(records) == 1:
+                raise self._refused(error, records[0]) from error
         if response is None:
-            middle = len(events) // 2
-            await self._store(events[:middle], acks)
-            await self._store(events[middle:], acks)
+            middle = len(records) // 2
+            await self._store(records[:middle], acks)
+            await self._store(records[middle:], acks)
             return
         if response.positions:
             self.repeated += sum(place.duplicate for place in response.positions)
             new = [place for place in response.positions if not place.duplicate]
             acks += [BatchAck(self._topic, place.partition, place.offset, 1) for place in new]
             return
-        for partition, group in groups.items():
-            self._sequences[partition] = self._sequences.get(partition, 0) + len(group)
         acks += [BatchAck(self._topic, ack.partition, ack.base_offset, ack.count) for ack in response.acks]
 
-    def _spread(self, events: Sequence[Event]) -> Groups:
-        """The events of each partition; those without a key stay together.
+    def _spread(self, records: Sequence[NewRecord]) -> Groups:
+        """The records of each partition; those without a key stay together.
 
         Raises:
             UnknownPartitionError: there is no such partition.
         """
         keyless = next(self._turns) % self._partitions
         groups: Groups = {}
-        for event in events:
-            partition = event.partition if event.partition is not None else self._partition
+        for record in records:
+            partition = record.partition if record.partition is not None else self._partition
             if partition is None:
-                partition = partition_for(event.key, self._partitions) if event.key else keyless
-            elif partition >= self._partitions:
+                partition = partition_for(record.key, self._partitions) if record.key else keyless
+            elif not 0 <= partition < self._partitions:
                 raise UnknownPartitionError(
                     f"topic {self._topic!r} has partitions 0 to {self._partitions - 1}, not {partition}",
                     metadata={"partitions": str(self._partitions)},
                 )
-            groups.setdefault(partition, []).append(event)
+            groups.setdefault(partition, []).append(record)
         return groups
 
     def _request(self, groups: Groups) -> bus_pb2.PublishRequest:
         """
         Raises:
-            MalformedBatchError: an event does not fit the wire.
+            MalformedBatchError: a record does not fit the wire.
             FailedPreconditionError: idempotency keys for a topic that takes none.
         """
         request = bus_pb2.PublishRequest(topic=self._topic, priority=self._priority)
         now = self._connection.effects.wall_us()
-        for partition, events in groups.items():
-            headers = [event.headers + self._headers for event in events]
+        for partition, records in groups.items():
+            headers = [record.headers + self._headers for record in records]
             batch = request.batches.add(
                 partition=partition,
                 batch=encode_batch(
-                    [event.value for event in events],
-                    [event.key or b"" for event in events],
-                    [now if event.timestamp_us is None else event.timestamp_us for event in events],
+                    [record.value for record in records],
+                    [record.key or b"" for record in records],
+                    [now if record.timestamp_us is None else record.timestamp_us for record in records],
                     headers if any(headers) else None,
                 ),
             )
-            if events[0].idempotency_key:
-                batch.idempotency_keys.extend([event.idempotency_key or b"" for event in events])
+            if records[0].idempotency_key:
+                batch.idempotency_keys.extend([record.idempotency_key or b"" for record in records])
             else:
                 request.producer_id = self._producer_id
                 batch.base_sequence = self._sequences.get(partition, 0)
@@ -204,33 +238,37 @@ class Appender:
             )
         return request
 
-    def _refused(self, error: HoldfastError, event: Event) -> HoldfastError:
-        where = f"{self._source} line {event.line}" if self._source else f"value {event.line}"
-        metadata = error.metadata | {"line": str(event.line)}
+    def _refused(self, error: HoldfastError, record: NewRecord) -> HoldfastError:
+        where = f"{self._source} line {record.line}" if self._source else f"value {record.line}"
+        metadata = error.metadata | {"line": str(record.line)}
         return type(error)(f"{where}: {error.message}", metadata=metadata)
 
     # -- requests ------------------------------------------------------------------
 
-    async def _answer(self, request: bus_pb2.PublishRequest, events: int) -> bus_pb2.PublishResponse:
-        """The answer to a request with so many events; they are counted."""
-        call = asyncio.create_task(self._deliver(request, events))
+    async def _answer(self, groups: Groups) -> bus_pb2.PublishResponse:
+        """Send records in one request, count them, and return the answer."""
+        request = self._request(groups)
+        call = asyncio.create_task(self._deliver(request, sum(map(len, groups.values()))))
         try:
             response = await asyncio.shield(call)
         except asyncio.CancelledError:
             await asyncio.wait([call], timeout=_LAST_ANSWER_SECONDS)
             if call.done() and not call.cancelled() and call.exception() is None:
-                self._count(events)
+                self._count(request, groups)
             call.cancel()
             await settle([call])
             raise
-        self._count(events)
+        self._count(request, groups)
         return response
 
-    def _count(self, events: int) -> None:
-        self.done += events
+    def _count(self, request: bus_pb2.PublishRequest, groups: Groups) -> None:
+        for partition, group in groups.items():
+            self.done += len(group)
+            if request.producer_id:
+                self._sequences[partition] = self._sequences.get(partition, 0) + len(group)
         self.doubtful = 0
 
-    async def _deliver(self, request: bus_pb2.PublishRequest, events: int) -> bus_pb2.PublishResponse:
+    async def _deliver(self, request: bus_pb2.PublishRequest, records: int) -> bus_pb2.PublishResponse:
         """Repeat a request until it is answered: sequences or keys tell brokers that it is the same.
 
         Raises:
@@ -242,7 +280,7 @@ class Appender:
         uncertain = False
         while True:
             began = loop.time()
-            self.doubtful = events
+            self.doubtful = records
             try:
                 return await self._try(request, until - began)
             except grpc.aio.AioRpcError as failure:

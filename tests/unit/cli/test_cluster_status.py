@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from itertools import count
+from types import SimpleNamespace
 
+import grpc
 import pytest
 
-from holdfast.cli.actions import overview
+from holdfast import connect
 from holdfast.cli.actions.member_checks import still_to_remove
-from holdfast.cli.actions.overview import gather_status
 from holdfast.cli.commands import cluster_changes
 from holdfast.cli.output.cluster_health import check_health
-from holdfast.client.model.cluster_health import Node, StatusView
+from holdfast.client.transport.endpoint import GET_STATUS
+from holdfast.client.transport.survey import NoAnswer, Survey
 from holdfast.errors import FailedPreconditionError, NoLeaderError, UnavailableError
 from holdfast.v1 import cluster_pb2
 
 LEADER, FOLLOWER = 3, 1
+REFUSED = NoAnswer(UnavailableError(""), grpc.StatusCode.UNAVAILABLE, "connection refused")
 
 
 def status(node_id: str, role: int, history: bytes, term: int, *members: str) -> cluster_pb2.ClusterStatus:
@@ -34,8 +38,18 @@ def status(node_id: str, role: int, history: bytes, term: int, *members: str) ->
 def answers(monkeypatch: pytest.MonkeyPatch) -> dict[str, cluster_pb2.ClusterStatus]:
     """What brokers answer, by address."""
     found: dict[str, cluster_pb2.ClusterStatus] = {}
-    monkeypatch.setattr(overview, "_ask_all", lambda addresses, *_: {at: found[at] for at in addresses})
+
+    async def ask(_survey, addresses, method, _request):
+        if method is GET_STATUS:
+            return {at: found[at.removesuffix(":1")] for at in addresses}
+        return dict.fromkeys(addresses, NoAnswer(UnavailableError(""), grpc.StatusCode.NOT_FOUND, ""))
+
+    monkeypatch.setattr(Survey, "ask", ask)
     return found
+
+
+def health_at(node_id, **options):
+    return asyncio.run(connect(f"{node_id}:1").cluster_health(**options))
 
 
 def test_a_broker_that_went_on_alone_and_its_old_cluster_are_both_shown(answers) -> None:
@@ -44,28 +58,28 @@ def test_a_broker_that_went_on_alone_and_its_old_cluster_are_both_shown(answers)
         "n2": status("n2", LEADER, b"old", 7, "n1", "n2", "n3"),
         "n3": status("n3", FOLLOWER, b"old", 7, "n1", "n2", "n3"),
     }
-    view = gather_status(["n2"], 1.0)
-    assert [node.node_id for node in view.nodes] == ["n1", "n2", "n3"]
-    assert view.strangers == ["n1"]
+    view = health_at("n2")
+    assert [node.node_id for node in view.brokers] == ["n1", "n2", "n3"]
+    assert view.problem.startswith("n2 and n1 lead clusters of their own")
 
 
 def test_a_leader_that_has_not_heard_of_its_successor_is_no_other_cluster(answers) -> None:
     answers |= {
         node: status(node, LEADER, b"same", term, "n1", "n2") for node, term in (("n1", 3), ("n2", 4))
     }
-    assert gather_status(["n1"], 1.0).strangers == []
+    assert health_at("n1").problem == ""
 
 
-def test_nobody_waits_for_ever_for_a_new_broker_that_died(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nobody_waits_for_ever_for_a_new_broker_that_died(answers, monkeypatch) -> None:
     leader = status("n1", LEADER, b"h", 1, "n1", "n2")
     leader.members[1].connected, leader.members[1].learner = False, True
-    view = StatusView([Node("n1", "n1", leader)])
-    monkeypatch.setattr(overview, "gather_status", lambda *_: view)
+    answers |= {"n1": leader, "n2": REFUSED}
+    view = health_at("n1")
     seconds = count()
     monkeypatch.setattr(time, "monotonic", lambda: float(next(seconds)))
     monkeypatch.setattr(time, "sleep", lambda _: None)
     with pytest.raises(UnavailableError, match="has not reached n2 for 10 s"):
-        cluster_changes._follow("n1:1", ["n2"])
+        cluster_changes._follow(SimpleNamespace(cluster_health=lambda **_: view), ["n2"])
 
 
 def three(answers, history_of_n1=b"same") -> None:
@@ -78,11 +92,11 @@ def three(answers, history_of_n1=b"same") -> None:
 
 def test_the_status_counts_the_voters_that_may_still_fail(answers) -> None:
     three(answers)
-    assert gather_status(["n1"], 1.0).may_fail == 1
+    assert health_at("n1").may_fail == 1
     answers["n3"].joining = True
-    assert gather_status(["n1"], 1.0).may_fail == 0
+    assert health_at("n1").may_fail == 0
     answers["n3"].joining, answers["n2"].members[2].connected = False, False
-    assert gather_status(["n1"], 1.0).may_fail == 0
+    assert health_at("n1").may_fail == 0
 
 
 @pytest.mark.parametrize("history", [b"old", b""])
@@ -90,14 +104,14 @@ def test_the_status_names_the_broker_that_has_the_only_copy(answers, history) ->
     three(answers, history)
     answers["n1"].leader_id = ""
     answers["n2"].other_histories.append("n1")
-    view = gather_status(["n2"], 1.0)
-    assert [node.role for node in view.nodes] == ["foreign", "leader", "follower"]
+    view = health_at("n2")
+    assert [node.role for node in view.brokers] == ["foreign", "leader", "follower"]
     with pytest.raises(
         FailedPreconditionError, match="only copy of the earlier records is on n1: stop n2, n3"
     ):
         check_health(view)
     with pytest.raises(FailedPreconditionError, match="another history than n1"):
-        overview.gather_digests(["n2"], "", 1.0)
+        asyncio.run(connect("n2:1").replica_digests())
 
 
 def test_the_status_says_what_to_do_when_empty_brokers_wait_for_a_survivor(answers) -> None:
@@ -107,7 +121,7 @@ def test_the_status_says_what_to_do_when_empty_brokers_wait_for_a_survivor(answe
         if node != "n1":
             answer.joining, answer.history = True, b""
     with pytest.raises(NoLeaderError, match=r"only copy of the records is on n1.*holdfast recover"):
-        check_health(gather_status(["n1"], 1.0))
+        check_health(health_at("n1"))
 
 
 @pytest.mark.parametrize("members", [(), ("n1", "n2")], ids=["--join", "members"])
@@ -119,7 +133,7 @@ def test_the_status_advises_the_volume_and_then_a_recovery_if_one_of_two_voters_
     for node, answer in answers.items():
         answer.leader_id, answer.joining = "", node != "n1"
     with pytest.raises(NoLeaderError, match=r"mount the volume of n2.*recover` on n1.*keeps all records"):
-        check_health(gather_status(["n1"], 1.0))
+        check_health(health_at("n1"))
 
 
 def test_a_removal_begins_with_the_dead_and_keeps_a_majority() -> None:
@@ -134,6 +148,10 @@ def test_brokers_without_a_readiness_check_are_judged_by_their_lag(answers) -> N
     names = ("n1", "n2", "n3")
     answers |= {name: status(name, LEADER if name == "n2" else FOLLOWER, b"h", 2, *names) for name in names}
     answers["n2"].members[2].lag_entries = 5_000
-    view = gather_status(["n2"], 1.0)
-    answers |= dict.fromkeys(names, "not found")
-    assert overview.gather_unready(view, 1.0) == {"n3": "has not caught up"}
+    assert [each.unready for each in health_at("n2", readiness=True).brokers] == ["", "", "has not caught up"]
+
+
+def test_a_member_that_only_the_leader_knows_is_asked_too(answers) -> None:
+    three(answers)
+    del answers["n1"].members[2]
+    assert [each.role for each in health_at("n1").brokers] == ["follower", "leader", "follower"]

@@ -1,0 +1,151 @@
+"""Asks each broker of a cluster once, whether or not the brokers have a leader or share a history."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import TypeVar
+
+import grpc
+from google.protobuf.message import Message
+from grpc_health.v1 import health_pb2
+
+from holdfast.client.model.cluster_health import Node, StatusView, view_of
+from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
+from holdfast.common.health_checks import READINESS
+from holdfast.errors import HoldfastError, UnavailableError
+from holdfast.v1 import cluster_pb2
+
+_Request = TypeVar("_Request", bound=Message)
+_Response = TypeVar("_Response", bound=Message)
+
+_CHECK: Method[Message, health_pb2.HealthCheckResponse] = Method(
+    "Health", "Check", health_pb2.HealthCheckResponse, package="grpc.health.v1"
+)
+#: A follower that keeps up with a busy leader still lacks the log entries that are in flight.
+_LAG_OF_A_BUSY_FOLLOWER = 10
+
+
+@dataclass(frozen=True, slots=True)
+class NoAnswer:
+    """Says why a broker gave no answer; ``reason`` is short enough for a table."""
+
+    error: HoldfastError
+    code: grpc.StatusCode
+    reason: str
+
+
+class Survey:
+    """Asks brokers at the same time, without retries.
+
+    Args:
+        addresses: the brokers to begin with.
+        endpoint: returns the endpoint of an address.
+        discover: also ask the members that the brokers name.
+    """
+
+    def __init__(
+        self, addresses: Sequence[str], endpoint: Callable[[str], Endpoint], timeout: float, *, discover: bool
+    ) -> None:
+        self._addresses = addresses
+        self._endpoint = endpoint
+        self._timeout = timeout
+        self._discover = discover
+
+    async def ask(
+        self, addresses: Iterable[str], method: Method[_Request, _Response], request: _Request
+    ) -> dict[str, _Response | NoAnswer]:
+        """Return the answer of each address."""
+
+        async def ask_one(address: str) -> tuple[str, _Response | NoAnswer]:
+            endpoint = self._endpoint(address)
+            try:
+                return address, await endpoint.unary(method, request, self._timeout)
+            except grpc.aio.AioRpcError as failure:
+                error = await endpoint.explain(failure)
+                return address, NoAnswer(error, failure.code(), self._reason(address, failure, error))
+
+        return dict(await asyncio.gather(*map(ask_one, addresses)))
+
+    async def ask_known(
+        self, method: Method[_Request, _Response], request: _Request
+    ) -> dict[str, _Response | NoAnswer]:
+        """Return the answers of the brokers that the survey begins with.
+
+        Raises:
+            HoldfastError: no broker answered. It is a broker's refusal, or else ``UnavailableError``.
+        """
+        answers = await self.ask(self._addresses, method, request)
+        failed = {address: each for address, each in answers.items() if isinstance(each, NoAnswer)}
+        if len(failed) == len(answers):
+            reasons = "; ".join(f"{address}: {each.reason}" for address, each in failed.items())
+            refusal = next((each.error for each in failed.values() if not each.error.retriable), None)
+            raise refusal or UnavailableError(
+                f"no broker answers ({reasons})", metadata={"addresses": ",".join(failed)}
+            )
+        return answers
+
+    async def status(self) -> StatusView:
+        """Return the state of the known brokers, and of all members that any answer names."""
+        request = cluster_pb2.GetStatusRequest()
+        answers = await self.ask_known(GET_STATUS, request)
+        nodes = {
+            answer.node_id: Node(answer.node_id, address, answer)
+            for address, answer in answers.items()
+            if not isinstance(answer, NoAnswer)
+        }
+        while missing := {
+            member.node_id: member.client_address
+            for node in nodes.values()
+            for member in node.members
+            if member.node_id not in nodes
+        }:
+            if self._discover:
+                unasked = [address for address in missing.values() if address not in answers]
+                answers |= await self.ask(unasked, GET_STATUS, request)
+            nodes |= {name: _member(name, address, answers.get(address)) for name, address in missing.items()}
+        return view_of(nodes)
+
+    async def unready(self, view: StatusView) -> dict[str, str]:
+        """Return the brokers of a view that are not ready, each with the reason."""
+        voting = [node for node in view.nodes if node.role in ("leader", "follower")]
+        request = health_pb2.HealthCheckRequest(service=READINESS)
+        answers = await self.ask([node.address for node in voting], _CHECK, request)
+        unready = {node.node_id: f"is {node.role}" for node in view.nodes if node not in voting}
+        for node in voting:
+            assert node.status is not None
+            answer = answers[node.address]
+            if view.leader is None or not node.status.leader_id:
+                unready[node.node_id] = "has no leader"
+            elif not isinstance(answer, NoAnswer):
+                if answer.status != health_pb2.HealthCheckResponse.SERVING:
+                    unready[node.node_id] = "does not vote or has not caught up"
+            elif answer.code not in (grpc.StatusCode.NOT_FOUND, grpc.StatusCode.UNIMPLEMENTED):
+                unready[node.node_id] = "is unreachable"
+            elif node.lag is None or node.lag > _LAG_OF_A_BUSY_FOLLOWER:
+                # A broker before release 0.4 has no such check. Its leader knows how far it has come.
+                unready[node.node_id] = "has not caught up"
+        return unready
+
+    def _reason(self, address: str, failure: grpc.aio.AioRpcError, error: HoldfastError) -> str:
+        details = failure.details() or failure.code().name.lower()
+        if error.metadata.get("fault") == "tls":
+            return error.message.removeprefix(f"broker {address}: ")
+        if failure.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+            return f"no answer within {self._timeout:g} s"
+        if "onnection refused" in details or "failed to connect" in details:
+            return "connection refused"
+        if "resolving" in details or "resolution" in details:
+            return "its host name cannot be resolved"
+        return details.splitlines()[0][:240]
+
+
+def _member(node_id: str, address: str, answer: cluster_pb2.ClusterStatus | NoAnswer | None) -> Node:
+    if answer is None:
+        return Node(node_id, address, problem="this client cannot reach it")
+    if isinstance(answer, NoAnswer):
+        return Node(node_id, address, problem=answer.reason)
+    if answer.node_id != node_id:
+        return Node(node_id, address, problem=f"broker {answer.node_id} answers at its address")
+    return Node(node_id, address, answer)
