@@ -32,10 +32,10 @@ class Member:
     """One broker of a cluster.
 
     Attributes:
-        directory: names its data directory; empty: not known, any is taken for new.
-        votes: False: a learner, which gets the log and does not vote.
-        client, peer: where clients and other brokers reach it, host:port.
-        replaces: of a learner: the member that is removed once this one votes.
+        directory: the name of its data directory. If this is empty, any directory counts as new.
+        votes: False for a learner, which receives the log but does not vote.
+        client, peer: the host:port at which clients and other brokers reach it.
+        replaces: for a learner, the member that is removed once this one votes.
     """
 
     node_id: str

@@ -10,10 +10,10 @@ import msgspec
 
 from holdfast.storage.port import Reader, Table, Writer
 
-# GRANTS: action, digest of the pattern, digest of the identity -> identity, a zero byte, pattern. Digests,
-# because names may be longer than keys; in this order, so that all who may do one thing stand together.
-# TOKENS: id -> expiry, a serialised TokenRow of log.proto. TOKEN_AGES: expiry, id, of those that expire.
-# The tables are empty below feature level 3.
+# GRANTS maps (action, pattern digest, identity digest) to the identity, a zero byte and the pattern.
+# Digests are used because names may be longer than keys. The order keeps all identities with the same right
+# adjacent. TOKENS maps an id to its expiry and a serialised TokenRow of log.proto. TOKEN_AGES has a key
+# (expiry, id) for each token that expires. The tables are empty below feature level 3.
 _DIGEST_BYTES = 16
 _U64 = struct.Struct(">Q")
 _SEPARATOR = b"\0"  # No name contains this byte.

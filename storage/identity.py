@@ -13,12 +13,11 @@ from holdfast.storage.lmdb_store import DEFAULT_MAP_SIZE, LmdbStore
 from holdfast.storage.port import Reader, Table, Writer
 from holdfast.storage.write_ahead import RELEASE
 
-#: Of a new store: that of the first feature level. An older program refuses a higher number than it knows.
-#: 2: small rows carry a seal (``seal.py``), index rows a hash of their batch.
-#: 3: what was acknowledged last may be in the write-ahead log alone (``write_ahead.py``).
-#: 4: groups have more than offsets: the tables from FLOWS on.
-#: From there on each feature level has the next number (``cluster/levels.py``), and a store that of the
-#: highest level in its log.
+#: The format of a new store, which is that of feature level 1. A release refuses formats above those it
+#: knows. Format 2 added seals (``seal.py``) and batch hashes in index rows. In format 3, the latest
+#: acknowledged changes may be only in the write-ahead log (``write_ahead.py``). Format 4 added the tables
+#: from FLOWS on. Each later feature level takes the next number (``cluster/levels.py``), and a store has
+#: the format of the highest level in its log.
 FORMAT_VERSION = 4
 #: The newest format that this release can open.
 NEWEST_FORMAT = 8

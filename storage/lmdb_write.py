@@ -174,10 +174,9 @@ def _used_pages(environment: Environment) -> int:
 
 
 class WriteSide:
-    """The write transaction of one environment; used by one thread.
+    """Manages the write transaction of one environment, on one thread.
 
-    ``staged``: the environment is not in use yet, so that a full disk is no
-    reason to end the process.
+    With ``staged`` the environment is not live yet, so a full disk does not end the process.
     """
 
     __slots__ = (
@@ -307,7 +306,7 @@ class WriteSide:
             self._ahead.start(self._epoch)
 
     def persist(self) -> None:
-        """See ``Store.persist``."""
+        """Make the open transaction durable, by the write-ahead log if possible; see ``Store.persist``."""
         if self._failed is not None:
             raise StorageError(self._failed)
         writer, ahead = self._writer, self._ahead
@@ -334,7 +333,7 @@ class WriteSide:
         writer.changes.clear()
 
     def show(self) -> None:
-        """See ``Store.show``."""
+        """Make the open transaction's changes visible to new readers; see ``Store.show``."""
         if self._failed is not None:
             raise StorageError(self._failed)
         writer = self._writer

@@ -1,11 +1,9 @@
-"""The seal of a small row: XXH32 over key and value, seeded by the table, behind the value.
+"""Computes seals. A seal is a checksum after a row's value: XXH32 of key and value, seeded by the table.
 
-LMDB's pages carry no checksums: without it a flipped bit in a committed offset
-or in a partition's next offset would be taken at its word. The key is covered, so that
-a row in the wrong place is found out too. Whatever changes within four aligned bytes, a
-flipped bit above all, changes an XXH32 for certain; other damage but for one in 2**32.
-It is half the price of a CRC-32C here, which every apply pays several times. Log entries have
-a CRC of their own (``journal.py``), because they are read in slices.
+LMDB's pages have no checksums, so a flipped bit in a stored offset would otherwise go unnoticed. The seal
+covers the key, so it also detects a misplaced row. XXH32 detects every change within four aligned bytes,
+and misses other damage once in 2**32 cases. It costs half as much as CRC-32C here, and applying an entry
+computes several seals. Log entries have their own CRC (``journal.py``), because they are read in slices.
 
 Of 500 single bits flipped anywhere in a file of 3,800 rows, 364 were found when read, 132 lay in free space,
 and none was read as something else. Four hit a key or a page's tree, so that the row was *not there*. Readers

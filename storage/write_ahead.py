@@ -103,13 +103,13 @@ def unpack_epoch(row: bytes | None) -> int:
 
 
 class Changes:
-    """What a transaction has changed and is not durable yet.
+    """Collects the changes of a transaction that are not durable yet.
 
     Attributes:
-        list: in order.
-        size: bytes of keys and values.
-        shown: how many of them readers see.
-        shown_size: bytes of those.
+        list: the changes, in order.
+        size: the bytes of their keys and values.
+        shown: the number of changes that readers can see.
+        shown_size: the bytes of the changes that readers can see.
     """
 
     __slots__ = ("list", "shown", "shown_size", "size")

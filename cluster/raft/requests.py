@@ -95,12 +95,12 @@ class Requests:
     # -- from any thread ---------------------------------------------------------
 
     def propose(self, op: bytes, token: object, deadline: float, term: int = 0) -> None:
-        """See ``Engine.propose``.
+        """Queue a local caller's operation; see ``Engine.propose``.
 
         Raises:
-        OverloadedError: too much is under way.
-        StorageFullError: no room for records on this node.
-        RecordTooLargeError: larger than an entry may be.
+            OverloadedError: too many operations are unanswered.
+            StorageFullError: this node has no room for records.
+            RecordTooLargeError: the operation is larger than an entry may be.
         """
         self._admit(Proposal(op, token, deadline, self._clock.monotonic(), term=term))
 

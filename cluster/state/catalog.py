@@ -14,16 +14,15 @@ _MAX_PRODUCERS = 8192
 
 
 class Catalog:
-    """A cache over the topics and partitions of the open transaction.
+    """Caches the topic, partition and producer rows of the open transaction.
 
-    Holds no more than the tables do, which are bounded. Whoever writes a
-    topic's row calls ``forget``; whoever drops the transaction calls ``clear``.
+    The cache is no larger than the tables, which are bounded. Call ``forget`` after writing a topic's row,
+    and ``clear`` after aborting the transaction.
 
     Attributes:
-        states: of partitions by (topic id, partition), as appends left them;
-            whatever else writes a partition's row empties it.
-        producers: rows by (topic id, partition, producer id), as appends left them;
-            whatever else writes or deletes one empties it.
+        states: partition states by (topic id, partition). Appends keep them current; any other code that
+            writes a partition's row must invalidate them.
+        producers: producer rows by (topic id, partition, producer id), under the same rule.
     """
 
     def __init__(self) -> None:

@@ -1,8 +1,7 @@
-"""The deterministic state machine: log entries in, results out.
+"""Applies log entries deterministically, and returns their results.
 
-``apply`` is total: whatever an entry holds, it gives a result per operation and
-leaves the state as every other replica's. Only the store's own failures are
-raised, because then this replica cannot go on.
+Whatever an entry holds, ``apply`` returns one result per operation and leaves the same state on every
+replica. It raises only failures of the store, because this replica cannot continue after one.
 """
 
 from __future__ import annotations
@@ -50,11 +49,11 @@ class Applied:
 
 
 class StateMachine:
-    """Applies entries to the open write transaction; used by the engine thread only.
+    """Applies entries to the open write transaction. Only the engine thread uses it.
 
     Args:
-        limits: for tests; None: those of the feature level.
-        events: told of what changed (cluster/state/events.py); None: nobody.
+        limits: replaces the limits of the feature level, for tests.
+        events: an optional sink for the events of ``cluster/state/events.py``.
     """
 
     def __init__(self, limits: StateLimits | None = None, events: EventSink | None = None) -> None:

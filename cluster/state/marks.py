@@ -38,7 +38,7 @@ _FULL_RETRY_MS = 1000
 
 
 class RepeatedKeysError(DuplicateKeysError):
-    """Keys were known; nothing was written.
+    """Refuses an append because some of its idempotency keys are known. Nothing was written.
 
     Attributes:
         marked: which records, and where they were stored; ``NOT_STORED_YET`` for the second

@@ -1,7 +1,7 @@
-"""SettleOp: moves a group on. Acks, failures, parks, dead letters and trims, all or none.
+"""Applies SettleOp, which stores a group's acks, failures, parks, dead letters and floors atomically.
 
-What fails for the last time leaves the group and enters the dead-letter topic
-by the same operation, so it is never in both and never in neither.
+One operation both settles a record after its last failure and appends its dead letter. So the record is
+always in exactly one of the group and the dead-letter topic.
 """
 
 from __future__ import annotations
