@@ -15,10 +15,10 @@ No call here needs a broker. A place is a directory, or the URL of an object sto
 from __future__ import annotations
 
 import os
-from datetime import datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from holdfast.client.model.times import Duration, Time
 from holdfast.common.portability import require_broker_system
 from holdfast.errors import InvalidArgumentError
 
@@ -57,7 +57,7 @@ def verify(place: Place) -> Checked:
     return checking.verify(open_target(place))
 
 
-def prune(place: Place, *, keep: float | timedelta, dry_run: bool = False) -> Pruned:
+def prune(place: Place, *, keep: Duration, dry_run: bool = False) -> Pruned:
     """Remove old backup points, and the files that only they need.
 
     Args:
@@ -84,7 +84,7 @@ def restore(
     data_dir: str | os.PathLike[str],
     *,
     index: int | None = None,
-    time: datetime | int | None = None,
+    time: Time | None = None,
     node_id: str = "n1",
     cluster_id: str | None = None,
     keep_tokens: bool = True,

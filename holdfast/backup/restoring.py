@@ -13,7 +13,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime
 from pathlib import Path
 from time import time_ns
 
@@ -22,6 +21,7 @@ from holdfast.backup.erasing import erase_again
 from holdfast.backup.segments import Entry, read_log, read_tables
 from holdfast.backup.targets import Target
 from holdfast.backup.times import index_at
+from holdfast.client.model.times import Time
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.recovery import begin_history
 from holdfast.cluster.state.digest import read_digests
@@ -82,7 +82,7 @@ def restore(
     data_dir: Path,
     *,
     index: int | None = None,
-    time: datetime | int | None = None,
+    time: Time | None = None,
     node_id: str = "n1",
     cluster_id: str | None = None,
     report: Report | None = None,

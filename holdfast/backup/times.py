@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from time import time_ns
 
 from holdfast.backup.catalog import Catalog
 from holdfast.backup.segments import read_log
-from holdfast.client.model.times import moment, to_us
+from holdfast.client.model.times import Time, moment, moment_us
 from holdfast.errors import StorageError
 
 
-def index_at(catalog: Catalog, time: datetime | int) -> int:
+def index_at(catalog: Catalog, time: Time) -> int:
     """The last entry that had been appended by then.
 
     Args:
@@ -19,7 +19,7 @@ def index_at(catalog: Catalog, time: datetime | int) -> int:
     Raises:
         StorageError: the backup does not reach back, or on, to this time.
     """
-    wanted = to_us(time, "time")
+    wanted = moment_us(time, "time", time_ns() // 1000)
     ranges = catalog.ranges()
     for found in reversed(ranges):
         if wanted < found.from_us:

@@ -11,14 +11,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from datetime import timedelta
 from itertools import count
 from typing import Any
 
 import grpc
 
 from holdfast.client.client import Client
-from holdfast.client.model.times import seconds_of
+from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import BatchAck
 from holdfast.client.transport.endpoint import GET_TOPIC, PUBLISH, Endpoint
 from holdfast.client.transport.failures import from_rpc, is_uncertain, said_by_broker
@@ -101,7 +100,7 @@ class Appender:
         topic: str,
         *,
         source: str = "",
-        timeout: float | timedelta = 30.0,
+        timeout: Duration = 30.0,
         headers: Headers = (),
         partition: int | None = None,
         priority: str | None = None,

@@ -7,7 +7,7 @@ import os
 from asyncio import _get_running_loop  # without an exception where there is none
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from datetime import datetime, timedelta
+from datetime import timedelta
 from types import TracebackType
 from typing import Literal
 
@@ -37,7 +37,7 @@ from holdfast.client.model.clock import Clock
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.health import ClientHealth
 from holdfast.client.model.inputs import HeadersInput, Key
-from holdfast.client.model.times import seconds_of, to_seconds
+from holdfast.client.model.times import Duration, Milliseconds, Time, seconds_of, to_seconds
 from holdfast.client.model.types import Ack, PublishSummary
 from holdfast.client.options import ClientOptions
 from holdfast.client.process.green_threads import check_threads
@@ -162,8 +162,8 @@ class Client(
         key: Key | None = None,
         *,
         headers: HeadersInput = None,
-        timestamp: datetime | int | None = None,
-        timeout: float | timedelta | None = None,
+        timestamp: Time | None = None,
+        timeout: Duration | None = None,
         idempotency_key: Key | None = None,
         priority: str | None = None,
     ) -> asyncio.Future[Ack]:
@@ -223,7 +223,7 @@ class Client(
         key: Key | None = None,
         *,
         headers: HeadersInput = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
         priority: str | None = None,
     ) -> None:
         """Publish one record without waiting. ``flush`` reports whether all were acknowledged.
@@ -246,9 +246,9 @@ class Client(
         values: Sequence[Value],
         keys: Sequence[Key | None] | None = None,
         *,
-        timestamps: Sequence[datetime | int] | None = None,
+        timestamps: Sequence[Time] | None = None,
         headers: HeadersInput = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
         priority: str | None = None,
     ) -> PublishSummary:
         """Publish many records and wait for all of them. This is the fastest way to publish.
@@ -294,7 +294,7 @@ class Client(
         return self._open_session().health()
 
     def transaction(
-        self, *, timeout: float | timedelta | None = None, refuse_partial_repeat: bool = False
+        self, *, timeout: Duration | None = None, refuse_partial_repeat: bool = False
     ) -> Transaction:
         """Publish records and settle consumed ones, all or nothing.
 
@@ -345,7 +345,7 @@ class Client(
         return session
 
     @asynccontextmanager
-    async def _survey(self, timeout: float | timedelta | None) -> AsyncIterator[Survey]:
+    async def _survey(self, timeout: Duration | None) -> AsyncIterator[Survey]:
         shared: dict[str, Endpoint] = {}
         if self._session is None and not self._closed:
             check_threads()
@@ -387,16 +387,16 @@ def connect(
     endpoints: str | Sequence[str] | None = None,
     *,
     context: str | None = None,
-    linger_ms: float | timedelta = 3.0,
+    linger_ms: float | Milliseconds = 3.0,
     batch_bytes: int = 1 << 20,
     max_in_flight: int = 5,
     max_buffered_bytes: int = 64 << 20,
-    delivery_timeout: float | timedelta = 30.0,
+    delivery_timeout: Duration = 30.0,
     when_refused: Literal["wait", "fail"] = "wait",
     retry_budget: float = 0.2,
     breaker_failures: int = 5,
-    timeout: float | timedelta = 10.0,
-    connect_timeout: float | timedelta = 10.0,
+    timeout: Duration = 10.0,
+    connect_timeout: Duration = 10.0,
     compression: Literal["none", "zstd"] = "none",
     trace_context: bool | Literal["links"] = True,
     propagate_unsampled: bool = True,
@@ -435,7 +435,9 @@ def connect(
     if zone is None and context != "":
         zone = os.environ.get("HOLDFAST_ZONE")
     options = ClientOptions(
-        linger_ms=linger_ms.total_seconds() * 1000 if isinstance(linger_ms, timedelta) else linger_ms,
+        linger_ms=seconds_of(linger_ms, "linger_ms") * 1000
+        if isinstance(linger_ms, timedelta | str)
+        else linger_ms,
         batch_bytes=batch_bytes,
         max_in_flight=max_in_flight,
         max_buffered_bytes=max_buffered_bytes,

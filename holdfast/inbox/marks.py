@@ -17,11 +17,10 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterator, Mapping
-from datetime import timedelta
 from typing import Any, NamedTuple
 
 from holdfast.client.model.handler_errors import RejectRecord
-from holdfast.client.model.times import seconds_of
+from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 from holdfast.common.redrives import origin
 from holdfast.database import tables
@@ -117,7 +116,7 @@ class Marks:
         consumer: str,
         *,
         table: str = TABLE,
-        keep: float | timedelta = KEEP,
+        keep: Duration = KEEP,
         now: Callable[[], float] = time.time,
     ) -> None:
         if not isinstance(consumer, str) or not 1 <= len(consumer) <= _MAX_CONSUMER:
@@ -154,7 +153,7 @@ class Marks:
         return marked_now
 
     def pruned(
-        self, floors: Mapping[tuple[str, int], int], keep: float | timedelta | None
+        self, floors: Mapping[tuple[str, int], int], keep: Duration | None
     ) -> Iterator[dict[str, Any]]:
         """Parameters of the deletions below a group's offsets.
 
@@ -175,7 +174,7 @@ class Marks:
             }
 
 
-def _checked(keep: float | timedelta) -> float:
+def _checked(keep: Duration) -> float:
     keep = seconds_of(keep, "keep")
     if not isinstance(keep, int | float) or keep < 0:
         raise InvalidArgumentError(f"keep must be 0 seconds or more, not {keep}", metadata={"field": "keep"})

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any, overload
 
+from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
 from holdfast.database.postgres import (
     check_transaction,
@@ -35,7 +35,7 @@ class PostgresInbox(Marks):
         consumer: str,
         *,
         table: str = TABLE,
-        keep: float | timedelta = KEEP,
+        keep: Duration = KEEP,
         now: Callable[[], float] = time.time,
     ) -> None:
         super().__init__(consumer, table=table, keep=keep, now=now)
@@ -85,7 +85,7 @@ class PostgresInbox(Marks):
         connection: Sync,
         floors: Mapping[tuple[str, int], int],
         *,
-        keep: float | timedelta | None = None,
+        keep: Duration | None = None,
     ) -> int: ...
     @overload
     def prune(
@@ -93,14 +93,14 @@ class PostgresInbox(Marks):
         connection: Async,
         floors: Mapping[tuple[str, int], int],
         *,
-        keep: float | timedelta | None = None,
+        keep: Duration | None = None,
     ) -> Awaitable[int]: ...
     def prune(
         self,
         connection: Sync | Async,
         floors: Mapping[tuple[str, int], int],
         *,
-        keep: float | timedelta | None = None,
+        keep: Duration | None = None,
     ) -> int | Awaitable[int]:
         """Delete the marks below a group's offsets that are older than ``keep``, and return their number.
 

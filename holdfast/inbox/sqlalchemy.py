@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from datetime import timedelta
 from typing import TYPE_CHECKING, overload
 
+from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
 from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect, through
 from holdfast.inbox.marks import KEEP, TABLE, Marks, for_postgres, for_sqlite
@@ -34,7 +34,7 @@ class SqlAlchemyInbox(Marks):
         consumer: str,
         *,
         table: str = TABLE,
-        keep: float | timedelta = KEEP,
+        keep: Duration = KEEP,
         now: Callable[[], float] = time.time,
     ) -> None:
         super().__init__(consumer, table=table, keep=keep, now=now)
@@ -79,18 +79,18 @@ class SqlAlchemyInbox(Marks):
 
     @overload
     def prune(
-        self, session: Sync, floors: Mapping[tuple[str, int], int], *, keep: float | timedelta | None = None
+        self, session: Sync, floors: Mapping[tuple[str, int], int], *, keep: Duration | None = None
     ) -> int: ...
     @overload
     def prune(
-        self, session: Async, floors: Mapping[tuple[str, int], int], *, keep: float | timedelta | None = None
+        self, session: Async, floors: Mapping[tuple[str, int], int], *, keep: Duration | None = None
     ) -> Awaitable[int]: ...
     def prune(
         self,
         session: Sync | Async,
         floors: Mapping[tuple[str, int], int],
         *,
-        keep: float | timedelta | None = None,
+        keep: Duration | None = None,
     ) -> int | Awaitable[int]:
         """Delete the marks below a group's offsets that are older than ``keep``, and return their number.
 

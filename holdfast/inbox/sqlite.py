@@ -5,8 +5,8 @@ from __future__ import annotations
 import sqlite3
 import time
 from collections.abc import Callable, Mapping
-from datetime import timedelta
 
+from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
 from holdfast.database.sqlite import change, checked, in_transaction
 from holdfast.inbox.marks import KEEP, TABLE, Marks, for_sqlite
@@ -24,7 +24,7 @@ class SqliteInbox(Marks):
         consumer: str,
         *,
         table: str = TABLE,
-        keep: float | timedelta = KEEP,
+        keep: Duration = KEEP,
         now: Callable[[], float] = time.time,
     ) -> None:
         super().__init__(consumer, table=table, keep=keep, now=now)
@@ -57,7 +57,7 @@ class SqliteInbox(Marks):
         connection: sqlite3.Connection,
         floors: Mapping[tuple[str, int], int],
         *,
-        keep: float | timedelta | None = None,
+        keep: Duration | None = None,
     ) -> int:
         """Delete the marks below a group's offsets that are older than ``keep``, and return their number.
 

@@ -20,6 +20,7 @@ from holdfast.errors import (
     UnknownGroupError,
     UnknownTopicError,
 )
+from holdfast.text.durations import parse_duration_us
 
 logger = logging.getLogger("holdfast.integrations")
 
@@ -45,7 +46,7 @@ class QueueOptions:
     prefix: str
     address: str | None = None
     attempts: int | None = None
-    retention: float | timedelta | None = None
+    retention: float | timedelta | str | None = None
     client: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     def __post_init__(self) -> None:
@@ -53,13 +54,21 @@ class QueueOptions:
             raise ConfigurationError(f"prefix is {self.prefix!r}: use 1 to 100 characters of [A-Za-z0-9._-]")
         if self.attempts is not None and self.attempts not in range(1, 1001):
             raise ConfigurationError(f"attempts is {self.attempts!r}: give a number from 1 to 1,000")
-        if not isinstance(self.retention, int | float | timedelta | None) or self.retention_ms < 0:
-            raise ConfigurationError(f"retention is {self.retention!r}: give seconds, a timedelta, or 0")
+        try:
+            valid = self.retention_ms >= 0
+        except (TypeError, ValueError):
+            valid = False
+        if not valid:
+            raise ConfigurationError(
+                f"retention is {self.retention!r}: give seconds, a timedelta, text like '14d', or 0"
+            )
 
     @property
     def retention_ms(self) -> int:
         """Return the retention of a new queue; 0 means forever."""
         value = _RETENTION if self.retention is None else self.retention
+        if isinstance(value, str):
+            return parse_duration_us(value) // 1000
         return round(1000 * (value.total_seconds() if isinstance(value, timedelta) else value))
 
 

@@ -44,7 +44,7 @@ def webhook(
     *,
     group: str,
     secrets: str | Sequence[str],
-    timeout: float | timedelta = 15,
+    timeout: float | timedelta | str = 15,
     on_gone: Callable[[], object] | None = None,
     **options: Any,
 ) -> Handler[[Record], Any]:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Mapping
-from datetime import datetime
 from typing import TYPE_CHECKING, Any, overload
 
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.inputs import HeadersInput, Key
+from holdfast.client.model.times import Time
 from holdfast.database.postgres import (
     check_transaction,
     check_transaction_async,
@@ -62,7 +62,7 @@ class PostgresOutbox(Rows):
         key: Key | None = None,
         headers: HeadersInput = None,
         idempotency_key: Key | None = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
     ) -> None: ...
     @overload
     def put(
@@ -74,7 +74,7 @@ class PostgresOutbox(Rows):
         key: Key | None = None,
         headers: HeadersInput = None,
         idempotency_key: Key | None = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
     ) -> Awaitable[None]: ...
     def put(
         self,
@@ -85,7 +85,7 @@ class PostgresOutbox(Rows):
         key: Key | None = None,
         headers: HeadersInput = None,
         idempotency_key: Key | None = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
     ) -> Awaitable[None] | None:
         """Store a record for publishing after the commit. The arguments are those of ``Client.publish``.
 

@@ -7,12 +7,11 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from holdfast.client.handlers.classify import describe
 from holdfast.client.model.inputs import Key
-from holdfast.client.model.times import seconds_of
+from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Ack
 from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.idempotent import MAX_RECORDS
@@ -90,7 +89,7 @@ class Relay:
         connect: Callable[[], Any],
         *,
         batch: int = 500,
-        poll: float | timedelta = 0.5,
+        poll: Duration = 0.5,
     ) -> None:
         if not 1 <= batch <= _MAX_BATCH:
             raise InvalidArgumentError(f"batch must be 1 to {_MAX_BATCH}", metadata={"field": "batch"})

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Mapping
-from datetime import datetime
 from typing import TYPE_CHECKING, Any, overload
 
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.inputs import HeadersInput, Key
+from holdfast.client.model.times import Time
 from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect, through
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_postgres, dialect_for_sqlite
 
@@ -57,7 +57,7 @@ class SqlAlchemyOutbox(Rows):
         key: Key | None = None,
         headers: HeadersInput = None,
         idempotency_key: Key | None = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
     ) -> None: ...
     @overload
     def put(
@@ -69,7 +69,7 @@ class SqlAlchemyOutbox(Rows):
         key: Key | None = None,
         headers: HeadersInput = None,
         idempotency_key: Key | None = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
     ) -> Awaitable[None]: ...
     def put(
         self,
@@ -80,7 +80,7 @@ class SqlAlchemyOutbox(Rows):
         key: Key | None = None,
         headers: HeadersInput = None,
         idempotency_key: Key | None = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
     ) -> Awaitable[None] | None:
         """Store a record for publishing after the commit. The arguments are those of ``Client.publish``.
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Mapping
-from datetime import datetime
 from typing import Any
 
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.inputs import HeadersInput, Key
+from holdfast.client.model.times import Time
 from holdfast.database.sqlite import change, checked, in_transaction
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_sqlite
 
@@ -41,7 +41,7 @@ class SqliteOutbox(Rows):
         key: Key | None = None,
         headers: HeadersInput = None,
         idempotency_key: Key | None = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
     ) -> None:
         """Store a record for publishing after the commit. The arguments are those of ``Client.publish``.
 

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import cached_property
 from itertools import count
 from types import TracebackType
@@ -44,7 +44,7 @@ from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.parameters import method_like_function
 from holdfast.client.model.positions import Place
 from holdfast.client.model.routes import RouteInfo, from_route
-from holdfast.client.model.times import seconds_of, to_ms, to_seconds, to_wait
+from holdfast.client.model.times import Duration, Milliseconds, Time, seconds_of, to_ms, to_seconds, to_wait
 from holdfast.client.model.types import Ack, Batch, Record
 from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.transaction import Transaction
@@ -139,7 +139,7 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
     __test__: ClassVar[bool] = False
 
     def __init__(
-        self, client: Client | None = None, *, patience: float | timedelta = 1.0, start: datetime = EPOCH
+        self, client: Client | None = None, *, patience: Duration = 1.0, start: datetime | str = EPOCH
     ) -> None:
         if not isinstance(client, Client | None):
             raise InvalidArgumentError(
@@ -227,7 +227,7 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         """Return the ids of the running members, such as ``billing-1``, for ``stop`` and ``kill``."""
         return [name for name, running in self._running.items() if not running.task.done()]
 
-    def stop(self, member: str, grace: float | timedelta = 30.0) -> None:
+    def stop(self, member: str, grace: Duration = 30.0) -> None:
         """Stop a member as SIGTERM does: running calls may finish, and then it leaves its group.
 
         Args:
@@ -369,7 +369,7 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         partitions: int = PARTITIONS,
         *,
         if_not_exists: bool = False,
-        **limits: int | timedelta,
+        **limits: Milliseconds,
     ) -> None:
         """Create a topic. A topic that is created on first use has three partitions and no limits.
 
@@ -396,7 +396,7 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         key: Key | None = None,
         *,
         headers: HeadersInput = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
         idempotency_key: Key | None = None,
     ) -> Ack:
         """Publish one record, as ``Client.publish`` does. Without a client, a missing topic is created.
@@ -457,7 +457,7 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         answer = await self._node.services[RouteService].get(routes_pb2.GetRouteRequest(name=name), 30.0)
         return from_route(answer.route)
 
-    def transaction(self, *, timeout: float | timedelta | None = None) -> Transaction:
+    def transaction(self, *, timeout: Duration | None = None) -> Transaction:
         """As ``Client.transaction``: records published and consumed ones settled, all or nothing."""
         if self._stand_in is not None:
             return self._stand_in.client.transaction(timeout=timeout)
@@ -477,7 +477,7 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         """
         await self._until(0.0)
 
-    async def advance(self, seconds: float | timedelta) -> None:
+    async def advance(self, seconds: Duration) -> None:
         """Let virtual time pass. Retries, leases, breakers and timeouts fire at their due times.
 
         Raises:
@@ -618,7 +618,7 @@ class _LocalConnection:
         return Backoff()
 
     async def call(
-        self, method: Method[Any, Any], request: Any, timeout: float | timedelta | None, tries: Any = None
+        self, method: Method[Any, Any], request: Any, timeout: Duration | None, tries: Any = None
     ) -> Any:
         timeout = seconds_of(timeout, "timeout")
         if isinstance(request, bus_pb2.TransactRequest):

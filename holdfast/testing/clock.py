@@ -11,8 +11,7 @@ from itertools import count
 from typing import Any
 
 from holdfast.client.model.clock import Clock
-from holdfast.client.model.times import seconds_of
-from holdfast.errors import InvalidArgumentError
+from holdfast.client.model.times import Duration, seconds_of, to_us
 
 #: When it is, in a test that does not say.
 EPOCH = datetime(2026, 1, 1, tzinfo=UTC)
@@ -38,10 +37,8 @@ class VirtualClock(Clock):
         start: what time it is at first, a datetime with a time zone.
     """
 
-    def __init__(self, start: datetime = EPOCH) -> None:
-        if start.tzinfo is None:
-            raise InvalidArgumentError("start needs a time zone", metadata={"field": "start"})
-        self._start_us = (start - _UNIX) // _MICROSECOND
+    def __init__(self, start: datetime | str = EPOCH) -> None:
+        self._start_us = to_us(start, "start")
         self._seconds = 0.0
         self._timers: list[tuple[float, int, VirtualTimer]] = []
         self._numbers = count()
@@ -60,7 +57,7 @@ class VirtualClock(Clock):
         """The date and time, in UTC."""
         return _UNIX + self.wall_us() * _MICROSECOND
 
-    async def sleep(self, seconds: float | timedelta) -> None:
+    async def sleep(self, seconds: Duration) -> None:
         """Wait for this much virtual time. Handlers use it instead of ``asyncio.sleep``."""
         over = asyncio.get_running_loop().create_future()
 

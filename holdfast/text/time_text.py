@@ -1,12 +1,13 @@
-"""Parses times as people write them, for the command line and the console."""
+"""Parses times as people write them, for every front end."""
 
 from __future__ import annotations
 
 import re
 from calendar import month_name
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from decimal import ROUND_FLOOR, Decimal
 
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 #: Units of times since 1970, with their microseconds.
 _SINCE_1970 = {
     "s": ("seconds", Decimal(1_000_000)),
@@ -36,14 +37,24 @@ _DATES = [
 _SLASHES = re.compile(r"(\d{1,2})[/-](\d{1,2})[/-]\d{2,4}\b", re.ASCII)
 
 
-def parse_time(text: str, written: str = "") -> int:
-    """Microseconds since the epoch of a time as people and programs write it; UTC unless it says.
+class NotATimeError(ValueError):
+    """The text does not look like a time. Callers that also accept other forms add them to the message."""
+
+
+def missing_zone(text: str) -> ValueError:
+    """Return the error for a time that must name its zone."""
+    return ValueError(f"{text!r} has no time zone: write a time with Z, or an offset such as +02:00")
+
+
+def parse_time(text: str, written: str = "", *, require_zone: bool = False) -> int:
+    """Return the microseconds since 1970 of a time as people and programs write it.
 
     Of digits alone 8 are a date, 10 seconds since 1970, 13 milliseconds, 16 microseconds. Any other number,
     and a date like 01/02/2024, could mean several times.
 
     Args:
         written: says how: ``s``, ``ms``, ``us`` or ``ns`` since 1970, or a pattern like ``%d/%m/%Y %H:%M``.
+        require_zone: refuse a date or a time without a zone, instead of taking it as UTC.
 
     Raises:
         ValueError: it is not a time, or could be several.
@@ -58,6 +69,8 @@ def parse_time(text: str, written: str = "") -> int:
     if _NUMBER.fullmatch(text):
         digits = re.split("[.,]", text)[0]
         if len(digits) == 8 and digits == text:
+            if require_zone:
+                raise missing_zone(text)
             try:
                 return _to_us(datetime.strptime(text, "%Y%m%d"))
             except ValueError:
@@ -66,19 +79,30 @@ def parse_time(text: str, written: str = "") -> int:
             return _scaled(text, _BY_DIGITS[len(digits)])
         raise ValueError(f"{text!r} is a number with an ambiguous unit")
     try:
-        return _to_us(datetime.fromisoformat(text))
+        time = datetime.fromisoformat(text.upper())
     except ValueError:
-        return _to_us(_spelled(text))
+        time = _spelled(text)
+    if require_zone and time.tzinfo is None:
+        raise missing_zone(text)
+    return _to_us(time)
+
+
+def moment(time_us: int) -> datetime:
+    """Return the UTC datetime of microseconds since 1970, clamped to the range of ``datetime``."""
+    try:
+        return _EPOCH + timedelta(microseconds=time_us)
+    except OverflowError:
+        return (datetime.max if time_us > 0 else datetime.min).replace(tzinfo=UTC)
 
 
 def _scaled(text: str, unit: str) -> int:
     return int((Decimal(text.replace(",", ".")) * _SINCE_1970[unit][1]).to_integral_value(ROUND_FLOOR))
 
 
-def _to_us(moment: datetime) -> int:
-    if moment.tzinfo is None:
-        moment = moment.replace(tzinfo=UTC)
-    since = moment - datetime(1970, 1, 1, tzinfo=UTC)
+def _to_us(time: datetime) -> int:
+    if time.tzinfo is None:
+        time = time.replace(tzinfo=UTC)
+    since = time - _EPOCH
     return (since.days * 86_400 + since.seconds) * 1_000_000 + since.microseconds
 
 
@@ -118,4 +142,4 @@ def _spelled(text: str) -> datetime:
                 f"{text!r} could be {first} {month_name[second]} or {second} {month_name[first]}"
             )
         raise ValueError(f"{text!r} does not say whether days or months come first in its column")
-    raise ValueError(f"{text!r} is not a time: write it like 2013-07-04T12:30:00Z")
+    raise NotATimeError(f"{text[:60]!r} is not a time: write it like 2013-07-04T12:30:00Z")

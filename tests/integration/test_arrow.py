@@ -248,7 +248,7 @@ def test_a_union_has_the_fields_and_defaults_of_all_members(bus, topic):
         ({"value": msgspec.defstruct("Terse", [("n", int, 1)], omit_defaults=True)}, "omit_defaults"),
         ({"follow": True}, "cannot follow"),
         ({"on_error": "skip"}, "on_error"),
-        ({"start": "-7x"}, "start must be"),
+        ({"start": "-7x"}, "start: .-7x. is not"),
         ({"where": "key =="}, "key =="),
     ],
 )

@@ -5,7 +5,6 @@ from __future__ import annotations
 import signal
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
-from datetime import datetime, timedelta
 from functools import partial
 from types import TracebackType, UnionType
 from typing import Any, TypeVar, overload
@@ -28,7 +27,7 @@ from holdfast.client.model.health import ClientHealth
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.parameters import like_function, like_method
 from holdfast.client.model.payloads import decoder_for
-from holdfast.client.model.times import seconds_of, to_wait
+from holdfast.client.model.times import Duration, Time, seconds_of, to_wait
 from holdfast.client.model.typed_record import records_of
 from holdfast.client.model.types import (
     Ack,
@@ -80,8 +79,8 @@ class SyncClient(BlockingCalls):
         key: Key | None = None,
         *,
         headers: HeadersInput = None,
-        timestamp: datetime | int | None = None,
-        timeout: float | timedelta | None = None,
+        timestamp: Time | None = None,
+        timeout: Duration | None = None,
         idempotency_key: Key | None = None,
         priority: str | None = None,
     ) -> Ack:
@@ -105,9 +104,9 @@ class SyncClient(BlockingCalls):
         values: Sequence[Value],
         keys: Sequence[Key | None] | None = None,
         *,
-        timestamps: Sequence[datetime | int] | None = None,
+        timestamps: Sequence[Time] | None = None,
         headers: HeadersInput = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
         priority: str | None = None,
     ) -> PublishSummary:
         """Publish many records and wait for all. See ``Client.publish_many``."""
@@ -130,7 +129,7 @@ class SyncClient(BlockingCalls):
         key: Key | None = None,
         *,
         headers: HeadersInput = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
         priority: str | None = None,
     ) -> None:
         """Hand one record over; waits only while the buffer is full. ``flush()`` tells of losses."""
@@ -164,22 +163,16 @@ class SyncClient(BlockingCalls):
 
     @overload
     def table(
-        self, topic: str, *, payload: None = None, timeout: float | timedelta | None = None
+        self, topic: str, *, payload: None = None, timeout: Duration | None = None
     ) -> SyncTable[bytes]: ...
 
     @overload
-    def table(
-        self, topic: str, *, payload: type[_T], timeout: float | timedelta | None = None
-    ) -> SyncTable[_T]: ...
+    def table(self, topic: str, *, payload: type[_T], timeout: Duration | None = None) -> SyncTable[_T]: ...
 
     @overload
-    def table(
-        self, topic: str, *, payload: UnionType, timeout: float | timedelta | None = None
-    ) -> SyncTable[Any]: ...
+    def table(self, topic: str, *, payload: UnionType, timeout: Duration | None = None) -> SyncTable[Any]: ...
 
-    def table(
-        self, topic: str, *, payload: Any = None, timeout: float | timedelta | None = None
-    ) -> SyncTable[Any]:
+    def table(self, topic: str, *, payload: Any = None, timeout: Duration | None = None) -> SyncTable[Any]:
         """Return a mapping of each key of a topic to its latest value. See ``Client.table``."""
         return SyncTable(self._client.table(topic, payload=payload, timeout=timeout), self._inner)
 
@@ -197,7 +190,7 @@ class SyncClient(BlockingCalls):
         return self._run(_open(lambda hear: SyncSubscription(self, join(on_event=hear)), on_event))._handle()
 
     def transaction(
-        self, *, timeout: float | timedelta | None = None, refuse_partial_repeat: bool = False
+        self, *, timeout: Duration | None = None, refuse_partial_repeat: bool = False
     ) -> SyncTransaction:
         """Publish records and settle consumed ones, all or nothing. See ``Client.transaction``."""
 
@@ -233,7 +226,7 @@ class SyncClient(BlockingCalls):
         self._client.include(handler)
 
     @like_method(Client.run)
-    def run(self, *, grace: float | timedelta = 30.0, signals: bool = True, **options: Any) -> None:
+    def run(self, *, grace: Duration = 30.0, signals: bool = True, **options: Any) -> None:
         """Run the handlers until a signal, or ``stop`` from any thread. See ``Client.run``."""
         grace = to_wait(grace, "grace")
         caught = signals and threading.current_thread() is threading.main_thread()
@@ -246,7 +239,7 @@ class SyncClient(BlockingCalls):
             for number, handler in before.items():
                 signal.signal(number, handler)
 
-    def stop(self, grace: float | timedelta = 30.0) -> None:
+    def stop(self, grace: Duration = 30.0) -> None:
         """Stop the handlers. See ``Client.stop``."""
         self._loop.call(self._client.stop, seconds_of(grace, "grace"))
 
@@ -282,7 +275,7 @@ class SyncSubscription(SyncConsumer[Subscription]):
         self._loop.call(self._membership.ack, record)
         return NOTHING
 
-    def committed(self, timeout: float | timedelta | None = None) -> dict[tuple[str, int], int]:
+    def committed(self, timeout: Duration | None = None) -> dict[tuple[str, int], int]:
         """Wait until the acks are durable, and return the offsets. See ``Subscription.committed``."""
         return self._client._run(self._membership.committed(timeout))
 

@@ -38,6 +38,7 @@ from holdfast.client.model.received import Nack, Received
 from holdfast.client.model.replays import ReplayInfo
 from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict
 from holdfast.client.model.timers import Delayed, Missed, ScheduleInfo
+from holdfast.client.model.times import Duration, Milliseconds, Time
 from holdfast.client.model.types import Batch, ClusterInfo, PartitionDigest, TopicInfo
 from holdfast.conditions import Condition
 from holdfast.errors import HoldfastError
@@ -53,7 +54,7 @@ class BlockingCalls:
     _client: Client
     _inner: ThreadedClient
 
-    def activity(self, *, since: datetime | None = None, timeout: float | timedelta = 2.0) -> Activity:
+    def activity(self, *, since: Time | None = None, timeout: Duration = 2.0) -> Activity:
         """Return the last hour's throughput, latency, lag and disk use, and the recent elections.
 
         Brokers keep this history in memory. The call merges the histories of all brokers that answer.
@@ -68,13 +69,7 @@ class BlockingCalls:
         return self._inner.run(self._client.activity(since=since, timeout=timeout))
 
     def add_broker(
-        self,
-        node_id: str,
-        *,
-        client: str,
-        peer: str,
-        replaces: str = "",
-        timeout: float | timedelta | None = None,
+        self, node_id: str, *, client: str, peer: str, replaces: str = "", timeout: Duration | None = None
     ) -> None:
         """Add a broker that was started with ``join`` on an empty data directory.
 
@@ -94,9 +89,7 @@ class BlockingCalls:
             self._client.add_broker(node_id, client=client, peer=peer, replaces=replaces, timeout=timeout)
         )
 
-    def add_brokers(
-        self, brokers: Mapping[str, tuple[str, str]], *, timeout: float | timedelta | None = None
-    ) -> None:
+    def add_brokers(self, brokers: Mapping[str, tuple[str, str]], *, timeout: Duration | None = None) -> None:
         """Add several brokers as ``add_broker`` does. The leader checks all of them before it adds the first.
 
         Args:
@@ -107,9 +100,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.add_brokers(brokers, timeout=timeout))
 
-    def allow(
-        self, identity: str, action: Action, pattern: str, *, timeout: float | timedelta | None = None
-    ) -> None:
+    def allow(self, identity: str, action: Action, pattern: str, *, timeout: Duration | None = None) -> None:
         """Grant a permission to an identity, at once and on every broker.
 
         Args:
@@ -148,11 +139,11 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.backup(place, full=full, report=report))
 
-    def cancel_delayed(self, topic: str, name: str, *, timeout: float | timedelta | None = None) -> bool:
+    def cancel_delayed(self, topic: str, name: str, *, timeout: Duration | None = None) -> bool:
         """Cancel a delayed record, and return whether it was still waiting."""
         return self._inner.run(self._client.cancel_delayed(topic, name, timeout=timeout))
 
-    def cancel_replay(self, name: str, *, timeout: float | timedelta | None = None) -> None:
+    def cancel_replay(self, name: str, *, timeout: Duration | None = None) -> None:
         """End a named replay and delete it, also one that is done. Running calls finish.
 
         Raises:
@@ -165,14 +156,14 @@ class BlockingCalls:
         name: str,
         *,
         max_record_bytes: int | None = None,
-        retention_ms: int | timedelta | None = None,
+        retention_ms: Milliseconds | None = None,
         retention_bytes: int | None = None,
-        idempotency_ttl_ms: int | timedelta | None = None,
+        idempotency_ttl_ms: Milliseconds | None = None,
         backlog: Iterable[BacklogLimit] | None = None,
         priority: str | None = None,
-        compact_after_ms: int | timedelta | None = None,
-        tombstone_ttl_ms: int | timedelta | None = None,
-        timeout: float | timedelta | None = None,
+        compact_after_ms: Milliseconds | None = None,
+        tombstone_ttl_ms: Milliseconds | None = None,
+        timeout: Duration | None = None,
     ) -> TopicInfo:
         """Change the given settings of a topic, and keep the others.
 
@@ -213,7 +204,7 @@ class BlockingCalls:
         action: Action | None = None,
         resource: str = "",
         *,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> AccessCheck:
         """Check whether an identity may do something, and why. Without arguments, identify the caller.
 
@@ -227,7 +218,7 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.check_access(identity, action, resource, timeout=timeout))
 
-    def cluster_health(self, *, readiness: bool = False, timeout: float | timedelta = 2.0) -> ClusterHealth:
+    def cluster_health(self, *, readiness: bool = False, timeout: Duration = 2.0) -> ClusterHealth:
         """Ask every broker for its state, and judge the cluster as ``holdfast cluster status`` does.
 
         The call needs no leader, and also works before the client is opened.
@@ -245,7 +236,7 @@ class BlockingCalls:
         name: str,
         *,
         on_progress: Callable[[CompactionProgress], object] | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Run one pass of compaction now, and return the number of removed records.
 
@@ -264,7 +255,7 @@ class BlockingCalls:
         return self._inner.run(self._client.compact_topic(name, on_progress=on_progress, timeout=timeout))
 
     def create_group(
-        self, name: str, definition: GroupDefinition, *, timeout: float | timedelta | None = None
+        self, name: str, definition: GroupDefinition, *, timeout: Duration | None = None
     ) -> GroupInfo:
         """Create a group before any member joins. An identical existing group is accepted.
 
@@ -284,9 +275,9 @@ class BlockingCalls:
         self,
         identity: str,
         *,
-        expires: datetime | timedelta | None = None,
+        expires: datetime | timedelta | str | None = None,
         note: str = "",
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> str:
         """Create a token with which a program authenticates as ``identity``.
 
@@ -313,15 +304,15 @@ class BlockingCalls:
         *,
         partitions: int = 0,
         max_record_bytes: int = 0,
-        retention_ms: int | timedelta = 0,
+        retention_ms: Milliseconds = 0,
         retention_bytes: int = 0,
-        idempotency_ttl_ms: int | timedelta = 0,
+        idempotency_ttl_ms: Milliseconds = 0,
         backlog: Iterable[BacklogLimit] = (),
         priority: str = "normal",
-        compact_after_ms: int | timedelta = 0,
-        tombstone_ttl_ms: int | timedelta = 0,
+        compact_after_ms: Milliseconds = 0,
+        tombstone_ttl_ms: Milliseconds = 0,
         if_not_exists: bool = False,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> TopicInfo:
         """Create a topic.
 
@@ -363,7 +354,7 @@ class BlockingCalls:
             )
         )
 
-    def cut(self, *, timeout: float | timedelta | None = None) -> Cut:
+    def cut(self, *, timeout: Duration | None = None) -> Cut:
         """Return a cut, which names the current moment in all partitions of all topics.
 
         The cut comes after every record that was acknowledged before the call, and it never splits a
@@ -393,7 +384,7 @@ class BlockingCalls:
         yield from self._inner.iterate(self._client.dead_letters(topic, chosen, limit=limit, brief=brief))
 
     def delayed(
-        self, topic: str, limit: int | None = None, *, timeout: float | timedelta | None = None
+        self, topic: str, limit: int | None = None, *, timeout: Duration | None = None
     ) -> list[Delayed]:
         """List the records that wait for a topic, in the order of delivery.
 
@@ -403,7 +394,7 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.delayed(topic, limit, timeout=timeout))
 
-    def delete_group(self, name: str, *, timeout: float | timedelta | None = None) -> None:
+    def delete_group(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a group with its definition and positions; records stay in their topics.
 
         Raises:
@@ -412,7 +403,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.delete_group(name, timeout=timeout))
 
-    def delete_route(self, name: str, *, timeout: float | timedelta | None = None) -> None:
+    def delete_route(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a route with its position. Its copies stay in the target.
 
         Raises:
@@ -420,7 +411,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.delete_route(name, timeout=timeout))
 
-    def delete_schedule(self, name: str, *, timeout: float | timedelta | None = None) -> None:
+    def delete_schedule(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a schedule. No tick of it fires after this call has returned.
 
         Raises:
@@ -428,7 +419,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.delete_schedule(name, timeout=timeout))
 
-    def delete_topic(self, name: str, *, timeout: float | timedelta | None = None) -> None:
+    def delete_topic(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a topic, its records, and the offsets groups hold in it.
 
         Raises:
@@ -436,7 +427,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.delete_topic(name, timeout=timeout))
 
-    def diagnose_group(self, name: str, *, timeout: float | timedelta | None = None) -> GroupDiagnosis:
+    def diagnose_group(self, name: str, *, timeout: Duration | None = None) -> GroupDiagnosis:
         """Find out whether more workers would help a group that is behind, or what else holds it up.
 
         ::
@@ -451,7 +442,7 @@ class BlockingCalls:
         return self._inner.run(self._client.diagnose_group(name, timeout=timeout))
 
     def digest(
-        self, topic: str = "", *, min_applied_index: int = 0, timeout: float | timedelta | None = None
+        self, topic: str = "", *, min_applied_index: int = 0, timeout: Duration | None = None
     ) -> list[PartitionDigest]:
         """Return the digests of one broker's partitions. Brokers with equal records have equal digests.
 
@@ -468,7 +459,7 @@ class BlockingCalls:
         )
 
     def disallow(
-        self, identity: str, action: Action, pattern: str, *, timeout: float | timedelta | None = None
+        self, identity: str, action: Action, pattern: str, *, timeout: Duration | None = None
     ) -> None:
         """Remove a grant, written exactly as it was given. Other grants still apply.
 
@@ -508,7 +499,7 @@ class BlockingCalls:
         *,
         dry_run: bool = False,
         on_progress: Progress | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> Erased:
         """Make all records and delayed records of the keys unreadable on all brokers. It cannot be undone.
 
@@ -538,8 +529,8 @@ class BlockingCalls:
         key: Key | None = None,
         *,
         headers: HeadersInput = None,
-        timestamp: datetime | int | None = None,
-        timeout: float | timedelta | None = None,
+        timestamp: Time | None = None,
+        timeout: Duration | None = None,
     ) -> list[RouteVerdict]:
         """Say what each route would do with a record, and with its copies. Nothing is published.
 
@@ -561,7 +552,7 @@ class BlockingCalls:
         offset: int = 0,
         *,
         idempotency_key: Key | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> FoundRecord:
         """Find out what each group that reads a record's topic did with the record.
 
@@ -586,7 +577,7 @@ class BlockingCalls:
         trace_id: str | None = None,
         start: Place | None = None,
         limit: int = 20,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> list[FoundRecord]:
         """Find the records of a key or a trace, and what each group did with them.
 
@@ -608,7 +599,7 @@ class BlockingCalls:
             )
         )
 
-    def found_cluster(self, *, timeout: float | timedelta | None = None) -> bool:
+    def found_cluster(self, *, timeout: Duration | None = None) -> bool:
         """Found a cluster whose empty brokers run with ``auto_found=false``; return False if it has a leader.
 
         The call makes one attempt, and also works before the client is opened.
@@ -620,11 +611,11 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.found_cluster(timeout=timeout))
 
-    def grants(self, identity: str = "", *, timeout: float | timedelta | None = None) -> list[Grant]:
+    def grants(self, identity: str = "", *, timeout: Duration | None = None) -> list[Grant]:
         """List all grants, or those of one identity."""
         return self._inner.run(self._client.grants(identity, timeout=timeout))
 
-    def group(self, name: str, *, timeout: float | timedelta | None = None) -> GroupInfo:
+    def group(self, name: str, *, timeout: Duration | None = None) -> GroupInfo:
         """Return a group's definition, its members and its position in each partition.
 
         Raises:
@@ -632,7 +623,7 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.group(name, timeout=timeout))
 
-    def groups(self, *, timeout: float | timedelta | None = None) -> list[GroupInfo]:
+    def groups(self, *, timeout: Duration | None = None) -> list[GroupInfo]:
         """List all groups by name, without their members and partitions.
 
         Raises:
@@ -641,11 +632,7 @@ class BlockingCalls:
         return self._inner.run(self._client.groups(timeout=timeout))
 
     def lag(
-        self,
-        group: str | None = None,
-        *,
-        linearizable: bool = False,
-        timeout: float | timedelta | None = None,
+        self, group: str | None = None, *, linearizable: bool = False, timeout: Duration | None = None
     ) -> list[PartitionLag]:
         """Return how far groups are behind in each partition, in records and in seconds.
 
@@ -661,7 +648,7 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.lag(group, linearizable=linearizable, timeout=timeout))
 
-    def pause_replay(self, name: str, *, timeout: float | timedelta | None = None) -> ReplayInfo:
+    def pause_replay(self, name: str, *, timeout: Duration | None = None) -> ReplayInfo:
         """Pause a named replay. Running calls finish, and workers give back the records that wait.
 
         Raises:
@@ -675,17 +662,17 @@ class BlockingCalls:
         value: Value,
         key: Key | None = None,
         *,
-        delay: float | timedelta | None = None,
-        at: datetime | None = None,
+        delay: Duration | None = None,
+        at: datetime | str | None = None,
         name: str | None = None,
         headers: HeadersInput = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> Delayed:
         """Store a record that the cluster appends to its topic once, and not before it is due.
 
         Args:
-            delay: seconds or a timedelta, counted on the leader's clock. Give either this or ``at``.
-            at: a datetime with a time zone. A time in the past means now.
+            delay: a duration such as "3d", counted on the leader's clock. Give either this or ``at``.
+            at: a time with its zone, as a datetime or as text. A time in the past means now.
             name: replaces the record that waits under this name in the topic. The default is a generated
                 name.
 
@@ -701,7 +688,7 @@ class BlockingCalls:
         )
 
     def put_group(
-        self, name: str, definition: GroupDefinition, *, timeout: float | timedelta | None = None
+        self, name: str, definition: GroupDefinition, *, timeout: Duration | None = None
     ) -> GroupInfo:
         """Create a group or replace its definition, even while it has members.
 
@@ -715,7 +702,7 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.put_group(name, definition, timeout=timeout))
 
-    def quotas(self, *, timeout: float | timedelta | None = None) -> list[Quota]:
+    def quotas(self, *, timeout: Duration | None = None) -> list[Quota]:
         """List all quotas, by identity and topic."""
         return self._inner.run(self._client.quotas(timeout=timeout))
 
@@ -724,10 +711,10 @@ class BlockingCalls:
         group: str,
         max_records: int = 1,
         *,
-        wait: float | timedelta = 0,
+        wait: Duration = 0,
         definition: GroupDefinition | None = None,
         request_id: str | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> list[Received]:
         """Lease the next records of a group, and return them; an empty list if there are none.
 
@@ -796,7 +783,7 @@ class BlockingCalls:
             )
         )
 
-    def remove_broker(self, node_id: str, *, timeout: float | timedelta | None = None) -> None:
+    def remove_broker(self, node_id: str, *, timeout: Duration | None = None) -> None:
         """Remove a broker from the cluster. Its process exits when it learns of the removal.
 
         Raises:
@@ -805,9 +792,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.remove_broker(node_id, timeout=timeout))
 
-    def remove_quota(
-        self, identity: str, topic: str = "", *, timeout: float | timedelta | None = None
-    ) -> None:
+    def remove_quota(self, identity: str, topic: str = "", *, timeout: Duration | None = None) -> None:
         """Remove a quota, if there is one.
 
         Raises:
@@ -816,7 +801,7 @@ class BlockingCalls:
         self._inner.run(self._client.remove_quota(identity, topic, timeout=timeout))
 
     def replace_broker(
-        self, old: str, node_id: str, *, client: str, peer: str, timeout: float | timedelta | None = None
+        self, old: str, node_id: str, *, client: str, peer: str, timeout: Duration | None = None
     ) -> None:
         """Add a broker that takes the place of another one, dead or alive, once it has all data.
 
@@ -838,7 +823,7 @@ class BlockingCalls:
         follow: bool = False,
         linearizable: bool = False,
         time_basis: TimeBasis = "record",
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
         on_caught_up: Callable[[], None] | None = None,
         on_progress: Callable[[int, int], object] | None = None,
         resume: Mapping[int, int] | Bookmark | str | None = None,
@@ -877,7 +862,7 @@ class BlockingCalls:
             )
         )
 
-    def replay_info(self, name: str, *, timeout: float | timedelta | None = None) -> ReplayInfo:
+    def replay_info(self, name: str, *, timeout: Duration | None = None) -> ReplayInfo:
         """Return a named replay's state, progress and expected end.
 
         Raises:
@@ -885,14 +870,12 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.replay_info(name, timeout=timeout))
 
-    def replays(
-        self, group: str | None = None, *, timeout: float | timedelta | None = None
-    ) -> list[ReplayInfo]:
+    def replays(self, group: str | None = None, *, timeout: Duration | None = None) -> list[ReplayInfo]:
         """List the named replays of one group or of all, by name. Finished ones stay until cancelled."""
         return self._inner.run(self._client.replays(group, timeout=timeout))
 
     def replica_digests(
-        self, topic: str = "", *, timeout: float | timedelta | None = None
+        self, topic: str = "", *, timeout: Duration | None = None
     ) -> dict[str, list[PartitionDigest]]:
         """Return the ``digest`` of every broker by its id, once each has applied what any has committed.
 
@@ -913,7 +896,7 @@ class BlockingCalls:
         *,
         discard: bool = False,
         replay: str | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Call ``restore_parked``. This name is deprecated, because the call does not restore a backup."""
         return self._inner.run(
@@ -927,7 +910,7 @@ class BlockingCalls:
         *,
         discard: bool = False,
         replay: str | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Deliver parked records again, or discard them.
 
@@ -950,7 +933,7 @@ class BlockingCalls:
         )
 
     def resume_replay(
-        self, name: str, *, rate: float | None = None, timeout: float | timedelta | None = None
+        self, name: str, *, rate: float | None = None, timeout: Duration | None = None
     ) -> ReplayInfo:
         """Resume a named replay, or change the rate of one that runs.
 
@@ -969,7 +952,7 @@ class BlockingCalls:
         parked: bool = False,
         limit: int | None = None,
         replay: str | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> list[RetryingRecord]:
         """List a group's records that wait for a retry or are parked, ordered by position.
 
@@ -985,7 +968,7 @@ class BlockingCalls:
             self._client.retries(group, parked=parked, limit=limit, replay=replay, timeout=timeout)
         )
 
-    def revoke_token(self, token_id: str, *, timeout: float | timedelta | None = None) -> None:
+    def revoke_token(self, token_id: str, *, timeout: Duration | None = None) -> None:
         """Revoke a token. Within a second, brokers refuse it and end its calls in flight.
 
         Args:
@@ -996,7 +979,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.revoke_token(token_id, timeout=timeout))
 
-    def rewind_clock(self, *, timeout: float | timedelta | None = None) -> None:
+    def rewind_clock(self, *, timeout: Duration | None = None) -> None:
         """Stamp new records with the present time again, after a leader's clock was ahead.
 
         Stored records keep their append times. Retries that were timed by the wrong clock are due at once.
@@ -1006,7 +989,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.rewind_clock(timeout=timeout))
 
-    def route(self, name: str, *, timeout: float | timedelta | None = None) -> RouteInfo:
+    def route(self, name: str, *, timeout: Duration | None = None) -> RouteInfo:
         """Return a route's definition, state, lag and counts.
 
         Raises:
@@ -1014,11 +997,11 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.route(name, timeout=timeout))
 
-    def routes(self, *, timeout: float | timedelta | None = None) -> list[RouteInfo]:
+    def routes(self, *, timeout: Duration | None = None) -> list[RouteInfo]:
         """List the routes by name: those for whose target or sources the caller has any grant."""
         return self._inner.run(self._client.routes(timeout=timeout))
 
-    def schedule(self, name: str, *, timeout: float | timedelta | None = None) -> ScheduleInfo:
+    def schedule(self, name: str, *, timeout: Duration | None = None) -> ScheduleInfo:
         """Describe a schedule.
 
         Raises:
@@ -1026,7 +1009,7 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.schedule(name, timeout=timeout))
 
-    def schedules(self, *, timeout: float | timedelta | None = None) -> list[ScheduleInfo]:
+    def schedules(self, *, timeout: Duration | None = None) -> list[ScheduleInfo]:
         """List the schedules whose topics the caller has any grant on, by name."""
         return self._inner.run(self._client.schedules(timeout=timeout))
 
@@ -1037,7 +1020,7 @@ class BlockingCalls:
         to: Place,
         *,
         partitions: Collection[int] = (),
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> GroupInfo:
         """Move a group to another position. Running members continue from there.
 
@@ -1058,7 +1041,7 @@ class BlockingCalls:
             self._client.seek_group(name, topic, to, partitions=partitions, timeout=timeout)
         )
 
-    def seek_route(self, name: str, to: Place, *, timeout: float | timedelta | None = None) -> RouteInfo:
+    def seek_route(self, name: str, to: Place, *, timeout: Duration | None = None) -> RouteInfo:
         """Move a route, for example back to the records that a wrong condition has passed over.
 
         The route judges all records from there on, so it copies earlier matches a second time. Records that
@@ -1082,7 +1065,7 @@ class BlockingCalls:
         bytes_per_second: int = 0,
         requests_per_second: int = 0,
         streams: int = 0,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Set how much an identity may publish through each broker, replacing its earlier quota.
 
@@ -1116,7 +1099,7 @@ class BlockingCalls:
         start: Place = "latest",
         dead_letter: str | None = None,
         exclude: str | Sequence[str] = (),
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> RouteInfo:
         """Create or change a route: the brokers copy each matching record to a topic, exactly once.
 
@@ -1160,10 +1143,10 @@ class BlockingCalls:
         *,
         headers: HeadersInput = None,
         cron: str | None = None,
-        every: float | timedelta | None = None,
+        every: Duration | None = None,
         timezone: str | tzinfo | None = "UTC",
         missed: Missed = "once",
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> ScheduleInfo:
         """Create or replace a schedule, which appends a record to a topic at each tick.
 
@@ -1171,7 +1154,7 @@ class BlockingCalls:
 
         Args:
             cron: five fields, such as "30 2 * * *". Give either this or ``every``.
-            every: seconds or a timedelta; at least a second. The first tick is one interval from now.
+            every: a duration such as "1h"; at least a second. The first tick is one interval from now.
             timezone: the time zone of ``cron``, as an IANA name or a ``ZoneInfo``; None: UTC.
             missed: which ticks fire after an outage. "once": the newest. "all": each, up to the newest 1,000.
                 "skip": the newest, if it is less than a minute late.
@@ -1200,8 +1183,8 @@ class BlockingCalls:
         acks: Iterable[str] = (),
         *,
         nacks: Iterable[Nack] = (),
-        extensions: Mapping[str, float | timedelta] | None = None,
-        timeout: float | timedelta | None = None,
+        extensions: Mapping[str, Duration] | None = None,
+        timeout: Duration | None = None,
     ) -> dict[str, HoldfastError]:
         """Settle received records, up to 10,000, and return the error of each token that was refused.
 
@@ -1226,7 +1209,7 @@ class BlockingCalls:
         where: str | Condition | None = None,
         rate: float | None = None,
         time_basis: TimeBasis = "record",
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> ReplayInfo:
         """Give a group's handlers that have ``on_replay=`` old records again, while live records go first.
 
@@ -1263,7 +1246,7 @@ class BlockingCalls:
             )
         )
 
-    def status(self, *, timeout: float | timedelta | None = None) -> ClusterInfo:
+    def status(self, *, timeout: Duration | None = None) -> ClusterInfo:
         """Return one broker's view of itself and its cluster.
 
         Raises:
@@ -1271,17 +1254,12 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.status(timeout=timeout))
 
-    def statuses(self, *, timeout: float | timedelta = 2.0) -> dict[str, ClusterInfo | HoldfastError]:
+    def statuses(self, *, timeout: Duration = 2.0) -> dict[str, ClusterInfo | HoldfastError]:
         """Return each known broker's view by address, or its error if it did not answer."""
         return self._inner.run(self._client.statuses(timeout=timeout))
 
     def stuck_records(
-        self,
-        group: str,
-        *,
-        held_for: float | timedelta = 30.0,
-        limit: int = 20,
-        timeout: float | timedelta | None = None,
+        self, group: str, *, held_for: Duration = 30.0, limit: int = 20, timeout: Duration | None = None
     ) -> list[StuckRecord]:
         """List the records that hold a group up, the longest first: key, since when, worker and error.
 
@@ -1305,7 +1283,7 @@ class BlockingCalls:
         failures_only: bool = False,
         skip: int = 0,
         limit: int = 100,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> Summary:
         """Return the busiest topics and the groups that are furthest behind, with their rates.
 
@@ -1333,7 +1311,7 @@ class BlockingCalls:
         where: str | Condition | None = None,
         new_key: str | None = None,
         last: int = 10000,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> RouteTrial:
         """Try a condition and a new key on the ``last`` records of a topic. Nothing is published.
 
@@ -1345,11 +1323,11 @@ class BlockingCalls:
             self._client.test_route(topic, where=where, new_key=new_key, last=last, timeout=timeout)
         )
 
-    def tokens(self, identity: str = "", *, timeout: float | timedelta | None = None) -> list[TokenInfo]:
+    def tokens(self, identity: str = "", *, timeout: Duration | None = None) -> list[TokenInfo]:
         """List all tokens, or those of one identity, without their secrets."""
         return self._inner.run(self._client.tokens(identity, timeout=timeout))
 
-    def topic(self, name: str, *, timeout: float | timedelta | None = None) -> TopicInfo:
+    def topic(self, name: str, *, timeout: Duration | None = None) -> TopicInfo:
         """Return a topic's settings and the offsets of its partitions.
 
         Raises:
@@ -1357,7 +1335,7 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.topic(name, timeout=timeout))
 
-    def topics(self, *, timeout: float | timedelta | None = None) -> list[TopicInfo]:
+    def topics(self, *, timeout: Duration | None = None) -> list[TopicInfo]:
         """List all topics.
 
         Raises:
@@ -1365,7 +1343,7 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.topics(timeout=timeout))
 
-    def transfer_leadership(self, node_id: str = "", *, timeout: float | timedelta | None = None) -> str:
+    def transfer_leadership(self, node_id: str = "", *, timeout: Duration | None = None) -> str:
         """Make another broker the leader, for example before maintenance, and return the new leader's id.
 
         Args:
@@ -1383,14 +1361,14 @@ class BlockingCalls:
         name: str,
         *,
         max_record_bytes: int | None = None,
-        retention_ms: int | timedelta | None = None,
+        retention_ms: Milliseconds | None = None,
         retention_bytes: int | None = None,
-        idempotency_ttl_ms: int | timedelta | None = None,
+        idempotency_ttl_ms: Milliseconds | None = None,
         backlog: Iterable[BacklogLimit] | None = None,
         priority: str | None = None,
-        compact_after_ms: int | timedelta | None = None,
-        tombstone_ttl_ms: int | timedelta | None = None,
-        timeout: float | timedelta | None = None,
+        compact_after_ms: Milliseconds | None = None,
+        tombstone_ttl_ms: Milliseconds | None = None,
+        timeout: Duration | None = None,
     ) -> TopicInfo:
         """Replace all settings of a topic: those that are not named go back to their defaults.
 
@@ -1416,9 +1394,7 @@ class BlockingCalls:
             )
         )
 
-    def upgrade_cluster(
-        self, *, without: Collection[str] = (), timeout: float | timedelta | None = None
-    ) -> None:
+    def upgrade_cluster(self, *, without: Collection[str] = (), timeout: Duration | None = None) -> None:
         """Raise the cluster to the feature level of its brokers' release. This prevents a downgrade.
 
         Args:
@@ -1429,7 +1405,7 @@ class BlockingCalls:
         """
         self._inner.run(self._client.upgrade_cluster(without=without, timeout=timeout))
 
-    def wait_for_route(self, name: str, *, timeout: float | timedelta | None = None) -> RouteInfo:
+    def wait_for_route(self, name: str, *, timeout: Duration | None = None) -> RouteInfo:
         """Return when a route has passed every record that was acknowledged before this call.
 
         Raises:

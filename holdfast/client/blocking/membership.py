@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine
-from datetime import timedelta
 from typing import Any
 
 from holdfast.client.blocking.consumer import SyncConsumer
@@ -12,6 +11,7 @@ from holdfast.client.consuming.from_threads import FromThreads
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.model.events import Lost, Revoking, SubscriptionEvent
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
+from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
 
 #: Records fetched from the loop's thread at a time.
@@ -81,7 +81,7 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
         check_count(count, "max_in_flight", MAX_IN_FLIGHT)
         self._say(self._membership.set_max_in_flight, count)
 
-    def settled(self, timeout: float | timedelta | None = None) -> None:
+    def settled(self, timeout: Duration | None = None) -> None:
         """Wait until all acks and nacks so far are durable or refused. See ``Membership.settled``."""
         self._run(self._membership.settled(timeout))
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
-from datetime import timedelta
 from types import TracebackType
 from typing import Self, TypeVar
 
 from holdfast.client.blocking.threaded import ThreadedClient
 from holdfast.client.model.inputs import Key
+from holdfast.client.model.times import Duration
 from holdfast.client.tables.rows import Rows, RowsView
 from holdfast.client.tables.table import Table
 
@@ -44,11 +44,11 @@ class SyncTable(RowsView[_V]):
         """Return the seconds since a broker was last heard. See ``Table.silence``."""
         return self._table.silence
 
-    def put(self, key: Key, value: _V, *, timeout: float | timedelta | None = None) -> None:
+    def put(self, key: Key, value: _V, *, timeout: Duration | None = None) -> None:
         """Publish a key's value, and return when the table shows it. See ``Table.put``."""
         self._inner.run(self._table.put(key, value, timeout=timeout))
 
-    def delete(self, key: Key, *, timeout: float | timedelta | None = None) -> None:
+    def delete(self, key: Key, *, timeout: Duration | None = None) -> None:
         """Delete a key, and return when the table shows that. See ``Table.delete``."""
         self._inner.run(self._table.delete(key, timeout=timeout))
 

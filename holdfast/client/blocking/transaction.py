@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from datetime import datetime, timedelta
+from datetime import datetime
 from types import TracebackType
 from typing import Any
 
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.inputs import HeadersInput, Key
+from holdfast.client.model.times import Duration, Time
 from holdfast.client.model.types import Record
 from holdfast.client.publishing.transaction import Transaction, TransactionResult
 
@@ -41,7 +42,7 @@ class SyncTransaction:
         key: Key | None = None,
         *,
         headers: HeadersInput = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
         idempotency_key: Key | None = None,
     ) -> None:
         """See ``Transaction.publish``."""
@@ -55,8 +56,8 @@ class SyncTransaction:
         value: Value,
         key: Key | None = None,
         *,
-        delay: float | timedelta | None = None,
-        at: datetime | None = None,
+        delay: Duration | None = None,
+        at: datetime | str | None = None,
         name: str | None = None,
         headers: HeadersInput = None,
     ) -> None:

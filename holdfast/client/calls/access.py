@@ -15,7 +15,7 @@ from holdfast.client.model.access import (
     to_grant,
     to_token_info,
 )
-from holdfast.client.model.times import from_us, to_us
+from holdfast.client.model.times import Duration, from_us, moment_us, to_us
 from holdfast.client.transport.endpoint import Method
 from holdfast.common import tokens
 from holdfast.common.identities import ANONYMOUS, check_identity
@@ -51,7 +51,7 @@ class AccessCalls(Calls):
     """The part of ``Client`` that says who may do what. An administrator may call it."""
 
     async def allow(
-        self, identity: str, action: Action, pattern: str, *, timeout: float | timedelta | None = None
+        self, identity: str, action: Action, pattern: str, *, timeout: Duration | None = None
     ) -> None:
         """Grant a permission to an identity, at once and on every broker.
 
@@ -71,7 +71,7 @@ class AccessCalls(Calls):
         await self._connected.call(_ALLOW, access_pb2.AllowRequest(grants=[grant]), timeout)
 
     async def disallow(
-        self, identity: str, action: Action, pattern: str, *, timeout: float | timedelta | None = None
+        self, identity: str, action: Action, pattern: str, *, timeout: Duration | None = None
     ) -> None:
         """Remove a grant, written exactly as it was given. Other grants still apply.
 
@@ -82,7 +82,7 @@ class AccessCalls(Calls):
         grant = _make_grant(identity, action, pattern)
         await self._connected.call(_DISALLOW, access_pb2.DisallowRequest(grants=[grant]), timeout)
 
-    async def grants(self, identity: str = "", *, timeout: float | timedelta | None = None) -> list[Grant]:
+    async def grants(self, identity: str = "", *, timeout: Duration | None = None) -> list[Grant]:
         """List all grants, or those of one identity."""
         request = access_pb2.ListGrantsRequest(identity=identity)
         return [to_grant(each) for each in (await self._connected.call(_GRANTS, request, timeout)).grants]
@@ -93,7 +93,7 @@ class AccessCalls(Calls):
         action: Action | None = None,
         resource: str = "",
         *,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> AccessCheck:
         """Check whether an identity may do something, and why. Without arguments, identify the caller.
 
@@ -120,9 +120,9 @@ class AccessCalls(Calls):
         self,
         identity: str,
         *,
-        expires: datetime | timedelta | None = None,
+        expires: datetime | timedelta | str | None = None,
         note: str = "",
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> str:
         """Create a token with which a program authenticates as ``identity``.
 
@@ -155,15 +155,13 @@ class AccessCalls(Calls):
         await self._connected.call(_ADD_TOKEN, request, timeout)
         return token
 
-    async def tokens(
-        self, identity: str = "", *, timeout: float | timedelta | None = None
-    ) -> list[TokenInfo]:
+    async def tokens(self, identity: str = "", *, timeout: Duration | None = None) -> list[TokenInfo]:
         """List all tokens, or those of one identity, without their secrets."""
         request = access_pb2.ListTokensRequest(identity=identity)
         answer = await self._connected.call(_TOKENS, request, timeout)
         return [to_token_info(each) for each in answer.tokens]
 
-    async def revoke_token(self, token_id: str, *, timeout: float | timedelta | None = None) -> None:
+    async def revoke_token(self, token_id: str, *, timeout: Duration | None = None) -> None:
         """Revoke a token. Within a second, brokers refuse it and end its calls in flight.
 
         Args:
@@ -184,12 +182,12 @@ def _make_grant(identity: str, action: str, pattern: str) -> access_pb2.Grant:
     return access_pb2.Grant(identity=identity, action=to_action(action), pattern=pattern)
 
 
-def _to_end(expires: datetime | timedelta | None, now: datetime) -> int:
+def _to_end(expires: datetime | timedelta | str | None, now: datetime) -> int:
     if expires is None:
         return 0
     if isinstance(expires, timedelta):
         expires = now + expires
-    end = to_us(expires, "expires")
+    end = moment_us(expires, "expires", to_us(now), future=True)
     if end <= to_us(now):
         raise InvalidArgumentError("a token cannot end in the past", metadata={"field": "expires"})
     return end

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from contextlib import AbstractAsyncContextManager
-from datetime import timedelta
 
+from holdfast.client.model.times import Duration
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import Effects
@@ -22,6 +22,6 @@ class Calls:
         """Return the connection of the open client."""
         raise NotImplementedError
 
-    def _survey(self, timeout: float | timedelta | None) -> AbstractAsyncContextManager[Survey]:
+    def _survey(self, timeout: Duration | None) -> AbstractAsyncContextManager[Survey]:
         """Return a survey of the brokers. The client need not be open."""
         raise NotImplementedError

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from datetime import timedelta
 from typing import Any, TypeVar
 
 from holdfast.client.calls.base import Calls
+from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.survey import NoAnswer
@@ -51,7 +51,7 @@ _REWIND_SECONDS = 120.0
 class ClusterCalls(Calls):
     """The part of ``Client`` that changes the cluster."""
 
-    async def found_cluster(self, *, timeout: float | timedelta | None = None) -> bool:
+    async def found_cluster(self, *, timeout: Duration | None = None) -> bool:
         """Found a cluster whose empty brokers run with ``auto_found=false``; return False if it has a leader.
 
         The call makes one attempt, and also works before the client is opened.
@@ -90,7 +90,7 @@ class ClusterCalls(Calls):
         client: str,
         peer: str,
         replaces: str = "",
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Add a broker that was started with ``join`` on an empty data directory.
 
@@ -112,7 +112,7 @@ class ClusterCalls(Calls):
         await self._add([broker], timeout)
 
     async def add_brokers(
-        self, brokers: Mapping[str, tuple[str, str]], *, timeout: float | timedelta | None = None
+        self, brokers: Mapping[str, tuple[str, str]], *, timeout: Duration | None = None
     ) -> None:
         """Add several brokers as ``add_broker`` does. The leader checks all of them before it adds the first.
 
@@ -131,7 +131,7 @@ class ClusterCalls(Calls):
         )
 
     async def replace_broker(
-        self, old: str, node_id: str, *, client: str, peer: str, timeout: float | timedelta | None = None
+        self, old: str, node_id: str, *, client: str, peer: str, timeout: Duration | None = None
     ) -> None:
         """Add a broker that takes the place of another one, dead or alive, once it has all data.
 
@@ -141,7 +141,7 @@ class ClusterCalls(Calls):
         """
         await self.add_broker(node_id, client=client, peer=peer, replaces=old, timeout=timeout)
 
-    async def remove_broker(self, node_id: str, *, timeout: float | timedelta | None = None) -> None:
+    async def remove_broker(self, node_id: str, *, timeout: Duration | None = None) -> None:
         """Remove a broker from the cluster. Its process exits when it learns of the removal.
 
         Raises:
@@ -155,9 +155,7 @@ class ClusterCalls(Calls):
             if not tries.uncertain:
                 raise  # else an earlier try has done it
 
-    async def transfer_leadership(
-        self, node_id: str = "", *, timeout: float | timedelta | None = None
-    ) -> str:
+    async def transfer_leadership(self, node_id: str = "", *, timeout: Duration | None = None) -> str:
         """Make another broker the leader, for example before maintenance, and return the new leader's id.
 
         Args:
@@ -171,7 +169,7 @@ class ClusterCalls(Calls):
         return (await self._change(_TRANSFER, request, timeout)).leader_id
 
     async def upgrade_cluster(
-        self, *, without: Collection[str] = (), timeout: float | timedelta | None = None
+        self, *, without: Collection[str] = (), timeout: Duration | None = None
     ) -> None:
         """Raise the cluster to the feature level of its brokers' release. This prevents a downgrade.
 
@@ -183,7 +181,7 @@ class ClusterCalls(Calls):
         """
         await self._change(_RAISE, cluster_pb2.RaiseLevelRequest(without=list(without)), timeout)
 
-    async def rewind_clock(self, *, timeout: float | timedelta | None = None) -> None:
+    async def rewind_clock(self, *, timeout: Duration | None = None) -> None:
         """Stamp new records with the present time again, after a leader's clock was ahead.
 
         Stored records keep their append times. Retries that were timed by the wrong clock are due at once.
@@ -195,7 +193,7 @@ class ClusterCalls(Calls):
         request = cluster_pb2.RewindClockRequest(now_us=connection.effects.wall_us())
         await connection.call(_REWIND, request, timeout, try_seconds=_REWIND_SECONDS)
 
-    async def _add(self, brokers: list[cluster_pb2.NewBroker], timeout: float | timedelta | None) -> None:
+    async def _add(self, brokers: list[cluster_pb2.NewBroker], timeout: Duration | None) -> None:
         tries = Tries()
         while True:
             try:
@@ -214,7 +212,7 @@ class ClusterCalls(Calls):
         self,
         method: Method[Any, cluster_pb2.ChangeClusterResponse],
         request: Any,
-        timeout: float | timedelta | None,
+        timeout: Duration | None,
         tries: Tries | None = None,
     ) -> cluster_pb2.ChangeClusterResponse:
         return await self._connected.call(method, request, timeout, tries, try_seconds=_TRY_SECONDS)

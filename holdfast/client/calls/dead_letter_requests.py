@@ -6,13 +6,14 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection
 from dataclasses import dataclass
 from datetime import datetime
+from time import time_ns
 from typing import TypeVar
 
 import grpc
 from google.protobuf.message import Message
 
 from holdfast.client.model.inputs import Key, to_key
-from holdfast.client.model.times import moment, to_us
+from holdfast.client.model.times import Time, moment, moment_us
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.failures import from_result, is_uncertain
@@ -77,7 +78,7 @@ class DeadLetterFilter:
         group: the group in which they failed.
         origin_topic: the topic from which the group read them.
         error: part of the text of one of the errors.
-        since, until: when they became dead letters, as datetimes with a time zone. ``until`` is exclusive.
+        since, until: when they became dead letters, as datetimes or text like "2h". ``until`` is exclusive.
         partition, offsets: their position in the dead-letter topic.
     """
 
@@ -85,23 +86,25 @@ class DeadLetterFilter:
     origin_topic: str = ""
     error: str = ""
     key: Key | None = None
-    since: datetime | int | None = None
-    until: datetime | int | None = None
+    since: Time | None = None
+    until: Time | None = None
     partition: int | None = None
     offsets: Collection[int] = ()
 
-    def to_message(self) -> groups_pb2.DeadLetterFilter:
-        """
+    def to_message(self, now_us: int | None = None) -> groups_pb2.DeadLetterFilter:
+        """Return the wire form. Relative times count from ``now_us``, or from the system's time.
+
         Raises:
-            InvalidArgumentError: a time without time zone, a key that is none.
+            InvalidArgumentError: a time or the key is not valid.
         """
+        now_us = time_ns() // 1000 if now_us is None else now_us
         message = groups_pb2.DeadLetterFilter(
             group=self.group,
             origin_topic=self.origin_topic,
             error_contains=self.error,
             key=b"" if self.key is None else to_key(self.key),
-            from_us=0 if self.since is None else to_us(self.since, "since"),
-            to_us=0 if self.until is None else to_us(self.until, "until"),
+            from_us=0 if self.since is None else moment_us(self.since, "since", now_us),
+            to_us=0 if self.until is None else moment_us(self.until, "until", now_us),
             offsets=sorted(self.offsets),
         )
         if self.partition is not None:
@@ -154,7 +157,10 @@ async def letters(
 ) -> AsyncGenerator[DeadLetter, None]:
     """See ``Client.dead_letters``; ``timeout`` is for the first answer, in seconds."""
     request = groups_pb2.ListDeadLettersRequest(
-        topic=topic, filter=chosen.to_message(), limit=_positive("limit", limit), brief=brief
+        topic=topic,
+        filter=chosen.to_message(connection.effects.wall_us()),
+        limit=_positive("limit", limit),
+        brief=brief,
     )
     async for page in _stream(connection, timeout, LIST, request):
         for letter in page.letters:
@@ -177,7 +183,7 @@ async def redrive(
     """See ``Client.redrive_dead_letters``."""
     request = groups_pb2.RedriveRequest(
         topic=topic,
-        filter=chosen.to_message(),
+        filter=chosen.to_message(connection.effects.wall_us()),
         dry_run=dry_run,
         per_second=_positive("rate", rate),
         limit=_positive("limit", limit),
@@ -207,7 +213,10 @@ async def discard(
 ) -> DiscardResult:
     """See ``Client.discard_dead_letters``."""
     request = groups_pb2.DiscardRequest(
-        topic=topic, filter=chosen.to_message(), dry_run=dry_run, limit=_positive("limit", limit)
+        topic=topic,
+        filter=chosen.to_message(connection.effects.wall_us()),
+        dry_run=dry_run,
+        limit=_positive("limit", limit),
     )
     result = DiscardResult(0, 0, False)
     try:

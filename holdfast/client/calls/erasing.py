@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from datetime import timedelta
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.erasure import Erased
 from holdfast.client.model.inputs import Key, to_key
-from holdfast.client.model.times import to_seconds
+from holdfast.client.model.times import Duration, to_seconds
 from holdfast.client.transport.endpoint import Method
 from holdfast.errors import DeadlineExceededError, InvalidArgumentError
 from holdfast.v1 import erasures_pb2 as pb
@@ -34,7 +33,7 @@ class EraseCalls(Calls):
         *,
         dry_run: bool = False,
         on_progress: Progress | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> Erased:
         """Make all records and delayed records of the keys unreadable on all brokers. It cannot be undone.
 

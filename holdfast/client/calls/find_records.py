@@ -11,7 +11,7 @@ from holdfast.client.calls.reading import ReadingCalls
 from holdfast.client.model.groups import FoundRecord
 from holdfast.client.model.inputs import Key, to_key, to_whole
 from holdfast.client.model.positions import Place
-from holdfast.client.model.times import from_us
+from holdfast.client.model.times import Duration, from_us
 from holdfast.common.trace_context import trace_id_of
 from holdfast.errors import InvalidArgumentError
 
@@ -27,7 +27,7 @@ class FindCalls(ReadingCalls, GroupCalls):
         trace_id: str | None = None,
         start: Place | None = None,
         limit: int = 20,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> list[FoundRecord]:
         """Find the records of a key or a trace, and what each group did with them.
 

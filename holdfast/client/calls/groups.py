@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Iterable
-from datetime import timedelta
 
 from typing_extensions import deprecated
 
@@ -26,6 +25,7 @@ from holdfast.client.model.groups import (
 )
 from holdfast.client.model.inputs import Key, to_idempotency_key, to_whole
 from holdfast.client.model.positions import Place, to_partitions, to_position
+from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import GET_GROUP, PUT_GROUP, Method
 from holdfast.client.transport.feature_level import check_filter_level
@@ -65,7 +65,7 @@ class GroupCalls(Calls):
     """The part of ``Client`` that is about groups."""
 
     async def create_group(
-        self, name: str, definition: GroupDefinition, *, timeout: float | timedelta | None = None
+        self, name: str, definition: GroupDefinition, *, timeout: Duration | None = None
     ) -> GroupInfo:
         """Create a group before any member joins. An identical existing group is accepted.
 
@@ -82,7 +82,7 @@ class GroupCalls(Calls):
         return await self._put_group(name, definition, create_only=True, timeout=timeout)
 
     async def put_group(
-        self, name: str, definition: GroupDefinition, *, timeout: float | timedelta | None = None
+        self, name: str, definition: GroupDefinition, *, timeout: Duration | None = None
     ) -> GroupInfo:
         """Create a group or replace its definition, even while it has members.
 
@@ -96,7 +96,7 @@ class GroupCalls(Calls):
         """
         return await self._put_group(name, definition, create_only=False, timeout=timeout)
 
-    async def group(self, name: str, *, timeout: float | timedelta | None = None) -> GroupInfo:
+    async def group(self, name: str, *, timeout: Duration | None = None) -> GroupInfo:
         """Return a group's definition, its members and its position in each partition.
 
         Raises:
@@ -105,7 +105,7 @@ class GroupCalls(Calls):
         request = groups_pb2.GetGroupRequest(name=name)
         return from_group(await self._connected.call(GET_GROUP, request, timeout))
 
-    async def groups(self, *, timeout: float | timedelta | None = None) -> list[GroupInfo]:
+    async def groups(self, *, timeout: Duration | None = None) -> list[GroupInfo]:
         """List all groups by name, without their members and partitions.
 
         Raises:
@@ -128,7 +128,7 @@ class GroupCalls(Calls):
         to: Place,
         *,
         partitions: Collection[int] = (),
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> GroupInfo:
         """Move a group to another position. Running members continue from there.
 
@@ -160,7 +160,7 @@ class GroupCalls(Calls):
             logger.warning("group %s: %s", name, missed_in_words(group.missed))
         return from_group(group)
 
-    async def delete_group(self, name: str, *, timeout: float | timedelta | None = None) -> None:
+    async def delete_group(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a group with its definition and positions; records stay in their topics.
 
         Raises:
@@ -180,7 +180,7 @@ class GroupCalls(Calls):
         group: str | None = None,
         *,
         linearizable: bool = False,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> list[PartitionLag]:
         """Return how far groups are behind in each partition, in records and in seconds.
 
@@ -204,7 +204,7 @@ class GroupCalls(Calls):
         parked: bool = False,
         limit: int | None = None,
         replay: str | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> list[RetryingRecord]:
         """List a group's records that wait for a retry or are parked, ordered by position.
 
@@ -228,7 +228,7 @@ class GroupCalls(Calls):
             request.after.CopyFrom(answer.next)
         return found
 
-    async def diagnose_group(self, name: str, *, timeout: float | timedelta | None = None) -> GroupDiagnosis:
+    async def diagnose_group(self, name: str, *, timeout: Duration | None = None) -> GroupDiagnosis:
         """Find out whether more workers would help a group that is behind, or what else holds it up.
 
         ::
@@ -250,7 +250,7 @@ class GroupCalls(Calls):
         offset: int = 0,
         *,
         idempotency_key: Key | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> FoundRecord:
         """Find out what each group that reads a record's topic did with the record.
 
@@ -275,7 +275,7 @@ class GroupCalls(Calls):
         *,
         discard: bool = False,
         replay: str | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Deliver parked records again, or discard them.
 
@@ -310,16 +310,16 @@ class GroupCalls(Calls):
         *,
         discard: bool = False,
         replay: str | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Call ``restore_parked``. This name is deprecated, because the call does not restore a backup."""
         return await self.restore_parked(group, places, discard=discard, replay=replay, timeout=timeout)
 
     async def _put_group(
-        self, name: str, definition: GroupDefinition, *, create_only: bool, timeout: float | timedelta | None
+        self, name: str, definition: GroupDefinition, *, create_only: bool, timeout: Duration | None
     ) -> GroupInfo:
         request = groups_pb2.PutGroupRequest(
-            name=name, definition=to_definition(definition), create_only=create_only
+            name=name, definition=to_definition(definition, self._effects.wall_us()), create_only=create_only
         )
         await check_filter_level(self._connected, request.definition, timeout)
         return from_group(await self._connected.call(PUT_GROUP, request, timeout))
@@ -330,7 +330,7 @@ class GroupCalls(Calls):
         places: list[groups_pb2.RetryPlace],
         discard: bool,
         replay: str | None,
-        timeout: float | timedelta | None,
+        timeout: Duration | None,
     ) -> int:
         request = groups_pb2.RestoreRequest(group=group, places=places, discard=discard, replay=replay)
         return (await self._connected.call(_RESTORE, request, timeout)).records

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from datetime import timedelta
 from typing import Any
 
 from holdfast.client.calls.base import Calls
@@ -16,7 +15,7 @@ from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.groups import GroupDefinition, to_definition
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
 from holdfast.client.model.parameters import method_like_function
-from holdfast.client.model.times import seconds_of, to_wait
+from holdfast.client.model.times import Duration, seconds_of, to_wait
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
 
@@ -41,9 +40,9 @@ class MemberCalls(Calls):
         prefetch_bytes: int | None = PREFETCH_BYTES,
         concurrency: int = 1,
         member_id: str | None = None,
-        static_grace: float | timedelta | None = None,
+        static_grace: Duration | None = None,
         name: str | None = None,
-        give_up_after: float | timedelta | None = 60.0,
+        give_up_after: Duration | None = 60.0,
         on_event: Callable[[SubscriptionEvent], None] | None = None,
     ) -> Membership:
         """Join a group whose retries, ordering and dead letters the brokers manage.
@@ -189,10 +188,10 @@ class MemberCalls(Calls):
     async def run(
         self,
         *,
-        grace: float | timedelta = 30.0,
+        grace: Duration = 30.0,
         signals: bool = True,
         member_id: str | None = None,
-        static_grace: float | timedelta | None = None,
+        static_grace: Duration | None = None,
     ) -> None:
         """Call the handlers with records until ``stop`` is called.
 
@@ -215,7 +214,7 @@ class MemberCalls(Calls):
         _check_place(member_id, static_grace)
         await self._host.run(grace=grace, signals=signals, member_id=member_id, static_grace=static_grace)
 
-    def stop(self, grace: float | timedelta = 30.0) -> None:
+    def stop(self, grace: Duration = 30.0) -> None:
         """Make ``run`` return, giving running handlers ``grace`` seconds to finish.
 
         A further call can shorten the grace; 0 cancels them. Any thread may call this, also a handler's.

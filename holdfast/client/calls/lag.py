@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 
-from holdfast.client.model.times import from_us
+from holdfast.client.model.times import Duration, from_us
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Method
 from holdfast.v1 import groups_pb2
@@ -43,7 +43,7 @@ class PartitionLag:
 
 
 async def read_lags(
-    connection: Connection, group: str, *, linearizable: bool, timeout: float | timedelta | None
+    connection: Connection, group: str, *, linearizable: bool, timeout: Duration | None
 ) -> AsyncIterator[PartitionLag]:
     """All lags, or those of one group, page by page; ``timeout`` in seconds is each page's.
 

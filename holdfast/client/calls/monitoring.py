@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
-
 from holdfast.client.calls.base import Calls
 from holdfast.client.calls.topic_requests import to_cluster_info, to_digests
 from holdfast.client.model.cluster_health import BrokerHealth, ClusterHealth, health_fault
@@ -16,7 +14,7 @@ from holdfast.client.model.monitoring import (
     from_summary,
     merge_activity,
 )
-from holdfast.client.model.times import to_seconds, to_us
+from holdfast.client.model.times import Duration, Time, moment_us, seconds_of, to_seconds
 from holdfast.client.model.types import PartitionDigest
 from holdfast.client.transport.endpoint import GET_DIGEST, Method
 from holdfast.client.transport.survey import NoAnswer
@@ -38,9 +36,7 @@ _STUCK: Method[pb.ListStuckRecordsRequest, pb.ListStuckRecordsResponse] = Method
 class MonitoringCalls(Calls):
     """Adds to ``Client`` the calls from which the console builds its pages."""
 
-    async def cluster_health(
-        self, *, readiness: bool = False, timeout: float | timedelta = 2.0
-    ) -> ClusterHealth:
+    async def cluster_health(self, *, readiness: bool = False, timeout: Duration = 2.0) -> ClusterHealth:
         """Ask every broker for its state, and judge the cluster as ``holdfast cluster status`` does.
 
         The call needs no leader, and also works before the client is opened.
@@ -73,7 +69,7 @@ class MonitoringCalls(Calls):
         )
 
     async def replica_digests(
-        self, topic: str = "", *, timeout: float | timedelta | None = None
+        self, topic: str = "", *, timeout: Duration | None = None
     ) -> dict[str, list[PartitionDigest]]:
         """Return the ``digest`` of every broker by its id, once each has applied what any has committed.
 
@@ -105,7 +101,7 @@ class MonitoringCalls(Calls):
             digests[node.node_id] = to_digests(answer)
         return digests
 
-    async def activity(self, *, since: datetime | None = None, timeout: float | timedelta = 2.0) -> Activity:
+    async def activity(self, *, since: Time | None = None, timeout: Duration = 2.0) -> Activity:
         """Return the last hour's throughput, latency, lag and disk use, and the recent elections.
 
         Brokers keep this history in memory. The call merges the histories of all brokers that answer.
@@ -117,7 +113,8 @@ class MonitoringCalls(Calls):
             UnavailableError: no broker answered.
             FailedPreconditionError: the cluster runs release 0.3 or earlier.
         """
-        request = pb.GetActivityRequest(after_us=0 if since is None else to_us(since, "since"))
+        after_us = 0 if since is None else moment_us(since, "since", self._connected.effects.wall_us())
+        request = pb.GetActivityRequest(after_us=after_us)
         async with self._survey(timeout) as survey:
             answers = await survey.ask_known(_ACTIVITY, request)
         by_node = {each.node_id: each for each in answers.values() if not isinstance(each, NoAnswer)}
@@ -131,7 +128,7 @@ class MonitoringCalls(Calls):
         failures_only: bool = False,
         skip: int = 0,
         limit: int = 100,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> Summary:
         """Return the busiest topics and the groups that are furthest behind, with their rates.
 
@@ -159,9 +156,9 @@ class MonitoringCalls(Calls):
         self,
         group: str,
         *,
-        held_for: float | timedelta = 30.0,
+        held_for: Duration = 30.0,
         limit: int = 20,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> list[StuckRecord]:
         """List the records that hold a group up, the longest first: key, since when, worker and error.
 
@@ -173,6 +170,6 @@ class MonitoringCalls(Calls):
             UnknownGroupError: the group does not exist.
             FailedPreconditionError: the cluster runs release 0.3 or earlier.
         """
-        held_ms = to_whole(round(to_seconds(held_for, 30.0) * 1000), "held_for")
+        held_ms = to_whole(round(to_seconds(seconds_of(held_for, "held_for"), 30.0) * 1000), "held_for")
         request = pb.ListStuckRecordsRequest(group=group, limit=to_whole(limit, "limit"), held_ms=held_ms)
         return list(map(from_stuck_record, (await self._connected.call(_STUCK, request, timeout)).records))

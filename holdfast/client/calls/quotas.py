@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import timedelta
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.inputs import I64, to_whole
+from holdfast.client.model.times import Duration
 from holdfast.client.transport.endpoint import Method
 from holdfast.v1 import quotas_pb2
 
@@ -51,7 +51,7 @@ class QuotaCalls(Calls):
         bytes_per_second: int = 0,
         requests_per_second: int = 0,
         streams: int = 0,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Set how much an identity may publish through each broker, replacing its earlier quota.
 
@@ -72,9 +72,7 @@ class QuotaCalls(Calls):
         )
         await self._connected.call(_SET, quotas_pb2.SetQuotaRequest(quota=quota), timeout)
 
-    async def remove_quota(
-        self, identity: str, topic: str = "", *, timeout: float | timedelta | None = None
-    ) -> None:
+    async def remove_quota(self, identity: str, topic: str = "", *, timeout: Duration | None = None) -> None:
         """Remove a quota, if there is one.
 
         Raises:
@@ -83,7 +81,7 @@ class QuotaCalls(Calls):
         request = quotas_pb2.RemoveQuotaRequest(identity=identity, topic=topic)
         await self._connected.call(_REMOVE, request, timeout)
 
-    async def quotas(self, *, timeout: float | timedelta | None = None) -> list[Quota]:
+    async def quotas(self, *, timeout: Duration | None = None) -> list[Quota]:
         """List all quotas, by identity and topic."""
         answer = await self._connected.call(_LIST, quotas_pb2.ListQuotasRequest(), timeout)
         return [

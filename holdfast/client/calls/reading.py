@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
-from datetime import timedelta
 from types import UnionType
 from typing import Any, TypeVar, cast, overload
 
@@ -22,7 +21,7 @@ from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.groups import Start
 from holdfast.client.model.payloads import decoder_for
 from holdfast.client.model.positions import Place, TimeBasis
-from holdfast.client.model.times import to_seconds, to_wait
+from holdfast.client.model.times import Duration, to_seconds, to_wait
 from holdfast.client.model.typed_record import records_of
 from holdfast.client.model.types import Batch, Record
 from holdfast.client.tables.table import Table, TableClient
@@ -46,7 +45,7 @@ class ReadingCalls(Calls):
 
     _subscriptions: set[Subscription | Membership]
 
-    async def cut(self, *, timeout: float | timedelta | None = None) -> Cut:
+    async def cut(self, *, timeout: Duration | None = None) -> Cut:
         """Return a cut, which names the current moment in all partitions of all topics.
 
         The cut comes after every record that was acknowledged before the call, and it never splits a
@@ -71,7 +70,7 @@ class ReadingCalls(Calls):
         follow: bool = False,
         linearizable: bool = False,
         time_basis: TimeBasis = "record",
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
         on_progress: Callable[[int, int], object] | None = None,
         resume: Bookmark | str | None = None,
     ) -> AsyncGenerator[Record, None]:
@@ -143,7 +142,7 @@ class ReadingCalls(Calls):
         follow: bool = False,
         linearizable: bool = False,
         time_basis: TimeBasis = "record",
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
         on_caught_up: Callable[[], None] | None = None,
         on_progress: Callable[[int, int], object] | None = None,
         resume: Mapping[int, int] | Bookmark | str | None = None,
@@ -224,23 +223,15 @@ class ReadingCalls(Calls):
                 chosen.close()
 
     @overload
-    def table(
-        self, topic: str, *, payload: None = None, timeout: float | timedelta | None = None
-    ) -> Table[bytes]: ...
+    def table(self, topic: str, *, payload: None = None, timeout: Duration | None = None) -> Table[bytes]: ...
 
     @overload
-    def table(
-        self, topic: str, *, payload: type[_T], timeout: float | timedelta | None = None
-    ) -> Table[_T]: ...
+    def table(self, topic: str, *, payload: type[_T], timeout: Duration | None = None) -> Table[_T]: ...
 
     @overload
-    def table(
-        self, topic: str, *, payload: UnionType, timeout: float | timedelta | None = None
-    ) -> Table[Any]: ...
+    def table(self, topic: str, *, payload: UnionType, timeout: Duration | None = None) -> Table[Any]: ...
 
-    def table(
-        self, topic: str, *, payload: Any = None, timeout: float | timedelta | None = None
-    ) -> Table[Any]:
+    def table(self, topic: str, *, payload: Any = None, timeout: Duration | None = None) -> Table[Any]:
         """Return a mapping of each key of a topic to its latest value; it is caught up on entry.
 
         ::
@@ -273,7 +264,7 @@ class ReadingCalls(Calls):
         initial: Start = "earliest",
         auto_ack: bool = False,
         name: str | None = None,
-        give_up_after: float | timedelta | None = 60.0,
+        give_up_after: Duration | None = 60.0,
         on_event: Callable[[SubscriptionEvent], None] | None = None,
     ) -> Subscription:
         """Consume as a member of a group, whose partitions are shared among its members.

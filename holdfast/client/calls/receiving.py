@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Mapping
-from datetime import timedelta
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.groups import GroupDefinition, to_definition
 from holdfast.client.model.inputs import U32, check_count, to_whole
 from holdfast.client.model.received import Nack, Received, from_received, to_failed, to_ms
-from holdfast.client.model.times import to_seconds
+from holdfast.client.model.times import Duration, to_seconds
 from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.failures import from_result
 from holdfast.client.transport.feature_level import check_filter_level
@@ -38,10 +37,10 @@ class ReceiveCalls(Calls):
         group: str,
         max_records: int = 1,
         *,
-        wait: float | timedelta = 0,
+        wait: Duration = 0,
         definition: GroupDefinition | None = None,
         request_id: str | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> list[Received]:
         """Lease the next records of a group, and return them; an empty list if there are none.
 
@@ -80,8 +79,8 @@ class ReceiveCalls(Calls):
         acks: Iterable[str] = (),
         *,
         nacks: Iterable[Nack] = (),
-        extensions: Mapping[str, float | timedelta] | None = None,
-        timeout: float | timedelta | None = None,
+        extensions: Mapping[str, Duration] | None = None,
+        timeout: Duration | None = None,
     ) -> dict[str, HoldfastError]:
         """Settle received records, up to 10,000, and return the error of each token that was refused.
 

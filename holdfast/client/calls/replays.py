@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from datetime import timedelta
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.inputs import to_condition_text, to_text
 from holdfast.client.model.positions import Place, TimeBasis, to_basis, to_position
 from holdfast.client.model.replays import ReplayInfo, from_replay
+from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Connection, Tries
 from holdfast.client.transport.endpoint import Method
 from holdfast.conditions import Condition
@@ -48,7 +48,7 @@ class NamedReplayCalls(Calls):
         where: str | Condition | None = None,
         rate: float | None = None,
         time_basis: TimeBasis = "record",
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> ReplayInfo:
         """Give a group's handlers that have ``on_replay=`` old records again, while live records go first.
 
@@ -84,7 +84,7 @@ class NamedReplayCalls(Calls):
         request = pb.StartReplayRequest(name=to_text(name, "name"), definition=definition)
         return from_replay((await self._connected.call(_START, request, timeout)).replay)
 
-    async def replay_info(self, name: str, *, timeout: float | timedelta | None = None) -> ReplayInfo:
+    async def replay_info(self, name: str, *, timeout: Duration | None = None) -> ReplayInfo:
         """Return a named replay's state, progress and expected end.
 
         Raises:
@@ -93,9 +93,7 @@ class NamedReplayCalls(Calls):
         request = pb.GetReplayRequest(name=to_text(name, "name"))
         return from_replay((await self._connected.call(_GET, request, timeout)).replay)
 
-    async def replays(
-        self, group: str | None = None, *, timeout: float | timedelta | None = None
-    ) -> list[ReplayInfo]:
+    async def replays(self, group: str | None = None, *, timeout: Duration | None = None) -> list[ReplayInfo]:
         """List the named replays of one group or of all, by name. Finished ones stay until cancelled."""
         found: list[ReplayInfo] = []
         request = pb.ListReplaysRequest(group=None if group is None else to_text(group, "group"))
@@ -106,7 +104,7 @@ class NamedReplayCalls(Calls):
                 return found
             request.after = page.next
 
-    async def pause_replay(self, name: str, *, timeout: float | timedelta | None = None) -> ReplayInfo:
+    async def pause_replay(self, name: str, *, timeout: Duration | None = None) -> ReplayInfo:
         """Pause a named replay. Running calls finish, and workers give back the records that wait.
 
         Raises:
@@ -116,7 +114,7 @@ class NamedReplayCalls(Calls):
         return from_replay((await self._connected.call(_PAUSE, request, timeout)).replay)
 
     async def resume_replay(
-        self, name: str, *, rate: float | None = None, timeout: float | timedelta | None = None
+        self, name: str, *, rate: float | None = None, timeout: Duration | None = None
     ) -> ReplayInfo:
         """Resume a named replay, or change the rate of one that runs.
 
@@ -131,7 +129,7 @@ class NamedReplayCalls(Calls):
         )
         return from_replay((await self._connected.call(_RESUME, request, timeout)).replay)
 
-    async def cancel_replay(self, name: str, *, timeout: float | timedelta | None = None) -> None:
+    async def cancel_replay(self, name: str, *, timeout: Duration | None = None) -> None:
         """End a named replay and delete it, also one that is done. Running calls finish.
 
         Raises:
@@ -145,9 +143,7 @@ class NamedReplayCalls(Calls):
                 raise
 
 
-async def check_replay_exists(
-    connection: Connection, name: str | None, timeout: float | timedelta | None
-) -> None:
+async def check_replay_exists(connection: Connection, name: str | None, timeout: Duration | None) -> None:
     """Check a replay that a call about a group names. Older brokers would apply the call to live records."""
     if name is not None:
         await connection.call(_GET, pb.GetReplayRequest(name=to_text(name, "replay")), timeout)

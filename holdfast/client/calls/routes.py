@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
-from datetime import datetime, timedelta
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.encoding import Value, to_value
@@ -20,7 +19,7 @@ from holdfast.client.model.inputs import (
 )
 from holdfast.client.model.positions import Place, to_position
 from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict, from_route, from_verdict
-from holdfast.client.model.times import to_seconds, to_us
+from holdfast.client.model.times import Duration, Time, to_seconds, to_us
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.feature_level import check_route_level
@@ -65,7 +64,7 @@ class RouteCalls(Calls):
         start: Place = "latest",
         dead_letter: str | None = None,
         exclude: str | Sequence[str] = (),
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> RouteInfo:
         """Create or change a route: the brokers copy each matching record to a topic, exactly once.
 
@@ -93,7 +92,7 @@ class RouteCalls(Calls):
         answer = await self._connected.call(_SET, request, timeout)
         for warning in answer.warnings:
             logger.warning("route %s: %s", name, warning)
-        if answer.existed and start != "latest":
+        if answer.existed and not request.start.latest:
             logger.warning(
                 "route %s exists and keeps its position, so start=%r is ignored; seek_route moves it",
                 name,
@@ -101,9 +100,7 @@ class RouteCalls(Calls):
             )
         return _positioned(answer)
 
-    async def seek_route(
-        self, name: str, to: Place, *, timeout: float | timedelta | None = None
-    ) -> RouteInfo:
+    async def seek_route(self, name: str, to: Place, *, timeout: Duration | None = None) -> RouteInfo:
         """Move a route, for example back to the records that a wrong condition has passed over.
 
         The route judges all records from there on, so it copies earlier matches a second time. Records that
@@ -125,7 +122,7 @@ class RouteCalls(Calls):
         answer = await self._connected.call(_SEEK, request, timeout)
         return _positioned(answer)
 
-    async def route(self, name: str, *, timeout: float | timedelta | None = None) -> RouteInfo:
+    async def route(self, name: str, *, timeout: Duration | None = None) -> RouteInfo:
         """Return a route's definition, state, lag and counts.
 
         Raises:
@@ -134,7 +131,7 @@ class RouteCalls(Calls):
         request = pb.GetRouteRequest(name=to_text(name, "name"))
         return from_route((await self._connected.call(_GET, request, timeout)).route)
 
-    async def routes(self, *, timeout: float | timedelta | None = None) -> list[RouteInfo]:
+    async def routes(self, *, timeout: Duration | None = None) -> list[RouteInfo]:
         """List the routes by name: those for whose target or sources the caller has any grant."""
         found: list[RouteInfo] = []
         request = pb.ListRoutesRequest()
@@ -145,7 +142,7 @@ class RouteCalls(Calls):
                 return found
             request.after = page.next
 
-    async def delete_route(self, name: str, *, timeout: float | timedelta | None = None) -> None:
+    async def delete_route(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a route with its position. Its copies stay in the target.
 
         Raises:
@@ -160,7 +157,7 @@ class RouteCalls(Calls):
             if not tries.uncertain:  # Otherwise an earlier attempt of this call has deleted it.
                 raise
 
-    async def wait_for_route(self, name: str, *, timeout: float | timedelta | None = None) -> RouteInfo:
+    async def wait_for_route(self, name: str, *, timeout: Duration | None = None) -> RouteInfo:
         """Return when a route has passed every record that was acknowledged before this call.
 
         Raises:
@@ -195,8 +192,8 @@ class RouteCalls(Calls):
         key: Key | None = None,
         *,
         headers: HeadersInput = None,
-        timestamp: datetime | int | None = None,
-        timeout: float | timedelta | None = None,
+        timestamp: Time | None = None,
+        timeout: Duration | None = None,
     ) -> list[RouteVerdict]:
         """Say what each route would do with a record, and with its copies. Nothing is published.
 
@@ -220,7 +217,7 @@ class RouteCalls(Calls):
         where: str | Condition | None = None,
         new_key: str | None = None,
         last: int = 10_000,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> RouteTrial:
         """Try a condition and a new key on the ``last`` records of a topic. Nothing is published.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import datetime, timedelta, tzinfo
+from datetime import datetime, tzinfo
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.encoding import Value
@@ -18,7 +18,7 @@ from holdfast.client.model.timers import (
     to_record,
     to_text,
 )
-from holdfast.client.model.times import duration_us
+from holdfast.client.model.times import Duration, duration_us
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
@@ -57,17 +57,17 @@ class TimerCalls(Calls):
         value: Value,
         key: Key | None = None,
         *,
-        delay: float | timedelta | None = None,
-        at: datetime | None = None,
+        delay: Duration | None = None,
+        at: datetime | str | None = None,
         name: str | None = None,
         headers: HeadersInput = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> Delayed:
         """Store a record that the cluster appends to its topic once, and not before it is due.
 
         Args:
-            delay: seconds or a timedelta, counted on the leader's clock. Give either this or ``at``.
-            at: a datetime with a time zone. A time in the past means now.
+            delay: a duration such as "3d", counted on the leader's clock. Give either this or ``at``.
+            at: a time with its zone, as a datetime or as text. A time in the past means now.
             name: replaces the record that waits under this name in the topic. The default is a generated
                 name.
 
@@ -80,16 +80,14 @@ class TimerCalls(Calls):
             transaction.publish_later(topic, value, key, delay=delay, at=at, name=name, headers=headers)
         return transaction.result.delayed[0]
 
-    async def cancel_delayed(
-        self, topic: str, name: str, *, timeout: float | timedelta | None = None
-    ) -> bool:
+    async def cancel_delayed(self, topic: str, name: str, *, timeout: Duration | None = None) -> bool:
         """Cancel a delayed record, and return whether it was still waiting."""
         async with self.transaction(timeout=timeout) as transaction:
             transaction.cancel_delayed(topic, name)
         return transaction.result.cancelled[0]
 
     async def delayed(
-        self, topic: str, limit: int | None = None, *, timeout: float | timedelta | None = None
+        self, topic: str, limit: int | None = None, *, timeout: Duration | None = None
     ) -> list[Delayed]:
         """List the records that wait for a topic, in the order of delivery.
 
@@ -118,10 +116,10 @@ class TimerCalls(Calls):
         *,
         headers: HeadersInput = None,
         cron: str | None = None,
-        every: float | timedelta | None = None,
+        every: Duration | None = None,
         timezone: str | tzinfo | None = "UTC",
         missed: Missed = "once",
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> ScheduleInfo:
         """Create or replace a schedule, which appends a record to a topic at each tick.
 
@@ -129,7 +127,7 @@ class TimerCalls(Calls):
 
         Args:
             cron: five fields, such as "30 2 * * *". Give either this or ``every``.
-            every: seconds or a timedelta; at least a second. The first tick is one interval from now.
+            every: a duration such as "1h"; at least a second. The first tick is one interval from now.
             timezone: the time zone of ``cron``, as an IANA name or a ``ZoneInfo``; None: UTC.
             missed: which ticks fire after an outage. "once": the newest. "all": each, up to the newest 1,000.
                 "skip": the newest, if it is less than a minute late.
@@ -158,7 +156,7 @@ class TimerCalls(Calls):
         request = timers_pb2.SetScheduleRequest(schedule=schedule)
         return schedule_of(await self._connected.call(_SET, request, timeout))
 
-    async def schedule(self, name: str, *, timeout: float | timedelta | None = None) -> ScheduleInfo:
+    async def schedule(self, name: str, *, timeout: Duration | None = None) -> ScheduleInfo:
         """Describe a schedule.
 
         Raises:
@@ -167,7 +165,7 @@ class TimerCalls(Calls):
         request = timers_pb2.GetScheduleRequest(name=to_text(name, "name"))
         return schedule_of(await self._connected.call(_GET, request, timeout))
 
-    async def schedules(self, *, timeout: float | timedelta | None = None) -> list[ScheduleInfo]:
+    async def schedules(self, *, timeout: Duration | None = None) -> list[ScheduleInfo]:
         """List the schedules whose topics the caller has any grant on, by name."""
         request = timers_pb2.ListSchedulesRequest()
         found: list[ScheduleInfo] = []
@@ -178,7 +176,7 @@ class TimerCalls(Calls):
                 return found
             request.page = page.next_page
 
-    async def delete_schedule(self, name: str, *, timeout: float | timedelta | None = None) -> None:
+    async def delete_schedule(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a schedule. No tick of it fires after this call has returned.
 
         Raises:

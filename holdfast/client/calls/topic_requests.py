@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable, Sequence
-from datetime import timedelta
 
 import grpc
 from google.protobuf.field_mask_pb2 import FieldMask
 
 from holdfast.client.model.backlog import from_backlogs, from_limits
 from holdfast.client.model.compaction import CompactionProgress
-from holdfast.client.model.times import from_us, to_seconds
+from holdfast.client.model.times import Duration, from_us, to_seconds
 from holdfast.client.model.types import ClusterInfo, MemberInfo, PartitionDigest, PartitionInfo, TopicInfo
 from holdfast.client.transport.connection import Connection, Tries
 from holdfast.client.transport.endpoint import (
@@ -50,7 +49,7 @@ class Admin:
         partitions: int,
         limits: topics_pb2.TopicLimits,
         if_not_exists: bool,
-        timeout: float | timedelta | None,
+        timeout: Duration | None,
     ) -> TopicInfo:
         await check_compaction_level(self._connection, limits, timeout)
         tries = Tries()
@@ -68,15 +67,15 @@ class Admin:
                 raise
             return found
 
-    async def topic(self, name: str, timeout: float | timedelta | None) -> TopicInfo:
+    async def topic(self, name: str, timeout: Duration | None) -> TopicInfo:
         return _topic(await self._connection.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=name), timeout))
 
-    async def topics(self, timeout: float | timedelta | None) -> list[TopicInfo]:
+    async def topics(self, timeout: Duration | None) -> list[TopicInfo]:
         answer = await self._connection.call(LIST_TOPICS, topics_pb2.ListTopicsRequest(), timeout)
         return [_topic(topic) for topic in answer.topics]
 
     async def update_topic(
-        self, name: str, limits: topics_pb2.TopicLimits, timeout: float | timedelta | None
+        self, name: str, limits: topics_pb2.TopicLimits, timeout: Duration | None
     ) -> TopicInfo:
         await check_compaction_level(self._connection, limits, timeout)
         request = topics_pb2.UpdateTopicRequest(name=name, limits=limits)
@@ -87,7 +86,7 @@ class Admin:
         name: str,
         limits: topics_pb2.TopicLimits,
         unchanged: Sequence[str],
-        timeout: float | timedelta | None,
+        timeout: Duration | None,
     ) -> TopicInfo:
         """Set the limits of a topic, except for the fields in ``unchanged``."""
         await check_compaction_level(self._connection, limits, timeout)
@@ -101,7 +100,7 @@ class Admin:
         self,
         name: str,
         on_progress: Callable[[CompactionProgress], object] | None,
-        timeout: float | timedelta | None,
+        timeout: Duration | None,
     ) -> int:
         """Ask for the progress of one pass until it is done, and return the number of removed records."""
         loop = asyncio.get_running_loop()
@@ -123,7 +122,7 @@ class Admin:
             if answer.done:
                 return removed
 
-    async def delete_topic(self, name: str, timeout: float | timedelta | None) -> None:
+    async def delete_topic(self, name: str, timeout: Duration | None) -> None:
         tries = Tries()
         request = topics_pb2.DeleteTopicRequest(name=name)
         try:
@@ -132,14 +131,14 @@ class Admin:
             if not tries.uncertain:
                 raise  # else an earlier try has done it
 
-    async def status(self, timeout: float | timedelta | None) -> ClusterInfo:
+    async def status(self, timeout: Duration | None) -> ClusterInfo:
         """What the broker that answers first knows."""
         return to_cluster_info(
             await self._connection.call(GET_STATUS, cluster_pb2.GetStatusRequest(), timeout)
         )
 
     async def digest(
-        self, topic: str, min_applied_index: int, timeout: float | timedelta | None
+        self, topic: str, min_applied_index: int, timeout: Duration | None
     ) -> list[PartitionDigest]:
         request = cluster_pb2.GetDigestRequest(topic=topic, min_applied_index=min_applied_index)
         return to_digests(await self._connection.call(GET_DIGEST, request, timeout))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Sequence
-from datetime import timedelta
 from typing import Any
 
 from typing_extensions import deprecated
@@ -13,7 +12,7 @@ from holdfast.client.calls.topic_requests import Admin
 from holdfast.client.model.backlog import BacklogLimit, to_limits
 from holdfast.client.model.compaction import CompactionProgress
 from holdfast.client.model.inputs import I64, to_whole
-from holdfast.client.model.times import seconds_of, to_ms
+from holdfast.client.model.times import Duration, Milliseconds, seconds_of, to_ms
 from holdfast.client.model.types import ClusterInfo, PartitionDigest, TopicInfo
 from holdfast.client.options import ClientOptions
 from holdfast.common.priorities import Priority, parse_priority
@@ -51,15 +50,15 @@ class TopicCalls:
         *,
         partitions: int = 0,
         max_record_bytes: int = 0,
-        retention_ms: int | timedelta = 0,
+        retention_ms: Milliseconds = 0,
         retention_bytes: int = 0,
-        idempotency_ttl_ms: int | timedelta = 0,
+        idempotency_ttl_ms: Milliseconds = 0,
         backlog: Iterable[BacklogLimit] = (),
         priority: str = "normal",
-        compact_after_ms: int | timedelta = 0,
-        tombstone_ttl_ms: int | timedelta = 0,
+        compact_after_ms: Milliseconds = 0,
+        tombstone_ttl_ms: Milliseconds = 0,
         if_not_exists: bool = False,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> TopicInfo:
         """Create a topic.
 
@@ -93,7 +92,7 @@ class TopicCalls:
         self._forget(name)
         return created
 
-    async def topic(self, name: str, *, timeout: float | timedelta | None = None) -> TopicInfo:
+    async def topic(self, name: str, *, timeout: Duration | None = None) -> TopicInfo:
         """Return a topic's settings and the offsets of its partitions.
 
         Raises:
@@ -101,7 +100,7 @@ class TopicCalls:
         """
         return await self._administrator.topic(name, timeout)
 
-    async def topics(self, *, timeout: float | timedelta | None = None) -> list[TopicInfo]:
+    async def topics(self, *, timeout: Duration | None = None) -> list[TopicInfo]:
         """List all topics.
 
         Raises:
@@ -114,14 +113,14 @@ class TopicCalls:
         name: str,
         *,
         max_record_bytes: int | None = None,
-        retention_ms: int | timedelta | None = None,
+        retention_ms: Milliseconds | None = None,
         retention_bytes: int | None = None,
-        idempotency_ttl_ms: int | timedelta | None = None,
+        idempotency_ttl_ms: Milliseconds | None = None,
         backlog: Iterable[BacklogLimit] | None = None,
         priority: str | None = None,
-        compact_after_ms: int | timedelta | None = None,
-        tombstone_ttl_ms: int | timedelta | None = None,
-        timeout: float | timedelta | None = None,
+        compact_after_ms: Milliseconds | None = None,
+        tombstone_ttl_ms: Milliseconds | None = None,
+        timeout: Duration | None = None,
     ) -> TopicInfo:
         """Change the given settings of a topic, and keep the others.
 
@@ -154,14 +153,14 @@ class TopicCalls:
         name: str,
         *,
         max_record_bytes: int | None = None,
-        retention_ms: int | timedelta | None = None,
+        retention_ms: Milliseconds | None = None,
         retention_bytes: int | None = None,
-        idempotency_ttl_ms: int | timedelta | None = None,
+        idempotency_ttl_ms: Milliseconds | None = None,
         backlog: Iterable[BacklogLimit] | None = None,
         priority: str | None = None,
-        compact_after_ms: int | timedelta | None = None,
-        tombstone_ttl_ms: int | timedelta | None = None,
-        timeout: float | timedelta | None = None,
+        compact_after_ms: Milliseconds | None = None,
+        tombstone_ttl_ms: Milliseconds | None = None,
+        timeout: Duration | None = None,
     ) -> TopicInfo:
         """Replace all settings of a topic: those that are not named go back to their defaults.
 
@@ -197,7 +196,7 @@ class TopicCalls:
         name: str,
         *,
         on_progress: Callable[[CompactionProgress], object] | None = None,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Run one pass of compaction now, and return the number of removed records.
 
@@ -215,7 +214,7 @@ class TopicCalls:
         """
         return await self._administrator.compact_topic(name, on_progress, timeout)
 
-    async def delete_topic(self, name: str, *, timeout: float | timedelta | None = None) -> None:
+    async def delete_topic(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a topic, its records, and the offsets groups hold in it.
 
         Raises:
@@ -224,7 +223,7 @@ class TopicCalls:
         await self._administrator.delete_topic(name, timeout)
         self._forget(name)
 
-    async def status(self, *, timeout: float | timedelta | None = None) -> ClusterInfo:
+    async def status(self, *, timeout: Duration | None = None) -> ClusterInfo:
         """Return one broker's view of itself and its cluster.
 
         Raises:
@@ -232,12 +231,12 @@ class TopicCalls:
         """
         return await self._administrator.status(timeout)
 
-    async def statuses(self, *, timeout: float | timedelta = 2.0) -> dict[str, ClusterInfo | HoldfastError]:
+    async def statuses(self, *, timeout: Duration = 2.0) -> dict[str, ClusterInfo | HoldfastError]:
         """Return each known broker's view by address, or its error if it did not answer."""
         return await self._administrator.statuses(seconds_of(timeout, "timeout"))
 
     async def digest(
-        self, topic: str = "", *, min_applied_index: int = 0, timeout: float | timedelta | None = None
+        self, topic: str = "", *, min_applied_index: int = 0, timeout: Duration | None = None
     ) -> list[PartitionDigest]:
         """Return the digests of one broker's partitions. Brokers with equal records have equal digests.
 
@@ -253,13 +252,13 @@ class TopicCalls:
 
 
 def _set_compaction(
-    limits: topics_pb2.TopicLimits, after_ms: int | timedelta | None, ttl_ms: int | timedelta | None
+    limits: topics_pb2.TopicLimits, after_ms: Milliseconds | None, ttl_ms: Milliseconds | None
 ) -> None:
     """Set the settings of compaction that are given. Brokers keep those that are absent."""
     if after_ms is not None:
-        limits.compact_after_ms = to_whole(to_ms(after_ms), "compact_after_ms", I64)
+        limits.compact_after_ms = to_whole(to_ms(after_ms, "compact_after_ms"), "compact_after_ms", I64)
     if ttl_ms is not None:
-        limits.tombstone_ttl_ms = to_whole(to_ms(ttl_ms), "tombstone_ttl_ms", I64)
+        limits.tombstone_ttl_ms = to_whole(to_ms(ttl_ms, "tombstone_ttl_ms"), "tombstone_ttl_ms", I64)
 
 
 def _named_limits(values: Sequence[object]) -> tuple[topics_pb2.TopicLimits, list[str]]:
@@ -270,18 +269,20 @@ def _named_limits(values: Sequence[object]) -> tuple[topics_pb2.TopicLimits, lis
 
 def _limits(
     max_record_bytes: int,
-    retention_ms: int | timedelta,
+    retention_ms: Milliseconds,
     retention_bytes: int,
-    idempotency_ttl_ms: int | timedelta,
+    idempotency_ttl_ms: Milliseconds,
     backlog: Iterable[BacklogLimit],
     priority: str,
 ) -> topics_pb2.TopicLimits:
     rank: Any = int(parse_priority(priority))
     return topics_pb2.TopicLimits(
         max_record_bytes=to_whole(max_record_bytes, "max_record_bytes"),
-        retention_ms=to_whole(to_ms(retention_ms), "retention_ms", I64),
+        retention_ms=to_whole(to_ms(retention_ms, "retention_ms"), "retention_ms", I64),
         retention_bytes=to_whole(retention_bytes, "retention_bytes", I64),
-        idempotency_ttl_ms=to_whole(to_ms(idempotency_ttl_ms), "idempotency_ttl_ms", I64),
+        idempotency_ttl_ms=to_whole(
+            to_ms(idempotency_ttl_ms, "idempotency_ttl_ms"), "idempotency_ttl_ms", I64
+        ),
         backlog=to_limits(backlog),
         # Normal is what topics are without one.
         priority=None if rank == Priority.NORMAL else rank,

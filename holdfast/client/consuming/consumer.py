@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from datetime import timedelta
 
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES
 from holdfast.client.consuming.first_protocol import FirstProtocol
@@ -12,6 +11,7 @@ from holdfast.client.consuming.membership import NOTHING, Membership
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
 from holdfast.client.model.positions import Place, to_position
+from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
 from holdfast.client.transport.connection import Connection
 from holdfast.v1 import bus_pb2
@@ -48,7 +48,7 @@ class Subscription(Membership):
         hello = bus_pb2.SubscribeStart(
             group=group,
             topics=list(topics),
-            initial=to_position(initial, "initial"),
+            initial=to_position(initial, "initial", connection.effects.wall_us()),
             format=bus_pb2.FORMAT_BATCHES,
             consumer_name=name,
             protocol=2,
@@ -70,7 +70,7 @@ class Subscription(Membership):
         )
         self.auto_ack = auto_ack
 
-    async def committed(self, timeout: float | timedelta | None = None) -> dict[tuple[str, int], int]:  # type: ignore[override]
+    async def committed(self, timeout: Duration | None = None) -> dict[tuple[str, int], int]:  # type: ignore[override]
         """Wait until the acknowledgements so far are durable on a majority.
 
         Returns:

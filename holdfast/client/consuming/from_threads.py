@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from datetime import timedelta
 
 from holdfast.client.consuming.consumer import NOTHING
 from holdfast.client.consuming.membership import check_said
+from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record, Settler
 
 
@@ -36,16 +36,12 @@ class FromThreads:
         """See ``Membership.ack``."""
         return self._say(self._member.ack, record)
 
-    def nack(
-        self, record: Record, delay: float | timedelta | None = None, error: str = ""
-    ) -> Awaitable[None]:
+    def nack(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """See ``Record.nack``."""
         check_said(delay, error)  # here: the loop's thread could tell nobody
         return self._failed(self._member.nack, record, delay, error)
 
-    def park(
-        self, record: Record, delay: float | timedelta | None = None, error: str = ""
-    ) -> Awaitable[None]:
+    def park(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """See ``Record.park``."""
         check_said(delay, error)
         return self._failed(self._member.park, record, delay, error)
@@ -59,7 +55,7 @@ class FromThreads:
         """See ``Record.release``."""
         return self._failed(self._member.release, record)
 
-    def extend(self, record: Record, seconds: float | timedelta) -> Awaitable[None]:
+    def extend(self, record: Record, seconds: Duration) -> Awaitable[None]:
         """See ``Record.extend``."""
         check_said(seconds, field="seconds")
         return self._say(self._member.extend, record, seconds)

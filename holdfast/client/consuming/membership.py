@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
-from datetime import timedelta
 from functools import partial
 from itertools import islice
 from types import TracebackType
@@ -17,7 +16,7 @@ from holdfast.client.consuming.readers import Readers
 from holdfast.client.model.events import AckRefused, SubscriptionEvent
 from holdfast.client.model.handler_errors import MAX_DELAY
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count, check_least
-from holdfast.client.model.times import seconds_of, to_seconds
+from holdfast.client.model.times import Duration, seconds_of, to_seconds
 from holdfast.client.model.types import Record
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.connection import Connection
@@ -308,16 +307,12 @@ class Membership(MemberStream):
                 "records of an exactly-once group are settled by a transaction that consumes them"
             )
 
-    def nack(
-        self, record: Record, delay: float | timedelta | None = None, error: str = ""
-    ) -> Awaitable[None]:
+    def nack(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """Report a failed attempt, so that the record is retried or given up. See ``Record.nack``."""
         check_said(delay, error)
         return self._nack(record, Nack(bus_pb2.NACK_KIND_RETRY, _milliseconds(delay), error))
 
-    def park(
-        self, record: Record, delay: float | timedelta | None = None, error: str = ""
-    ) -> Awaitable[None]:
+    def park(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """Set a record aside without charging an attempt. See ``Record.park``."""
         check_said(delay, error)
         return self._nack(record, Nack(bus_pb2.NACK_KIND_PARK, _milliseconds(delay), error))
@@ -331,7 +326,7 @@ class Membership(MemberStream):
         """Give a record back without charging an attempt. See ``Record.release``."""
         return self._nack(record, Nack(bus_pb2.NACK_KIND_RELEASE))
 
-    def extend(self, record: Record, seconds: float | timedelta) -> Awaitable[None]:
+    def extend(self, record: Record, seconds: Duration) -> Awaitable[None]:
         """Extend a record's lease to ``seconds`` from now. See ``Record.extend``."""
         check_said(seconds, field="seconds")
         by_ms = _milliseconds(seconds) or 0
@@ -433,7 +428,7 @@ class Membership(MemberStream):
             self._soon()
         return len(waiting)
 
-    async def settled(self, timeout: float | timedelta | None = None) -> None:
+    async def settled(self, timeout: Duration | None = None) -> None:
         """Wait until all acks and nacks so far are durable on a majority, or refused.
 
         Raises:
@@ -447,7 +442,7 @@ class Membership(MemberStream):
         if dropped is not None:
             raise dropped.copy()
 
-    async def _until_confirmed(self, timeout: float | timedelta | None = None) -> None:
+    async def _until_confirmed(self, timeout: Duration | None = None) -> None:
         self._flush_now.set()
         self._awaiting += 1
         try:
@@ -527,7 +522,7 @@ class Membership(MemberStream):
         await settle([self._runner])
 
 
-def check_said(seconds: float | timedelta | None, error: str = "", *, field: str = "delay") -> None:
+def check_said(seconds: Duration | None, error: str = "", *, field: str = "delay") -> None:
     """Check the duration and the error text of a nack or an extension, so that neither ends the stream.
 
     Raises:
@@ -544,5 +539,5 @@ def check_said(seconds: float | timedelta | None, error: str = "", *, field: str
         )
 
 
-def _milliseconds(seconds: float | timedelta | None) -> int | None:
+def _milliseconds(seconds: Duration | None) -> int | None:
     return None if seconds is None else round(max(seconds_of(seconds, "delay"), 0.0) * 1000)

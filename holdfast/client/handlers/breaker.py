@@ -8,10 +8,9 @@ from __future__ import annotations
 import math
 from collections import deque
 from dataclasses import dataclass
-from datetime import timedelta
 from enum import Enum
 
-from holdfast.client.model.times import seconds_of
+from holdfast.client.model.times import Duration, seconds_of
 from holdfast.errors import InvalidArgumentError
 
 #: Seconds; the longest rest, however often a handler goes on failing.
@@ -37,9 +36,7 @@ class Breaker:
     within: float
     rest: float
 
-    def __init__(
-        self, failures: int = 10, within: float | timedelta = 30.0, rest: float | timedelta = 15.0
-    ) -> None:
+    def __init__(self, failures: int = 10, within: Duration = 30.0, rest: Duration = 15.0) -> None:
         object.__setattr__(self, "failures", failures)
         object.__setattr__(self, "within", seconds_of(within, "breaker.within"))
         object.__setattr__(self, "rest", seconds_of(rest, "breaker.rest"))

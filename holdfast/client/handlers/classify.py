@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from datetime import timedelta
 from enum import Enum
 from typing import NamedTuple, TypeAlias
 
@@ -16,6 +15,7 @@ from holdfast.client.model.handler_errors import (
     RetryLater,
     check_delay,
 )
+from holdfast.client.model.times import Duration
 from holdfast.errors import HoldfastError
 
 #: Bytes of UTF-8 that brokers keep of an error.
@@ -50,7 +50,7 @@ class Verdict(NamedTuple):
 
     outcome: Outcome
     error: str = ""
-    delay: float | timedelta | None = None
+    delay: Duration | None = None
 
 
 DONE = Verdict(Outcome.ACK)

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from datetime import timedelta
 from typing import Protocol
 
-from holdfast.client.model.times import seconds_of
+from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 
 
@@ -70,7 +69,7 @@ class Context:
         """
         return any(work.lost for work in self._work.batch)
 
-    def extend(self, seconds: float | timedelta) -> None:
+    def extend(self, seconds: Duration) -> None:
         """Extend the lease of the record or batch to this many seconds from now, even without heartbeats.
 
         Raises:

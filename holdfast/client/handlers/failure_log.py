@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Container, Iterable, Sequence
-from datetime import timedelta
 from functools import partial
 
 from holdfast.client.handlers.classify import Outcome, Verdict, describe, explicit
@@ -16,7 +15,7 @@ from holdfast.client.handlers.job import Decision, Job, Settle, Why
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.handlers.verdicts import Policy
 from holdfast.client.model.handler_errors import CommitFailed, RecordTaken
-from holdfast.client.model.times import seconds_of
+from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain
@@ -165,7 +164,7 @@ class FailureLog:
         return f"is retried {when} ({attempt})"
 
 
-def _until(delay: float | timedelta | None, group: str, record: Record) -> str:
+def _until(delay: Duration | None, group: str, record: Record) -> str:
     if delay is not None:
         return f"for {seconds_of(delay, 'delay'):g} s"
     place = f"-t {record.topic} -p {record.partition} -o {record.offset}"

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Mapping
-from datetime import timedelta
 from typing import Protocol
 
+from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
 from holdfast.v1 import bus_pb2
 
@@ -48,14 +48,10 @@ class GroupConnection(Protocol):
     def ack(self, record: Record) -> Awaitable[None]:
         """Acknowledge a handled record."""
 
-    def nack(
-        self, record: Record, delay: float | timedelta | None = None, error: str = ""
-    ) -> Awaitable[None]:
+    def nack(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """Have a failed record retried after ``delay`` seconds; None: as the group's policy says."""
 
-    def park(
-        self, record: Record, delay: float | timedelta | None = None, error: str = ""
-    ) -> Awaitable[None]:
+    def park(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """Set a record aside for ``delay`` seconds; None: until somebody restores it."""
 
     def reject(self, record: Record, error: str = "") -> Awaitable[None]:
@@ -64,7 +60,7 @@ class GroupConnection(Protocol):
     def release(self, record: Record) -> Awaitable[None]:
         """Give a record back to be delivered again, without charging an attempt."""
 
-    def extend(self, record: Record, seconds: float | timedelta) -> Awaitable[None]:
+    def extend(self, record: Record, seconds: Duration) -> Awaitable[None]:
         """Extend a record's lease to ``seconds`` from now, whatever becomes of the connection."""
 
     def pause(self) -> None:

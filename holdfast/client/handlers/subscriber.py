@@ -8,7 +8,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import dataclass, field, replace
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Any, Generic, Literal, ParamSpec, TypeAlias, TypeVar
 
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
@@ -25,7 +25,7 @@ from holdfast.client.model.payloads import Decoder, allows_none, decoder_for, gu
 from holdfast.client.model.positions import to_position
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.tenants import TenantRate, add_tenants
-from holdfast.client.model.times import seconds_of
+from holdfast.client.model.times import Duration, seconds_of
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
@@ -373,22 +373,22 @@ def subscriber(
     ordering: Ordering = "partition",
     concurrency: int = 1,
     batch: int | None = None,
-    max_wait: float | timedelta = 0.0,
+    max_wait: Duration = 0.0,
     prefetch: int | None = None,
     prefetch_bytes: int | None = PREFETCH_BYTES,
     retry: Retry | None = None,
     dead_letter: str | None = None,
     create_dead_letter: bool = True,
-    timeout: float | timedelta | None = None,
+    timeout: Duration | None = None,
     breaker: Breaker | None = None,
     fatal: type[BaseException] | Sequence[type[BaseException]] = (),
     classify: OwnRule | None = None,
     around: Around | None = None,
-    ack_timeout: float | timedelta | None = None,
+    ack_timeout: Duration | None = None,
     on_assigned: Hook | None = None,
     on_revoked: Hook | None = None,
     prune: Prune | None = None,
-    prune_every: float | timedelta = 600.0,
+    prune_every: Duration = 600.0,
     start: Start | None = None,
     max_unacked: int | None = None,
     fair_by: str | None = None,

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from datetime import timedelta
 from typing import Literal
 
 from holdfast.client.model.inputs import I64, to_whole
-from holdfast.client.model.times import to_ms
+from holdfast.client.model.times import Milliseconds, to_ms
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import topics_pb2
 
@@ -37,10 +36,10 @@ class BacklogLimit:
     max_records: int = 0
     max_lag_ms: int = 0
 
-    def __init__(self, group: str, max_records: int = 0, max_lag_ms: int | timedelta = 0) -> None:
+    def __init__(self, group: str, max_records: int = 0, max_lag_ms: Milliseconds = 0) -> None:
         object.__setattr__(self, "group", group)
         object.__setattr__(self, "max_records", to_whole(max_records, "max_records", I64))
-        object.__setattr__(self, "max_lag_ms", to_whole(to_ms(max_lag_ms), "max_lag_ms", I64))
+        object.__setattr__(self, "max_lag_ms", to_whole(to_ms(max_lag_ms, "max_lag_ms"), "max_lag_ms", I64))
 
 
 @dataclass(frozen=True, slots=True)

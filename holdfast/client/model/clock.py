@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 
-from holdfast.client.model.times import seconds_of
+from holdfast.client.model.times import Duration, seconds_of
 
 
 class Clock:
@@ -20,6 +20,6 @@ class Clock:
         """Return the date and time, in UTC."""
         return datetime.now(UTC)
 
-    async def sleep(self, seconds: float | timedelta) -> None:
+    async def sleep(self, seconds: Duration) -> None:
         """Return once this much time has passed."""
         await asyncio.sleep(seconds_of(seconds, "seconds"))

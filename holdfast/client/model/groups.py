@@ -9,25 +9,27 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from datetime import datetime
 from fnmatch import fnmatchcase
 from typing import Any, Literal, TypeAlias, cast
 
-from holdfast.client.model.cut import Cut, from_cut, to_cut
+from holdfast.client.model.cut import Cut, from_cut
 from holdfast.client.model.inputs import U32, to_condition, to_whole
+from holdfast.client.model.positions import to_position
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.routes import RecordInRoute, from_record_in_route
 from holdfast.client.model.tenants import TenantRate, add_tenants, tenant_rate_of
-from holdfast.client.model.times import moment, seconds_of, to_us
+from holdfast.client.model.times import Duration, moment, seconds_of
 from holdfast.conditions import Condition
 from holdfast.conditions.failures import Failures
 from holdfast.errors import InvalidArgumentError
+from holdfast.text.positions import is_relative
 from holdfast.v1 import bus_pb2, groups_pb2
 
 Semantics: TypeAlias = Literal["at_least_once", "at_most_once", "exactly_once"]
 Ordering: TypeAlias = Literal["partition", "key", "none"]
 OnFilterError: TypeAlias = Literal["skip", "dead_letter"]
-Start: TypeAlias = Literal["earliest", "latest"] | datetime | Cut
+Start: TypeAlias = str | datetime | Cut
 
 _SEMANTICS = {
     "at_least_once": bus_pb2.SEMANTICS_AT_LEAST_ONCE,
@@ -100,8 +102,8 @@ class GroupDefinition:
     semantics: Semantics | None = None
     ordering: Ordering | None = None
     retry: Retry = field(default_factory=Retry)
-    ack_timeout: float | timedelta | None = None
-    max_lease: float | timedelta | None = None
+    ack_timeout: Duration | None = None
+    max_lease: Duration | None = None
     dead_letter: str | None = None
     start: Start | None = None
     max_unacked: int | None = None
@@ -118,7 +120,7 @@ class GroupDefinition:
         for name in ("topics", "patterns", "exclude"):
             if isinstance(names := getattr(self, name), Iterator):
                 object.__setattr__(self, name, tuple(names))  # The check below would use it up.
-        to_definition(self)
+        to_definition(self, now_us=0)
         if self.where:
             to_condition(self.where)  # This logs the warnings once, however often the definition is sent.
 
@@ -308,7 +310,7 @@ class FoundRecord:
 RecordPlace: TypeAlias = RetryingRecord | tuple[str, int, int]
 
 
-def to_definition(definition: GroupDefinition) -> bus_pb2.GroupDefinition:
+def to_definition(definition: GroupDefinition, now_us: int | None = None) -> bus_pb2.GroupDefinition:
     """The wire form; what is None stays absent.
 
     Raises:
@@ -337,7 +339,12 @@ def to_definition(definition: GroupDefinition) -> bus_pb2.GroupDefinition:
     if definition.dead_letter is not None:
         found.dead_letter_topic = _text(definition.dead_letter, "dead_letter")
     if definition.start is not None:
-        _set_start(found.start, definition.start)
+        if now_us is None and isinstance(definition.start, str) and is_relative(definition.start):
+            # Members pass no time, because their definition must equal the group's on every call.
+            raise _invalid(
+                "start", f"{definition.start!r} changes with every call; give it to create_group instead"
+            )
+        found.start.CopyFrom(to_start(definition.start, now_us))
     if definition.max_unacked is not None:
         found.max_unacked = to_whole(definition.max_unacked, "max_unacked")
     if definition.max_retrying is not None:
@@ -526,17 +533,12 @@ def to_place(place: RecordPlace) -> groups_pb2.RetryPlace:
         raise _invalid("places", f"hold {place!r}, which is no (topic, partition, offset)") from None
 
 
-def _set_start(message: bus_pb2.Position, start: Start) -> None:
-    if isinstance(start, datetime):
-        message.time_us = to_us(start, "start")
-    elif isinstance(start, Cut):
-        message.cut.CopyFrom(to_cut(start))
-    elif start == "earliest":
-        message.earliest = True
-    elif start == "latest":
-        message.latest = True
-    else:
-        raise _invalid("start", f'must be "earliest", "latest", a datetime or a Cut, not {start!r}')
+def to_start(start: Start, now_us: int | None = None) -> bus_pb2.Position:
+    """Convert the start of a group, which is any position but an offset, to its wire form."""
+    position = to_position(start, "start", now_us) if isinstance(start, str | datetime | Cut) else None
+    if position is None or position.HasField("offset"):
+        raise _invalid("start", f'must be "earliest", "latest", a time or a cut, not {start!r}')
+    return position
 
 
 def _start(message: bus_pb2.Position) -> Start | None:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
-
-from holdfast.client.model.times import seconds_of
+from holdfast.client.model.times import Duration, seconds_of
 from holdfast.errors import InvalidArgumentError
 
 #: Seconds; the longest delay that can be asked for.
@@ -28,7 +26,7 @@ class ParkRecord(Exception):
         InvalidArgumentError: the delay is out of range.
     """
 
-    def __init__(self, delay: float | timedelta | None = None, reason: str = "") -> None:
+    def __init__(self, delay: Duration | None = None, reason: str = "") -> None:
         super().__init__(reason)
         self.delay = check_delay(delay)
 
@@ -44,7 +42,7 @@ class RetryLater(Exception):
         InvalidArgumentError: the delay is out of range.
     """
 
-    def __init__(self, delay: float | timedelta | None = None, reason: str = "") -> None:
+    def __init__(self, delay: Duration | None = None, reason: str = "") -> None:
         super().__init__(reason)
         self.delay = check_delay(delay)
 
@@ -65,7 +63,7 @@ class RecordTaken(GivenBack):
     """Reports a transaction that was refused because its record is settled or another member's."""
 
 
-def check_delay(delay: float | timedelta | None, field: str = "delay") -> float | None:
+def check_delay(delay: Duration | None, field: str = "delay") -> float | None:
     """Validate a delay and return it in seconds.
 
     Raises:

@@ -8,13 +8,14 @@ from time import time_ns
 from typing import Literal, TypeAlias
 
 from holdfast.client.model.cut import Cut, to_cut
-from holdfast.client.model.times import duration_us, to_us
+from holdfast.client.model.times import duration_us, moment, to_us
 from holdfast.errors import InvalidArgumentError
-from holdfast.text.durations import parse_duration_us
+from holdfast.text.arguments import read_position
+from holdfast.text.positions import is_relative
 from holdfast.v1 import bus_pb2
 
 #: "earliest", "latest", an offset (of every partition read), offsets by
-#: partition, a time, how long ago (a timedelta, or text like "-15m"), or a cut or its text.
+#: partition, a time, how long ago, a cut, or the text of one of these, such as "-15m".
 Place: TypeAlias = str | int | datetime | timedelta | Cut | Mapping[int, int]
 TimeBasis: TypeAlias = Literal["record", "append"]
 
@@ -30,12 +31,15 @@ def to_position(place: Place, field: str, now_us: int | None = None) -> bus_pb2.
     Raises:
         InvalidArgumentError: it is none.
     """
+    if isinstance(place, str):
+        relative = is_relative(place)
+        place = read_position(place, field, Cut.parse, now_us)
+        if relative and isinstance(place, datetime):
+            place = max(place, moment(0))
     if place == "earliest":
         return bus_pb2.Position(earliest=True)
     if place == "latest":
         return bus_pb2.Position(latest=True)
-    if isinstance(place, str):
-        place = _parse(place, field)
     if isinstance(place, Cut):
         return bus_pb2.Position(cut=to_cut(place))
     if isinstance(place, timedelta):
@@ -77,18 +81,6 @@ def to_partitions(partitions: Collection[int]) -> list[int]:
         if isinstance(number, bool) or not isinstance(number, int) or not 0 <= number < 1 << 32:
             raise InvalidArgumentError(f"{number!r} is no partition", metadata={"field": "partitions"})
     return sorted(set(partitions))
-
-
-def _parse(text: str, field: str) -> Cut | timedelta:
-    text = text.strip()
-    if text.lower().startswith("cut:"):
-        return Cut.parse(text)
-    if not text.startswith("-"):
-        raise _no_place(text, field)
-    try:
-        return timedelta(microseconds=parse_duration_us(text[1:]))
-    except (ValueError, OverflowError):
-        raise _no_place(text, field) from None
 
 
 def _no_place(given: object, field: str) -> InvalidArgumentError:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import timedelta
 from typing import Literal
 
-from holdfast.client.model.times import duration_us
+from holdfast.client.model.times import Duration, duration_us
 from holdfast.client.model.types import Record
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
@@ -46,7 +45,7 @@ class Nack:
     token: str
     error: str = ""
     kind: Literal["retry", "park", "reject", "release"] = "retry"
-    delay: float | timedelta | None = None
+    delay: Duration | None = None
 
 
 def from_received(answer: bus_pb2.ReceiveResponse) -> list[Received]:
@@ -87,7 +86,7 @@ def to_failed(nack: Nack) -> bus_pb2.FailedRecord:
     )
 
 
-def to_ms(duration: float | timedelta, field: str) -> int:
+def to_ms(duration: Duration, field: str) -> int:
     """Convert seconds or a timedelta to milliseconds.
 
     Raises:

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import timedelta
 
-from holdfast.client.model.times import seconds_of
+from holdfast.client.model.times import Duration, seconds_of
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
 
@@ -40,8 +39,8 @@ class Retry:
     def __init__(
         self,
         attempts: int | None = None,
-        initial: float | timedelta | None = None,
-        maximum: float | timedelta | None = None,
+        initial: Duration | None = None,
+        maximum: Duration | None = None,
         multiplier: float | None = None,
         jitter: float | None = None,
     ) -> None:

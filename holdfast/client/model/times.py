@@ -5,9 +5,21 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from math import inf, isnan
 from numbers import Real
-from typing import overload
+from typing import TypeAlias, overload
 
 from holdfast.errors import InvalidArgumentError
+from holdfast.text.arguments import parsing
+from holdfast.text.durations import parse_duration_us
+from holdfast.text.positions import parse_moment
+from holdfast.text.time_text import moment as moment  # noqa: PLC0414
+from holdfast.text.time_text import parse_time
+
+#: A number of seconds, a timedelta, or text with a unit, such as "3d".
+Duration: TypeAlias = float | timedelta | str
+#: A duration whose plain number counts milliseconds.
+Milliseconds: TypeAlias = int | timedelta | str
+#: A datetime with a time zone, microseconds since the Unix epoch, or text such as "2026-12-01T10:00Z".
+Time: TypeAlias = datetime | int | str
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
@@ -15,14 +27,19 @@ _MILLISECOND = timedelta(milliseconds=1)
 _MIN, _MAX = -(1 << 63), (1 << 63) - 1
 
 
-def to_us(time: datetime | int, field: str = "timestamp") -> int:
-    """Microseconds since the Unix epoch.
+def moment_us(time: Time, field: str, now_us: int, *, future: bool = False) -> int:
+    """Convert a time like ``to_us``, and also accept text that is relative to now or has no zone."""
+    if isinstance(time, str):
+        with parsing(field):
+            time = parse_moment(time, now_us, future=future)
+    return to_us(time, field)
 
-    Args:
-        time: an aware datetime, or microseconds already.
+
+def to_us(time: Time, field: str = "timestamp") -> int:
+    """Convert a time to microseconds since the Unix epoch.
 
     Raises:
-        InvalidArgumentError: a datetime without time zone, or out of range.
+        InvalidArgumentError: the time has no zone, or is out of range.
     """
     if isinstance(time, datetime):
         if time.tzinfo is None:
@@ -30,9 +47,12 @@ def to_us(time: datetime | int, field: str = "timestamp") -> int:
                 f"{field} has no time zone; write datetime(..., tzinfo=UTC)", metadata={"field": field}
             )
         return (time - _EPOCH) // _MICROSECOND
+    if isinstance(time, str):
+        with parsing(field):
+            return parse_time(time, require_zone=True)
     if isinstance(time, bool) or not isinstance(time, int):
         raise InvalidArgumentError(
-            f"{field} must be a datetime or microseconds since the Unix epoch, not {type(time).__name__}",
+            f"{field} must be a datetime, text or microseconds since 1970, not {type(time).__name__}",
             metadata={"field": field},
         )
     if not _MIN <= time <= _MAX:
@@ -40,52 +60,53 @@ def to_us(time: datetime | int, field: str = "timestamp") -> int:
     return time
 
 
-def duration_us(duration: float | timedelta, field: str) -> int:
-    """Convert seconds or a timedelta to microseconds. What does not fit 64 bits becomes the largest number.
+def duration_us(duration: Duration, field: str) -> int:
+    """Convert a duration to microseconds. What does not fit 64 bits becomes the largest number.
 
     Raises:
-        InvalidArgumentError: it is neither, or is not finite.
+        InvalidArgumentError: it is no duration, or is not finite.
     """
     if isinstance(duration, timedelta):
         return max(_MIN, min(duration // _MICROSECOND, _MAX))
+    if isinstance(duration, str):
+        with parsing(field):
+            return min(parse_duration_us(duration), _MAX)
     if isinstance(duration, bool) or not isinstance(duration, int | float) or not -inf < duration < inf:
-        raise InvalidArgumentError(
-            f"{field} must be a number of seconds or a timedelta, not {duration!r}", metadata={"field": field}
-        )
+        raise _no_duration(duration, field)
     return round(max(_MIN, min(duration * 1_000_000, _MAX)))
 
 
-def to_seconds(duration: float | timedelta | None, default: float) -> float:
+def to_seconds(duration: Duration | None, default: float) -> float:
     """Convert a timeout to seconds. None stands for the default."""
     return default if duration is None else seconds_of(duration, "timeout")
 
 
 @overload
-def seconds_of(duration: float | timedelta, field: str) -> float: ...
+def seconds_of(duration: Duration, field: str) -> float: ...
 @overload
 def seconds_of(duration: None, field: str) -> None: ...
-def seconds_of(duration: float | timedelta | None, field: str) -> float | None:
-    """Convert a number of seconds or a timedelta to seconds. None stays None.
+def seconds_of(duration: Duration | None, field: str) -> float | None:
+    """Convert a duration to seconds. None stays None.
 
     Raises:
         InvalidArgumentError: the duration is of another type, or is NaN.
     """
     if isinstance(duration, timedelta):
         return duration.total_seconds()
+    if isinstance(duration, str):
+        return duration_us(duration, field) / 1e6
     if duration is not None and (
         isinstance(duration, bool) or not isinstance(duration, float | int | Real) or isnan(duration)
     ):
-        raise InvalidArgumentError(
-            f"{field} must be a number of seconds or a timedelta, not {duration!r}", metadata={"field": field}
-        )
+        raise _no_duration(duration, field)
     return duration
 
 
 @overload
-def to_wait(duration: float | timedelta, field: str) -> float: ...
+def to_wait(duration: Duration, field: str) -> float: ...
 @overload
 def to_wait(duration: None, field: str) -> None: ...
-def to_wait(duration: float | timedelta | None, field: str) -> float | None:
+def to_wait(duration: Duration | None, field: str) -> float | None:
     """Convert a duration to seconds like ``seconds_of``, and also refuse a negative one."""
     seconds = seconds_of(duration, field)
     if seconds is not None and seconds < 0:
@@ -93,8 +114,10 @@ def to_wait(duration: float | timedelta | None, field: str) -> float | None:
     return seconds
 
 
-def to_ms(duration: int | timedelta) -> int:
-    """Convert a timedelta to milliseconds, rounding up, because 0 means "no limit". Numbers stay as given."""
+def to_ms(duration: Milliseconds, field: str = "duration") -> int:
+    """Convert a duration to milliseconds, rounding up, because 0 means "no limit". Numbers stay as given."""
+    if isinstance(duration, str):
+        return -(-duration_us(duration, field) // 1000)
     return -(-duration // _MILLISECOND) if isinstance(duration, timedelta) else duration
 
 
@@ -103,9 +126,8 @@ def from_us(time_us: int) -> datetime:
     return _EPOCH + timedelta(microseconds=time_us)
 
 
-def moment(time_us: int) -> datetime:
-    """As ``from_us``; what no calendar reaches is the first or the last moment of it."""
-    try:
-        return from_us(time_us)
-    except OverflowError:
-        return (datetime.max if time_us > 0 else datetime.min).replace(tzinfo=UTC)
+def _no_duration(given: object, field: str) -> InvalidArgumentError:
+    return InvalidArgumentError(
+        f"{field} must be a number of seconds, a timedelta or text like '15m', not {given!r}",
+        metadata={"field": field},
+    )

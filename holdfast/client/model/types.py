@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import partial
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
 from holdfast.client.model import trace_headers as tracing
 from holdfast.client.model.bookmark import Bookmark, BookmarkAfter, no_bookmark
 from holdfast.client.model.delivery import subscription_of
-from holdfast.client.model.times import from_us, moment
+from holdfast.client.model.times import Duration, from_us, moment
 from holdfast.common.redrives import is_copy, may_have_copies
 from holdfast.errors import FailedPreconditionError
 from holdfast.headers import route_origin
@@ -73,15 +73,15 @@ class Acknowledger(Protocol):
 class Settler(Acknowledger, Protocol):
     """A member of a defined group: it can say more of a record than that it was handled."""
 
-    def nack(self, record: Record, delay: float | timedelta | None, error: str) -> Awaitable[None]: ...
+    def nack(self, record: Record, delay: Duration | None, error: str) -> Awaitable[None]: ...
 
-    def park(self, record: Record, delay: float | timedelta | None, error: str) -> Awaitable[None]: ...
+    def park(self, record: Record, delay: Duration | None, error: str) -> Awaitable[None]: ...
 
     def reject(self, record: Record, error: str) -> Awaitable[None]: ...
 
     def release(self, record: Record) -> Awaitable[None]: ...
 
-    def extend(self, record: Record, seconds: float | timedelta) -> Awaitable[None]: ...
+    def extend(self, record: Record, seconds: Duration) -> Awaitable[None]: ...
 
 
 class Record(NamedTuple):
@@ -182,7 +182,7 @@ class Record(NamedTuple):
             raise FailedPreconditionError("a replayed record has nothing to acknowledge; use subscribe()")
         return subscription.ack(self)
 
-    def nack(self, delay: float | timedelta | None = None, error: str = "") -> Awaitable[None]:
+    def nack(self, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """Report a failure. The record is retried, or becomes a dead letter after its last attempt.
 
         Args:
@@ -195,7 +195,7 @@ class Record(NamedTuple):
         """
         return self._settler().nack(self, delay, error)
 
-    def park(self, delay: float | timedelta | None = None, error: str = "") -> Awaitable[None]:
+    def park(self, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """Set the record aside without using an attempt.
 
         Args:
@@ -222,7 +222,7 @@ class Record(NamedTuple):
         """
         return self._settler().release(self)
 
-    def extend(self, seconds: float | timedelta) -> Awaitable[None]:
+    def extend(self, seconds: Duration) -> Awaitable[None]:
         """Extend the record's lease to this many seconds from now, even if heartbeats stop.
 
         Raises:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 from types import TracebackType
 from typing import Protocol, TypeGuard
 
 from holdfast.client.model.encoding import Value, to_value
 from holdfast.client.model.inputs import HeadersInput, Key, to_headers, to_idempotency_key, to_key
 from holdfast.client.model.timers import Delayed, delayed_of, to_record, to_text
-from holdfast.client.model.times import duration_us, to_us
+from holdfast.client.model.times import Duration, Time, duration_us, to_us
 from holdfast.client.model.types import Ack, Record
 from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.connection import Connection, Tries
@@ -32,6 +32,8 @@ from holdfast.errors import (
     TransactionRefusedError,
     TransactionTooLargeError,
 )
+from holdfast.text.arguments import parsing
+from holdfast.text.positions import parse_due
 from holdfast.v1 import bus_pb2
 
 TRANSACT: Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse] = Method(
@@ -162,7 +164,7 @@ class Transaction:
         key: Key | None = None,
         *,
         headers: HeadersInput = None,
-        timestamp: datetime | int | None = None,
+        timestamp: Time | None = None,
         idempotency_key: Key | None = None,
     ) -> None:
         """Add a record. Records of one topic keep their order, and those without a key share a partition.
@@ -203,8 +205,8 @@ class Transaction:
         value: Value,
         key: Key | None = None,
         *,
-        delay: float | timedelta | None = None,
-        at: datetime | None = None,
+        delay: Duration | None = None,
+        at: datetime | str | None = None,
         name: str | None = None,
         headers: HeadersInput = None,
     ) -> None:
@@ -221,6 +223,10 @@ class Transaction:
         )
         if delay is not None:
             change.delay_us = duration_us(delay, "delay")
+        elif isinstance(at, str):
+            with parsing("at"):
+                kind, number = parse_due(at)
+            setattr(change, f"{kind}_us", to_us(number, "at"))
         elif isinstance(at, datetime):
             change.at_us = to_us(at, "at")
         else:

@@ -6,14 +6,13 @@ import asyncio
 import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
-from datetime import timedelta
 from types import TracebackType
 from typing import Protocol, Self, TypeVar
 
 from holdfast.client.model.encoding import to_value
 from holdfast.client.model.inputs import Key
 from holdfast.client.model.payloads import Decoder
-from holdfast.client.model.times import to_seconds
+from holdfast.client.model.times import Duration, to_seconds
 from holdfast.client.model.types import Ack, TopicInfo
 from holdfast.client.tables.changes import Changes
 from holdfast.client.tables.follower import Follower
@@ -101,7 +100,7 @@ class Table(RowsView[_V]):
         """Return how many offsets the running or last load has read, and how many it has to read."""
         return (0, 0) if self._follower is None else self._follower.progress
 
-    async def put(self, key: Key, value: _V, *, timeout: float | timedelta | None = None) -> None:
+    async def put(self, key: Key, value: _V, *, timeout: Duration | None = None) -> None:
         """Publish a key's value, and return when the table shows it or a later one.
 
         Raises:
@@ -116,7 +115,7 @@ class Table(RowsView[_V]):
             )
         await self._write(key, stored, timeout)
 
-    async def delete(self, key: Key, *, timeout: float | timedelta | None = None) -> None:
+    async def delete(self, key: Key, *, timeout: Duration | None = None) -> None:
         """Publish a tombstone for a key, present or not, and return when the table shows that.
 
         Raises:
@@ -140,7 +139,7 @@ class Table(RowsView[_V]):
     def __repr__(self) -> str:
         return f"Table({self.topic!r}, {len(self._follower.rows) if self._follower else 0} keys)"
 
-    async def _write(self, key: Key, value: bytes, timeout: float | timedelta | None) -> None:
+    async def _write(self, key: Key, value: bytes, timeout: Duration | None) -> None:
         follower = self._running()
         timeout = to_seconds(timeout, self._timeout)
         deadline = asyncio.get_running_loop().time() + timeout

@@ -7,13 +7,12 @@ import logging
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import timedelta
 from typing import TypeVar
 
 import grpc
 from google.protobuf.message import Message
 
-from holdfast.client.model.times import to_seconds
+from holdfast.client.model.times import Duration, to_seconds
 from holdfast.client.options import ClientOptions
 from holdfast.client.process.forking import FORKS
 from holdfast.client.process.green_threads import check_threads
@@ -238,7 +237,7 @@ class Connection:
         self,
         method: Method[_Request, _Response],
         request: _Request,
-        timeout: float | timedelta | None = None,
+        timeout: Duration | None = None,
         tries: Tries | None = None,
         *,
         try_seconds: float = _TRY_SECONDS,

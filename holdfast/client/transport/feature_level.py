@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from datetime import timedelta
 
+from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_STATUS
 from holdfast.errors import FailedPreconditionError
@@ -20,7 +20,7 @@ _PAUSE_S = 0.1
 
 
 async def check_filter_level(
-    connection: Connection, definition: bus_pb2.GroupDefinition, timeout: float | timedelta | None
+    connection: Connection, definition: bus_pb2.GroupDefinition, timeout: Duration | None
 ) -> None:
     """Check that every broker knows filters, exclusions and cuts, if a definition has one.
 
@@ -42,7 +42,7 @@ async def check_filter_level(
 
 
 async def check_compaction_level(
-    connection: Connection, limits: topics_pb2.TopicLimits, timeout: float | timedelta | None
+    connection: Connection, limits: topics_pb2.TopicLimits, timeout: Duration | None
 ) -> None:
     """Check that every broker knows compaction, if a topic's limits ask for it.
 
@@ -54,7 +54,7 @@ async def check_compaction_level(
 
 
 async def check_route_level(
-    connection: Connection, definition: routes_pb2.RouteDefinition, timeout: float | timedelta | None
+    connection: Connection, definition: routes_pb2.RouteDefinition, timeout: Duration | None
 ) -> None:
     """Check that every broker knows the exclusions of routes, if a definition has any.
 
@@ -69,7 +69,7 @@ async def check_level(
     connection: Connection,
     feature: str,
     field: str,
-    timeout: float | timedelta | None,
+    timeout: Duration | None,
     needed: int = GROUPS_LEVEL,
 ) -> None:
     """Check that every broker knows a feature, which the error names in the plural.
@@ -87,7 +87,7 @@ async def check_level(
 
 
 async def level_of(
-    connection: Connection, timeout: float | timedelta | None = None, needed: int = GROUPS_LEVEL
+    connection: Connection, timeout: Duration | None = None, needed: int = GROUPS_LEVEL
 ) -> int:
     """Return the cluster's feature level, after a short wait if it may be about to reach ``needed``."""
     for _ in range(_LOOKS):

@@ -16,7 +16,7 @@ from holdfast import Batch, Condition, Cut, SyncClient, TopicInfo
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.arrow.rows import OnError, Rows
 from holdfast.integrations.arrow.values import converter_for
-from holdfast.text.durations import parse_duration_us
+from holdfast.text.arguments import read_position
 
 logger = logging.getLogger(__name__)
 
@@ -97,8 +97,9 @@ def scan(
         options["where"] = Condition(options["where"])
     new_rows = partial(Rows, converter_for(value), headers=headers, on_error=on_error)
     cut, now = bus.cut(), datetime.now(UTC)
-    start = cut if start == "latest" else _absolute(start, now)
-    end = cut if end in (None, "latest") else _absolute(end, now)
+    start, end = _absolute(start, "start", now), _absolute(end, "end", now)
+    start = cut if start == "latest" else start
+    end = cut if end in (None, "latest") else end
     replay = partial(bus.replay_batches, topic, start=start, end=end, skip_redriven=skip_redriven, **options)
     # Query engines wrap the errors of a stream, so a wrong topic or position is better reported here.
     next(replay(where=None, on_progress=None, on_caught_up=None), None)
@@ -107,11 +108,11 @@ def scan(
     return Scan(partial(_up_to_cut, bus, cut, bus.topics(), replay), new_rows)
 
 
-def _absolute(position: Any, now: datetime) -> Any:
-    """Turn a time ago into a time. The replay checks all other positions."""
-    with suppress(ValueError, OverflowError):
-        if isinstance(position, str) and position.strip().startswith("-"):
-            return now - timedelta(microseconds=parse_duration_us(position.strip()[1:]))
+def _absolute(position: Any, field: str, now: datetime) -> Any:
+    """Parse text, and turn a time ago into a time. The replay checks all other positions."""
+    if isinstance(position, str):
+        return read_position(position, field, Cut.parse, round(now.timestamp() * 1e6))
+    with suppress(OverflowError):
         if isinstance(position, timedelta):
             return now - abs(position)
     return position

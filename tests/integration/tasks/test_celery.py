@@ -169,7 +169,7 @@ def test_rpc_results_and_green_threads_are_refused(app):
         ("{}/1", {}, "only addresses"),
         ("{}", {"client": {"token": "secret"}}, "token_file"),
         ("{}", {"attempts": "5"}, "attempts is '5'"),
-        ("{}", {"retention": "7d"}, "retention is '7d'"),
+        ("{}", {"retention": "long"}, "retention is 'long'"),
         ("{}", {"prefix": ""}, "prefix is ''"),
     ],
 )

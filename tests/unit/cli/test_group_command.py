@@ -21,7 +21,7 @@ from holdfast.cli.run import USAGE, run
         (["restore", "g", "--all", "--discard"], "this settles all parked records of group g unhandled"),
         (["seek", "g", "-t", "t", "--to", "1"], "this moves group g to 1 in t, and there is no terminal"),
         (["delete", "g"], "this deletes group g with its positions, and there is no terminal"),
-        (["create", "g", "-t", "t", "--max-lease", "1w"], "'1w' is not a duration"),
+        (["create", "g", "-t", "t", "--max-lease", "1y"], "'1y' is not a duration"),
     ],
 )
 def test_wrong_usage_is_one_clear_line(

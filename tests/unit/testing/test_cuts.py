@@ -116,7 +116,7 @@ async def test_relative_times_count_from_the_clients_clock(test, bus):
     await publish(bus, "2")
     assert await values(bus, "a", start="-10s") == [b"2"] * 4
     assert await values(bus, "a", end=timedelta(seconds=10)) == [b"1"] * 4
-    with pytest.raises(InvalidArgumentError, match="how long ago"):
+    with pytest.raises(InvalidArgumentError, match="a relative time like"):
         await values(bus, "a", start="-10 parsecs")
 
 

@@ -439,7 +439,7 @@ async def test_a_replay_follows_a_new_definition_of_its_group():
     [
         ({"name": "a/b"}, "name"),
         ({"name": "x" * 101}, "name"),
-        ({"start": "yesterday"}, "start"),
+        ({"start": "noon"}, "start"),
         ({"start": 0}, "start"),
         ({"start": {7: 0}, "topics": "orders"}, "start"),
         ({"start": {0: 1}, "end": {0: 0}, "topics": "orders"}, "end"),

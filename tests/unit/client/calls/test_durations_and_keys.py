@@ -23,7 +23,7 @@ def client():
     return holdfast.connect("127.0.0.1:1", timeout=MINUTE, delivery_timeout=MINUTE)  # A TestBus answers.
 
 
-def test_every_public_duration_is_declared_to_take_a_timedelta():
+def test_every_public_duration_is_declared_to_take_a_timedelta_and_text():
     owners = (
         holdfast.Client,
         holdfast.SyncClient,
@@ -40,7 +40,7 @@ def test_every_public_duration_is_declared_to_take_a_timedelta():
         f"{function.__qualname__}({name})"
         for function in functions
         for name, parameter in inspect.signature(function).parameters.items()
-        if DURATION.search(name) and "timedelta" not in str(parameter.annotation)
+        if DURATION.search(name) and not re.search("Duration|Milliseconds", str(parameter.annotation))
     ]
     assert lacking == []
 
@@ -53,7 +53,7 @@ def test_a_timedelta_is_the_same_option_as_its_seconds():
             "t", group="g", batch=2, breaker=breaker, retry=retry, **dict.fromkeys(names, time)
         ).options
 
-    assert options(MINUTE) == options(60)
+    assert options(MINUTE) == options(60) == options("1m")
     assert GroupDefinition(ack_timeout=MINUTE, max_lease=MINUTE) == GroupDefinition(
         ack_timeout=60, max_lease=60
     )
@@ -61,21 +61,22 @@ def test_a_timedelta_is_the_same_option_as_its_seconds():
     assert BacklogLimit("g", max_lag_ms=MINUTE).max_lag_ms == 60_000
 
 
-async def test_calls_take_timedeltas():
+@pytest.mark.parametrize("minute", [MINUTE, "1m"])
+async def test_calls_take_timedeltas_and_text(minute):
     bus = client()
     async with TestBus(bus):
-        topic = await bus.create_topic("t", retention_ms=MINUTE, idempotency_ttl_ms=MINUTE, timeout=MINUTE)
+        topic = await bus.create_topic("t", retention_ms=minute, idempotency_ttl_ms=minute, timeout=minute)
         assert (topic.retention_ms, topic.idempotency_ttl_ms) == (60_000, 60_000)
-        await bus.publish("t", "a", timeout=MINUTE)
-        await bus.publish("t", "b", timeout=MINUTE, idempotency_key=7)
-        await bus.publish_many("t", ["c"], timeout=MINUTE)
-        assert len([record async for record in bus.replay("t", timeout=MINUTE)]) == 3
-        async with bus.join("g", topics="t", give_up_after=MINUTE) as member:
+        await bus.publish("t", "a", timeout=minute)
+        await bus.publish("t", "b", timeout=minute, idempotency_key=7)
+        await bus.publish_many("t", ["c"], timeout=minute)
+        assert len([record async for record in bus.replay("t", timeout=minute)]) == 3
+        async with bus.join("g", topics="t", give_up_after=minute) as member:
             (record,) = await member.take(1)
-            record.extend(MINUTE)
-            record.nack(MINUTE)
-            await member.settled(MINUTE)
-        (retry,) = await bus.retries("g", timeout=MINUTE)
+            record.extend(minute)
+            record.nack(minute)
+            await member.settled(minute)
+        (retry,) = await bus.retries("g", timeout=minute)
         assert abs(retry.due_at - retry.first_failed_at - MINUTE) < timedelta(seconds=1)
 
 
@@ -109,9 +110,9 @@ def test_a_header_can_be_read_as_text():
         ("topics", lambda: subscriber("a,b", group="g")),
         ("topics", lambda: subscriber(None, group="g")),
         ("dead_letter", lambda: subscriber("t", group="g", dead_letter="dead/*")),
-        ("timeout", lambda: subscriber("t", group="g", timeout="5s")),
+        ("timeout", lambda: subscriber("t", group="g", timeout="soon")),
         ("fatal", lambda: subscriber("t", group="g", fatal=KeyError())),
-        ("breaker.rest", lambda: Breaker(rest="1m")),
+        ("breaker.rest", lambda: Breaker(rest="long")),
         ("ordering", lambda: GroupDefinition(topics="t", ordering="keys")),
         ("retry", lambda: GroupDefinition(topics="t", retry=3)),
         ("timeout", lambda: holdfast.connect("127.0.0.1:1", timeout="5")),

@@ -1,0 +1,45 @@
+"""Parses the text of a named argument or field, and names it in the error."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from datetime import datetime
+from time import time_ns
+from typing import Literal, TypeVar
+
+from holdfast.errors import InvalidArgumentError
+from holdfast.text.positions import parse_position
+from holdfast.text.time_text import moment
+
+_Cut = TypeVar("_Cut")
+
+
+@contextmanager
+def parsing(field: str) -> Iterator[None]:
+    """Turn a parser's ``ValueError`` into an ``InvalidArgumentError`` for a field."""
+    try:
+        yield
+    except ValueError as error:
+        raise InvalidArgumentError(f"{field}: {error}", metadata={"field": field}) from None
+
+
+def read_position(
+    text: str, field: str, parse_cut: Callable[[str], _Cut], now_us: int | None = None
+) -> Literal["earliest", "latest"] | int | datetime | _Cut:
+    """Return the position that a text names, as the client takes it.
+
+    Args:
+        parse_cut: ``Cut.parse``, which this package must not import.
+        now_us: the time from which a relative time counts. The default is the system's time.
+
+    Raises:
+        InvalidArgumentError: the text is no position.
+    """
+    with parsing(field):
+        kind, number = parse_position(text, time_ns() // 1000 if now_us is None else now_us)
+    if kind == "cut":
+        return parse_cut(text.strip())
+    if kind == "time":
+        return moment(number)
+    return number if kind == "offset" else kind
