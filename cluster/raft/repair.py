@@ -34,7 +34,7 @@ import google_crc32c
 from holdfast.cluster import events
 from holdfast.cluster.erasure.stripping import stripped_at
 from holdfast.cluster.raft.followers import Follower
-from holdfast.cluster.raft.messages import NO_OP, Command, PeerFrame
+from holdfast.cluster.raft.messages import Command, PeerFrame
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, OverloadedError, StorageError
@@ -384,7 +384,7 @@ class Repair:
 
     def _fits(self, reply: peer_pb2.RowReply, command: Command) -> bool:
         """Tell whether a peer's entry is certainly the one that was damaged here."""
-        known_kind = reply.kind <= NO_OP or reply.kind == rows.EntryKind.STRIPPED
+        known_kind = reply.kind in set(rows.EntryKind)
         if not known_kind or _crc(reply.index, reply.term, command) != reply.crc32c:
             return False
         journal = self._core.journal

@@ -12,6 +12,7 @@ from holdfast.chaos.sim.cluster import SimCall
 from holdfast.chaos.sim.storm import SHORT_LOG
 from holdfast.cluster import events
 from holdfast.cluster.engine import EngineSettings
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.repair import RepairCounters
 from holdfast.errors import StorageError
 from holdfast.storage import journal
@@ -83,6 +84,22 @@ def test_a_reader_has_a_row_repaired(bit: int) -> None:
             events.DamageFound("journal", 4, repairable=True)
         ]
     sim.check_nothing_lost()
+
+
+def test_entries_of_every_replicated_kind_are_repaired() -> None:
+    sim = SimCluster(3, seed=1, settings=EngineSettings(max_level=LATEST, upgrade_wait=0.1))
+    leader = sim.elect()
+    sim.run_for(1)
+    assert sim.publish(b"value").ok
+    sim.settle()
+    with leader.store.read() as reader:
+        by_kind = {journal.expect(reader, index).kind: index for index in range(2, last(leader) + 1)}
+    assert set(by_kind) == set(journal.EntryKind) - {journal.EntryKind.STRIPPED}
+    for index in by_kind.values():
+        call = tell(leader, rotten(leader, index, bit=5))
+        sim.run_until(lambda call=call: call.done is not None)
+        assert call.ok
+    assert sound(leader)
 
 
 def test_an_index_row_is_repaired() -> None:
