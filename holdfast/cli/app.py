@@ -16,6 +16,7 @@ from holdfast.cli.commands import (
     cut,
     dead_letter,
     delayed,
+    doctor,
     erase,
     group,
     local,
@@ -97,6 +98,7 @@ app.command("erase", rich_help_panel=_DATA)(erase.erase)
 app.command("where", rich_help_panel=_DATA)(where.where)
 app.add_typer(delayed.app, name="delayed", rich_help_panel=_DATA)
 app.add_typer(schedule.app, name="schedule", rich_help_panel=_DATA)
+app.command("doctor", rich_help_panel=_STATE)(doctor.doctor)
 app.add_typer(topic.app, name="topic", rich_help_panel=_STATE)
 app.add_typer(group.app, name="group", rich_help_panel=_STATE)
 app.add_typer(route.app, name="route", rich_help_panel=_STATE)

@@ -23,3 +23,13 @@ def plain(text: str, *, keep: str = "") -> str:
 def readable(data: bytes) -> str:
     """Return bytes as text for people: control characters and bad UTF-8 are escaped."""
     return plain(data.decode("utf-8", "backslashreplace"))
+
+
+def preview(data: bytes, length: int = 160) -> str:
+    """Return the beginning of some bytes for one line of a table."""
+    # The decoding is lenient at the end alone, where a character may have been cut in two.
+    head = data[: 4 * length]
+    text = head.decode(errors="replace")
+    if b"\0" in head or "\ufffd" in (text[:-1] if len(data) > len(head) else text):
+        return "0x" + data[: length // 4].hex() + ("…" if len(data) > length // 4 else "")
+    return text[:length].replace("\n", " ") + ("…" if len(text) > length else "")

@@ -7,9 +7,10 @@ from collections.abc import Sequence
 
 import holdfast
 from holdfast.cli.framework.times import At
-from holdfast.cli.output.printing import note
+from holdfast.cli.output.printing import note, print_json, print_table
 from holdfast.cli.output.reading import to_place
 from holdfast.errors import FailedPreconditionError, HoldfastError
+from holdfast.operations.seek_preview import preview_seek
 
 
 async def seek_topics(
@@ -42,6 +43,44 @@ async def seek_topics(
                 note(f"holdfast: {group} was moved in {', '.join(topics[:done])}; still to move: {left}")
             raise
     return moved
+
+
+async def print_preview(
+    bus: holdfast.Client,
+    group: str,
+    topics: Sequence[str],
+    to: At,
+    partitions: Sequence[int],
+    timeout: float,
+    *,
+    as_json: bool,
+) -> None:
+    """Print what ``seek_topics`` would do in each partition.
+
+    Raises:
+        FailedPreconditionError: the group does not read one of the topics or partitions.
+    """
+    lags = await bus.lag(group, linearizable=True, timeout=timeout)
+    chosen = []
+    for topic in topics or await _topics_of(bus, group, timeout):
+        known = {lag.partition: lag for lag in lags if lag.topic == topic}
+        if not known or not known.keys() >= set(partitions):
+            what = "every given partition of " if known else ""
+            raise FailedPreconditionError(f"group {group!r} does not read {what}{topic!r}")
+        chosen += [known[number] for number in sorted(set(partitions) or known)]
+    preview = await preview_seek(bus, chosen, to_place(to))
+    names = ("topic", "partition", "from", "to", "again", "skipped")
+    rows = [
+        (it.lag.topic, it.lag.partition, it.lag.floor, it.to, it.again, it.skipped) for it in preview.moves
+    ]
+    if preview.warning:
+        note(f"warning: {preview.warning}")
+    if as_json:
+        moves = [dict(zip(names, row, strict=True)) for row in rows]
+        print_json({"group": group, "dry_run": True, "partitions": moves})
+    else:
+        print_table([name.upper() for name in names], rows)
+        note("nothing was moved; AGAIN and SKIPPED are upper bounds")
 
 
 async def _topics_of(bus: holdfast.Client, name: str, timeout: float) -> list[str]:

@@ -45,6 +45,9 @@ def seek(
         list[int] | None,
         typer.Option("--partition", min=0, metavar="N", help="Use only this partition. May be repeated."),
     ] = None,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only show how many records would come again or be skipped.")
+    ] = False,
     yes: Yes = False,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = _TIMEOUT,
@@ -65,15 +68,21 @@ def seek(
     where = ", ".join(named) or "all its topics"
     where = f"in partition {', '.join(map(str, partitions))} of {where}" if partitions else f"in {where}"
     confirm(
-        yes,
+        yes or dry_run,
         f"this moves group {name} to {to} {where}",
         f"Move group {name} to {to} {where}?",
         "nothing was moved",
     )
-    from holdfast.cli.actions.seeking import seek_topics
+    from holdfast.cli.actions.seeking import print_preview, seek_topics
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.groups import show
 
+    if dry_run:
+        with_client(
+            endpoints,
+            lambda bus: print_preview(bus, name, named, at, partitions or (), timeout, as_json=as_json),
+        )
+        return
     show(
         with_client(endpoints, lambda bus: seek_topics(bus, name, named, at, partitions or (), timeout)),
         as_json,

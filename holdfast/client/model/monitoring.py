@@ -77,6 +77,7 @@ class GroupSummary:
     Attributes:
         lag, lag_seconds: records that are not settled, and the age of the oldest.
         retrying: records that wait for another attempt or are parked; ``parked`` of them.
+        dead_letter: its dead-letter topic, if it has one that the caller may see.
     """
 
     name: str
@@ -87,6 +88,7 @@ class GroupSummary:
     retrying: int
     parked: int
     settled_per_second: float
+    dead_letter: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,6 +191,7 @@ def from_summary(answer: pb.GetSummaryResponse) -> Summary:
             it.retrying,
             it.parked,
             it.settled_per_second,
+            it.dead_letter_topic,
         )
         for it in answer.groups
     ]

@@ -1,9 +1,6 @@
-"""Holds what all actions share: the equivalent command, and the message afterwards."""
+"""Ends an action with a message on the next page."""
 
 from __future__ import annotations
-
-import shlex
-from datetime import datetime
 
 from fastapi import Response
 from fastapi.responses import RedirectResponse
@@ -25,28 +22,6 @@ DONE = {
     "cancelled": "The replay was cancelled.",
     "withdrawn": "The delayed record was cancelled.",
 }
-
-
-def command(words: str, *arguments: object, **options: object) -> str:
-    """Return a `holdfast` command for a shell.
-
-    Args:
-        options: None, False and "" are left out; True is a flag; a list repeats the option.
-    """
-    parts = ["holdfast", *words.split()]
-    given = [str(argument) for argument in arguments]
-    # An argument that begins with a dash would be read as an option.
-    guarded = any(argument.startswith("-") and argument != "-" for argument in given)
-    parts += [] if guarded else given
-    for name, value in options.items():
-        flag = "--" + name.rstrip("_").replace("_", "-")
-        for each in value if isinstance(value, list) else [value]:
-            if each is True:
-                parts.append(flag)
-            elif each is not None and each is not False and each != "":
-                text = each.isoformat().replace("+00:00", "Z") if isinstance(each, datetime) else str(each)
-                parts += [f"{flag}={text}"] if text.startswith("-") else [flag, text]
-    return shlex.join([*parts, "--", *given] if guarded else parts)
 
 
 def finish(done: str, *path: object) -> Response:

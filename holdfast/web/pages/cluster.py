@@ -67,6 +67,16 @@ def _parse(record: Record) -> dict[str, Any]:
     """Return an entry's fields. Before a cluster was secured, anybody could publish anything to the topic."""
     try:
         entry = json.loads(record.value)
+        return entry | {"details": _in_words(entry.get("details", ""))} if isinstance(entry, dict) else {}
     except (ValueError, RecursionError):
         return {}
-    return entry if isinstance(entry, dict) else {}
+
+
+def _in_words(value: object, *, nested: bool = False) -> str:
+    """Write an entry's details as "name: value; name: value"."""
+    if isinstance(value, dict):
+        text = "; ".join(f"{name}: {_in_words(each, nested=True)}" for name, each in value.items())
+        return f"({text})" if nested else text
+    if isinstance(value, list):
+        return ", ".join(_in_words(each, nested=True) for each in value) or "none"
+    return value if isinstance(value, str) else json.dumps(value)

@@ -15,9 +15,10 @@ from fastapi.responses import PlainTextResponse
 from holdfast import Client, DeadLetter, DeadLetterFilter, RedriveResult
 from holdfast.errors import FailedPreconditionError
 from holdfast.text.places import format_place
+from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 from holdfast.web.pages import values
-from holdfast.web.pages.actions import command, finish
+from holdfast.web.pages.actions import finish
 from holdfast.web.pages.forms import Fields, Form, invalid
 from holdfast.web.pages.reading import UnknownRecordError
 from holdfast.web.pages.rendering import page

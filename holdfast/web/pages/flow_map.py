@@ -8,7 +8,8 @@ from fnmatch import fnmatchcase
 from graphlib import CycleError, TopologicalSorter
 
 from holdfast import RouteInfo, Summary
-from holdfast.web.pages.wording import link, number
+from holdfast.text.rounding import number
+from holdfast.web.pages.wording import link
 
 BOX_WIDTH, BOX_HEIGHT = 184, 48
 _COLUMN, _ROW = 240, 62
@@ -66,7 +67,21 @@ def draw(summary: Summary, routes: Sequence[RouteInfo]) -> FlowMap:
         others.append(box)
         for name in dict.fromkeys((*route.topics, *(name for name in known if _reads(route, name)))):
             topics.setdefault(name, _topic(name)).targets.append(box)
+    dead_letters = {group.name: group.dead_letter for group in summary.groups}
+    for box in others:
+        if box.kind == "group" and (name := dead_letters[box.name]):
+            dead = topics.setdefault(name, _topic(name))
+            # Arrows point only to the right, so one that would close a circle is left out.
+            if not _leads_to(dead, box):
+                box.targets.append(dead)
     return _lay_out([*topics.values(), *others])
+
+
+def _leads_to(start: Box, end: Box) -> bool:
+    seen, newest = {start}, {start}
+    while newest := {target for box in newest for target in box.targets} - seen:
+        seen |= newest
+    return end in seen
 
 
 def _topic(name: str, detail: str = "", rate: float = 0.0) -> Box:

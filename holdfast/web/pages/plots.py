@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from holdfast import ActivitySample
+from holdfast.text.rounding import duration, number
 from holdfast.text.sizes import human_bytes
-from holdfast.web.pages.wording import duration, number
 
 WIDTH, HEIGHT = 360, 100
 
@@ -47,8 +47,12 @@ class Plot:
     tips: list[tuple[float, float, str]]
 
 
-def plots_of(samples: Sequence[ActivitySample]) -> list[Plot]:
-    """Return the plots of throughput, latency, lag and disk; none with fewer than two samples."""
+def plots_of(samples: Sequence[ActivitySample], quota: int = 0) -> list[Plot]:
+    """Return the plots of throughput, latency, lag and disk; none with fewer than two samples.
+
+    Args:
+        quota: the upper edge of the disk plot, so that the plot looks as full as the broker is.
+    """
     if len(samples) < 2:
         return []
     rates: dict[str, _Measure] = {
@@ -66,6 +70,7 @@ def plots_of(samples: Sequence[ActivitySample]) -> list[Plot]:
             {"fullest broker": lambda it: it.data_bytes},
             lambda it: human_bytes(int(it)),
             1024,
+            quota,
         ),
     ]
 
@@ -76,11 +81,13 @@ def _plot(
     series: dict[str, _Measure],
     write: Callable[[float], str],
     unit: int = 1000,
+    capacity: int = 0,
 ) -> Plot:
     ages = [(samples[-1].time - sample.time).total_seconds() for sample in samples]
     minutes = next((each for each in _WINDOW_MINUTES if 60 * each >= ages[0]), _WINDOW_MINUTES[-1])
     shown = [(age, sample) for age, sample in zip(ages, samples, strict=True) if age <= 60 * minutes]
-    top = _round_up(max(measure(sample) or 0 for _, sample in shown for measure in series.values()), unit)
+    highest = max(measure(sample) or 0 for _, sample in shown for measure in series.values())
+    top = max(capacity, highest) if capacity else _round_up(highest, unit)
 
     def x_of(age: float) -> float:
         return round(WIDTH * (1 - age / (60 * minutes)), 1)

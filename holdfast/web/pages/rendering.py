@@ -12,10 +12,12 @@ from markupsafe import Markup
 
 from holdfast.errors import HoldfastError
 from holdfast.text.places import format_place
-from holdfast.text.plain_text import plain
+from holdfast.text.plain_text import plain, preview
+from holdfast.text.rounding import duration, number
+from holdfast.text.shell import command
 from holdfast.text.sizes import counted, human_bytes
-from holdfast.web.pages import values, wording
-from holdfast.web.pages.actions import DONE, command
+from holdfast.web.pages import wording
+from holdfast.web.pages.actions import DONE
 from holdfast.web.prefix import prefix_addresses
 
 _T = TypeVar("_T")
@@ -38,14 +40,14 @@ _templates = jinja2.Environment(
     auto_reload=False,
 )
 _templates.filters |= {
-    "number": wording.number,
+    "number": number,
     "counted": counted,
-    "duration": wording.duration,
+    "duration": duration,
     "relative": wording.relative,
     "due": wording.due,
     "timestamp": wording.timestamp,
     "size": human_bytes,
-    "preview": values.preview,
+    "preview": preview,
 }
 _templates.tests["failed"] = lambda value: isinstance(value, HoldfastError)
 _templates.globals |= {"link": wording.link, "command": command, "format_place": format_place}

@@ -8,7 +8,8 @@ from fastapi import APIRouter, Request, Response
 from fastapi.responses import PlainTextResponse
 
 from holdfast.errors import GroupConflictError, InvalidArgumentError, OffsetOutOfRangeError
-from holdfast.web.pages.actions import command, finish
+from holdfast.text.shell import command
+from holdfast.web.pages.actions import finish
 from holdfast.web.pages.forms import Fields, Form, invalid
 from holdfast.web.pages.rendering import page
 from holdfast.web.visitors import Bus

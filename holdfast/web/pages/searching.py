@@ -19,9 +19,9 @@ from holdfast.common.time_window import missed_in_words
 from holdfast.conditions.failures import Failures
 from holdfast.conditions.pacer import loop_pacer
 from holdfast.errors import HoldfastError
+from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 from holdfast.web.offsets import format_offsets, parse_offsets
-from holdfast.web.pages.actions import command
 from holdfast.web.pages.forms import Fields, Position, invalid
 from holdfast.web.pages.reading import ends_of, read_newest
 from holdfast.web.pages.rendering import fragment

@@ -46,16 +46,6 @@ def as_text(data: bytes) -> str | None:
         return None
 
 
-def preview(data: bytes, length: int = 160) -> str:
-    """Return the beginning of some bytes for one line of a table."""
-    # The decoding is lenient at the end alone, where a character may have been cut in two.
-    head = data[: 4 * length]
-    text = head.decode(errors="replace")
-    if b"\0" in head or "\ufffd" in (text[:-1] if len(data) > len(head) else text):
-        return "0x" + data[: length // 4].hex() + ("…" if len(data) > length // 4 else "")
-    return text[:length].replace("\n", " ") + ("…" if len(text) > length else "")
-
-
 def show(data: bytes, wanted: str) -> Shown:
     """Return a value in the wanted format if it fits, or else in the best one that does."""
     text = as_text(data)

@@ -1,24 +1,11 @@
-"""Writes numbers, times and addresses for the templates."""
+"""Writes times and addresses for the templates."""
 
 from __future__ import annotations
 
 from datetime import UTC, datetime
 from urllib.parse import quote, urlencode
 
-
-def number(value: float) -> str:
-    """Write a count or a rate in a few characters, such as 0.25, 1,234 or 12.3 M."""
-    if value >= 1e6:
-        return f"{value / 1e9:,.1f} G" if value >= 1e9 else f"{value / 1e6:.1f} M"
-    return f"{value:,.0f}" if value >= 10 or value == int(value) else f"{value:.2g}"
-
-
-def duration(seconds: float) -> str:
-    """Write a duration in one unit, rounded."""
-    for limit, size, unit in ((172_800, 86_400, "days"), (7_200, 3_600, "h"), (120, 60, "min"), (1, 1, "s")):
-        if seconds >= limit:
-            return f"{seconds / size:,.0f} {unit}"
-    return f"{number(seconds * 1000)} ms" if seconds > 0 else "0 s"
+from holdfast.text.rounding import duration
 
 
 def relative(moment: datetime) -> str:

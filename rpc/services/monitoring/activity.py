@@ -138,6 +138,7 @@ class ActivityService(Service):
         answer.group_count = len(names)
         for name in names[page]:
             group = found[name]
+            dead = group.dead_letter_topic
             answer.groups.add(
                 name=name,
                 topics=group.topics,
@@ -146,6 +147,7 @@ class ActivityService(Service):
                 lag_seconds=max(0, scanner.as_of_us - group.oldest_us) / 1_000_000 if group.lag else 0.0,
                 retrying=group.retrying,
                 parked=group.parked,
+                dead_letter_topic=dead if dead and self._shows_topic(dead) else "",
                 settled_per_second=scanner.rate(name),
             )
         if request.failures_only:

@@ -47,6 +47,7 @@ class GroupCount(NamedTuple):
     oldest_us: int
     retrying: int
     parked: int
+    dead_letter_topic: str
 
 
 @dataclass(slots=True)
@@ -166,7 +167,7 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
                     dead.add(about.definition.dead_letter_topic)
                     if about.HasField("filter_errors"):
                         scan.filter_errors[name] = about.filter_errors
-                    _count_group(scan, lags, name, seats[name])
+                    _count_group(scan, lags, name, seats[name], about.definition.dead_letter_topic)
         if len(names) < _STEP:
             break
         after = names[-1]
@@ -181,7 +182,7 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
         yield
 
 
-def _count_group(scan: Scan[GroupCount], lags: LagReader, name: str, seats: int) -> None:
+def _count_group(scan: Scan[GroupCount], lags: LagReader, name: str, seats: int, dead: str) -> None:
     flows = list(lags.group(name))
     scan.found[name] = GroupCount(
         tuple(dict.fromkeys(flow.topic for flow in flows)),
@@ -190,6 +191,7 @@ def _count_group(scan: Scan[GroupCount], lags: LagReader, name: str, seats: int)
         min((flow.oldest_append_us for flow in flows if flow.records), default=0),
         sum(flow.retrying for flow in flows),
         sum(flow.parked for flow in flows),
+        dead,
     )
     scan.totals[name] = sum(flow.end - flow.records for flow in flows)
     scan.rows += 1 + sum(flow.looked for flow in flows)

@@ -17,6 +17,7 @@ from holdfast.cli.output.cluster_health import check_health
 from holdfast.client.transport.endpoint import GET_STATUS
 from holdfast.client.transport.survey import NoAnswer, Survey
 from holdfast.errors import FailedPreconditionError, NoLeaderError, UnavailableError
+from holdfast.operations.findings import of_replication
 from holdfast.v1 import cluster_pb2
 
 LEADER, FOLLOWER = 3, 1
@@ -155,3 +156,11 @@ def test_a_member_that_only_the_leader_knows_is_asked_too(answers) -> None:
     three(answers)
     del answers["n1"].members[2]
     assert [each.role for each in health_at("n1").brokers] == ["follower", "leader", "follower"]
+
+
+def test_a_broker_that_answers_but_does_not_replicate_is_a_finding(answers) -> None:
+    three(answers)
+    assert not list(of_replication(health_at("n1")))
+    answers["n2"].members[0].connected, answers["n3"].joining = False, True
+    titles = [finding.title for finding in of_replication(health_at("n1"))]
+    assert titles == ["The leader cannot reach broker n1", "Broker n3 does not vote yet"]

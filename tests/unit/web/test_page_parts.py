@@ -11,9 +11,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from holdfast import Activity, ActivitySample, TokenInfo
-from holdfast.web.pages import attention, values
-from holdfast.web.pages.actions import command
+from holdfast import Activity, ActivitySample, GroupSummary, Summary, TokenInfo, TopicSummary
+from holdfast.operations import findings
+from holdfast.text.shell import command
+from holdfast.web.pages import flow_map, values
+from holdfast.web.pages.cluster import _parse
 from holdfast.web.pages.forms import Fields
 from holdfast.web.pages.plots import plots_of
 
@@ -34,24 +36,24 @@ def sample(seconds, data_bytes=0, latency=0.01):
 
 
 def test_the_time_until_full_follows_from_the_growth_and_needs_some_history():
-    assert attention.space_of(HEALTH, [sample(0), sample(10, 1_000)]).seconds_left is None
-    space = attention.space_of(HEALTH, [sample(0), sample(1_000, 1_000)])
-    [finding] = attention.of_cluster(HEALTH, Activity(), space, None, NOW)
+    assert findings.space_of(HEALTH, [sample(0), sample(10, 1_000)]).seconds_left is None
+    space = findings.space_of(HEALTH, [sample(0), sample(1_000, 1_000)])
+    [finding] = findings.of_cluster(HEALTH, Activity(), space, None, NOW)
     assert (space.seconds_left, finding.title) == (9_000, "A broker will be full in about 2 h")
 
 
 def test_a_broker_that_needs_a_vacuum_needs_a_person(monkeypatch):
     monkeypatch.setattr(INFO, "needs_vacuum", True)
-    [finding] = attention.of_cluster(HEALTH, Activity(), attention.space_of(HEALTH, []), None, NOW)
+    [finding] = findings.of_vacuum(HEALTH)
     assert finding.title == "The files of a may still hold erased records"
 
 
 def test_the_next_expiry_is_the_first_certificate_or_valid_token():
     tokens = [TokenInfo("1", "ada", NOW, NOW + timedelta(days=days), "") for days in (-1, 3)]
     activity = Activity(certificates=(("a", NOW + timedelta(days=90)),))
-    assert attention.next_expiry(activity, tokens[:1], NOW).what == "certificate of a"
-    expiry = attention.next_expiry(activity, tokens, NOW)
-    [finding] = attention.of_cluster(HEALTH, activity, attention.space_of(HEALTH, []), expiry, NOW)
+    assert findings.next_expiry(activity, tokens[:1], NOW).what == "certificate of a"
+    expiry = findings.next_expiry(activity, tokens, NOW)
+    [finding] = findings.of_cluster(HEALTH, activity, findings.space_of(HEALTH, []), expiry, NOW)
     assert finding.title == "The token of ada expires in 3 days"
 
 
@@ -105,3 +107,22 @@ def test_a_command_survives_the_shell():
 def test_a_form_takes_the_relative_times_of_the_command_line(text, seconds):
     before = datetime.now(UTC).replace(microsecond=0)
     assert before <= Fields(to=text).position("to") - timedelta(seconds=seconds) <= datetime.now(UTC)
+
+
+def test_the_disk_plot_is_as_full_as_the_quota():
+    for used, height in ((20 << 10, "100.0"), (48 << 30, "25.0"), (65 << 30, "0.0")):
+        disk = plots_of([sample(0, used), sample(10, used)], 64 << 30)[-1]
+        assert disk.lines[0].path.endswith(f",{height}h0")
+
+
+def test_audit_details_are_words():
+    entry = {"details": {"topics": ["a", "b"], "retry": {"attempts": 3}, "force": True}}
+    shown = _parse(SimpleNamespace(value=json.dumps(entry)))
+    assert shown["details"] == "topics: a, b; retry: (attempts: 3); force: true"
+
+
+def test_dead_letters_that_flow_back_leave_the_picture_in_order():
+    topics = [TopicSummary(name, 1, 0, 0, 0, None) for name in "ab"]
+    groups = [GroupSummary(name, (source,), 0, 0, 0, 0, 0, 0, dead) for name, source, dead in ("gab", "hba")]
+    boxes = flow_map.draw(Summary(NOW, topics, groups, 2, 2, {}), []).boxes
+    assert [box.name for box in sorted(boxes, key=lambda box: box.x)] == ["a", "g", "b", "h"]

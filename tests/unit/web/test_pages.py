@@ -8,9 +8,11 @@ import json
 import re
 import shlex
 from contextlib import aclosing
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import httpx
 import pytest
@@ -73,6 +75,20 @@ def events(text):
     return [
         {name: "\n".join(v for n, v in block if n == name) for name, _ in block} for block in blocks if block
     ]
+
+
+async def test_the_picture_has_an_arrow_to_the_dead_letter_topic(shop):
+    assert (await get(shop, "/routing", topic="orders")).count('<path class="arrow') == 2
+
+
+async def test_the_vacuum_notice_ranks_below_the_problems_of_groups(shop, monkeypatch):
+    health = await shop.bus.cluster_health()
+    broker = replace(health.brokers[0], info=replace(health.info, needs_vacuum=True))
+    monkeypatch.setattr(shop.bus, "cluster_health", AsyncMock(return_value=replace(health, brokers=[broker])))
+    await shop.bus.publish("orders", b"1")
+    await shop.test.advance(120)
+    page = await get(shop, "/")
+    assert page.index("Group billing is") < page.index("may still hold erased records")
 
 
 def offsets(stream):

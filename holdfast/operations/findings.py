@@ -9,10 +9,10 @@ from typing import Literal
 
 from holdfast import Activity, ActivitySample, ClusterHealth, RouteInfo, StuckRecord, Summary, TokenInfo
 from holdfast.conditions.failures import FAILING_FOR, Failures
+from holdfast.text.plain_text import preview
+from holdfast.text.rounding import duration
+from holdfast.text.shell import command
 from holdfast.text.sizes import counted
-from holdfast.web.pages.actions import command
-from holdfast.web.pages.values import preview
-from holdfast.web.pages.wording import duration, link
 
 #: A group needs a person when its oldest unsettled record is this old.
 BEHIND_SECONDS = 60
@@ -22,17 +22,16 @@ _FULL_SECONDS = 24 * 3600
 _GROWTH_SECONDS = 300
 _EXPIRY = timedelta(days=14)
 _ELECTIONS_PER_HOUR = 4
-_MAX_OF_A_KIND = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """Describes one thing that needs a person, with the page and the command that help."""
+    """Describes one thing that needs a person, with the console's page and the command that help."""
 
     level: Literal["bad", "warn"]
     title: str
     advice: str
-    link: str = "/cluster"
+    page: tuple[str, ...] = ("cluster",)
     command: str = ""
 
 
@@ -95,21 +94,17 @@ def of_cluster(
             risk = " The next failure stops writes." if health.may_fail == 0 else ""
             advice = f"Start it again at {broker.address}, or replace it if its disk is lost.{risk}"
             yield Finding("warn", f"Broker {broker.node_id} does not answer", advice, command=status)
-    if names := ", ".join(each.node_id for each in health.brokers if each.info and each.info.needs_vacuum):
-        advice = "Stop one broker after the other, and vacuum its data directory."
-        vacuum = command("vacuum", data_dir="DIR")
-        yield Finding("warn", f"The files of {names} may still hold erased records", advice, command=vacuum)
     reduce = "Shorten the retention of the largest topics, or raise the brokers' quota."
     leader = next((each.info for each in health.brokers if each.node_id == health.leader_id), None)
     if leader is not None and leader.quota_bytes and not leader.accepting_writes:
-        yield Finding("bad", "The cluster refuses records because it is full", reduce, "/topics")
+        yield Finding("bad", "The cluster refuses records because it is full", reduce, ("topics",))
     elif space.quota and space.used > _FULL_SHARE * space.quota:
         yield Finding(
-            "warn", f"A broker has used {space.used / space.quota:.0%} of its quota", reduce, "/topics"
+            "warn", f"A broker has used {space.used / space.quota:.0%} of its quota", reduce, ("topics",)
         )
     elif space.seconds_left is not None and space.seconds_left < _FULL_SECONDS:
         yield Finding(
-            "warn", f"A broker will be full in about {duration(space.seconds_left)}", reduce, "/topics"
+            "warn", f"A broker will be full in about {duration(space.seconds_left)}", reduce, ("topics",)
         )
     recent = sum(now - each.time < timedelta(hours=1) for each in activity.elections)
     if recent >= _ELECTIONS_PER_HOUR:
@@ -120,11 +115,40 @@ def of_cluster(
     if expiry is not None and expiry.at - now < _EXPIRY:
         left = (expiry.at - now).total_seconds()
         title = f"The {expiry.what} " + (f"expires in {duration(left)}" if left > 0 else "has expired")
-        yield Finding("warn" if left > 0 else "bad", title, "Replace it.", "/cluster/access", expiry.command)
+        yield Finding(
+            "warn" if left > 0 else "bad", title, "Replace it.", ("cluster", "access"), expiry.command
+        )
+
+
+def of_replication(health: ClusterHealth) -> Iterator[Finding]:
+    """Yield the findings about brokers that answer clients, but do not keep a copy safe."""
+    leader = next((each.info for each in health.brokers if each.node_id == health.leader_id), None)
+    if leader is None or health.may_fail is None or health.problem:
+        return
+    cut_off = {member.node_id for member in leader.members if not member.connected}
+    for broker in health.brokers:
+        if broker.info is not None and broker.node_id in cut_off:
+            title = f"The leader cannot reach broker {broker.node_id}"
+            advice = "Check the network between the brokers' peer ports, and their logs."
+            yield Finding("warn", title, advice, command=command("cluster status"))
+        elif broker.role == "joining":
+            title, advice = (
+                f"Broker {broker.node_id} does not vote yet",
+                "Stop no other broker until it does.",
+            )
+            yield Finding("warn", title, advice, command=command("cluster status", wait=True))
+
+
+def of_vacuum(health: ClusterHealth) -> Iterator[Finding]:
+    """Yield the finding about erased records that are still in the brokers' files."""
+    if names := ", ".join(each.node_id for each in health.brokers if each.info and each.info.needs_vacuum):
+        advice = "Stop one broker after the other, and vacuum its data directory."
+        vacuum = command("vacuum", data_dir="DIR")
+        yield Finding("warn", f"The files of {names} may still hold erased records", advice, command=vacuum)
 
 
 def of_groups(
-    behind: Summary, failing: Summary, stuck: dict[str, StuckRecord], now: datetime
+    behind: Summary, failing: Summary, stuck: dict[str, StuckRecord], now: datetime, limit: int
 ) -> Iterator[Finding]:
     """Yield the findings about stuck keys, failing filters, groups that are behind, and dead letters.
 
@@ -142,41 +166,39 @@ def of_groups(
             )
         else:
             advice = f"Fix the cause in the handler. Its last error: {record.retry.errors[-1][1]}"
-        yield Finding("warn", title, advice, link("groups", name), command("group retries", name))
+        yield Finding("warn", title, advice, ("groups", name), command("group retries", name))
     for name, failures in sorted(failing.failing_filters.items()):
         title = f"The filter of group {name} fails"
-        yield Finding("warn", title, f"{failures}.", link("groups", name), command("group describe", name))
+        yield Finding("warn", title, f"{failures}.", ("groups", name), command("group describe", name))
     late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in stuck]
-    for group in late[:_MAX_OF_A_KIND]:
+    for group in late[:limit]:
         advice = (
             "See whether more workers would help."
             if group.members
             else "It has no members. Start a worker, or delete the group if nobody needs it."
         )
         title = f"Group {group.name} is {duration(group.lag_seconds)} behind"
-        yield Finding(
-            "warn", title, advice, link("groups", group.name), command("group describe", group.name)
-        )
-    for topic in failing.topics[:_MAX_OF_A_KIND]:
+        yield Finding("warn", title, advice, ("groups", group.name), command("group describe", group.name))
+    for topic in failing.topics[:limit]:
         if topic.dead_letters:
             yield Finding(
                 "warn",
                 f"{topic.name} holds {counted(topic.dead_letters, 'dead letter')}",
                 "Fix the cause and redrive them, or discard them.",
-                link("dead-letters", topic.name),
+                ("dead-letters", topic.name),
                 command("dead-letter list", topic.name),
             )
 
 
-def of_routes(routes: Sequence[RouteInfo], now: datetime) -> Iterator[Finding]:
+def of_routes(routes: Sequence[RouteInfo], now: datetime, limit: int) -> Iterator[Finding]:
     """Yield the findings about routes that wait or fail."""
-    for route in [route for route in routes if route.state == "waiting"][:_MAX_OF_A_KIND]:
+    for route in [route for route in routes if route.state == "waiting"][:limit]:
         title, advice = f"Route {route.name} is waiting", f"Remove the cause: {route.reason}"
-        yield Finding("warn", title, advice, "/routing", command("route describe", route.name))
-    for route in [route for route in routes if _is_failing(route, now)][:_MAX_OF_A_KIND]:
+        yield Finding("warn", title, advice, ("routing",), command("route describe", route.name))
+    for route in [route for route in routes if _is_failing(route, now)][:limit]:
         advice = Failures(route.errors, route.last_error).in_words("The route") + "."
         yield Finding(
-            "warn", f"Route {route.name} fails", advice, "/routing", command("route describe", route.name)
+            "warn", f"Route {route.name} fails", advice, ("routing",), command("route describe", route.name)
         )
 
 

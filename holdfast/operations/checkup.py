@@ -1,0 +1,146 @@
+"""Asks a cluster for all that the findings need, and reports each check that could not be made."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import TypeVar
+
+from holdfast import Activity, Client, ClusterHealth, RouteInfo, StuckRecord, Summary, TokenInfo
+from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
+from holdfast.operations import findings
+from holdfast.operations.findings import Expiry, Finding, Space
+from holdfast.text.shell import command
+
+_T = TypeVar("_T")
+
+_AT_ONCE = 8
+#: A record that fails once and succeeds at its next attempt needs no person.
+_STUCK_AFTER = timedelta(seconds=30)
+
+
+@dataclass(frozen=True, slots=True)
+class Checkup:
+    """Holds the findings, the most urgent first, and the facts behind them."""
+
+    findings: list[Finding]
+    health: ClusterHealth
+    activity: Activity
+    behind: Summary | HoldfastError
+    space: Space
+    expiry: Expiry | None
+
+
+async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: float | None = None) -> Checkup:
+    """Find what needs a person. Without a leader, use what the remaining brokers know.
+
+    Args:
+        limit: how many groups, topics or routes to examine for each kind of finding, the worst first.
+        whole: it is a finding if the caller may see only a part of the cluster.
+        timeout: for each call.
+
+    Raises:
+        UnavailableError: no broker answered.
+    """
+    checks, now = _Checks(bus, timeout), datetime.now(UTC)
+    health, history, behind, failing = await asyncio.gather(
+        checks.attempt(bus.cluster_health()),
+        checks.attempt(bus.activity()),
+        # Up to half of these groups are reported as stuck instead.
+        checks.attempt(bus.summary(limit=2 * limit, timeout=timeout)),
+        checks.attempt(bus.summary(failures_only=True, limit=limit, timeout=timeout)),
+    )
+    if isinstance(health, HoldfastError):
+        raise health
+    stuck: dict[str, StuckRecord] = {}
+    routes: list[RouteInfo] = []
+    tokens: list[TokenInfo] = []
+    unseen: list[Finding] = []
+    if health.leader_id is None:
+        checks.failures.append("Stuck records, routes and tokens cannot be checked without a leader.")
+    else:
+        stuck, routes, tokens = await asyncio.gather(
+            checks.stuck(_suspects(behind, failing, limit), now),
+            checks.listed(bus.routes(timeout=timeout)),
+            checks.listed(checks.tokens()),
+        )
+        unseen = await checks.listed(checks.unseen()) if whole else []
+    activity = Activity() if isinstance(history, HoldfastError) else history
+    space = findings.space_of(health, activity.samples)
+    expiry = findings.next_expiry(activity, tokens, now)
+    found = [*findings.of_cluster(health, activity, space, expiry, now), *findings.of_replication(health)]
+    if isinstance(behind, Summary) and isinstance(failing, Summary):
+        found += findings.of_groups(behind, failing, stuck, now, limit)
+    found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
+    if checks.failures:
+        found.append(Finding("warn", "Not everything could be checked", checks.failures[0]))
+    found.sort(key=lambda finding: finding.level != "bad")
+    return Checkup(found, health, activity, behind, space, expiry)
+
+
+class _Checks:
+    """Makes calls of which each may fail without the others, and keeps the failures."""
+
+    def __init__(self, bus: Client, timeout: float | None) -> None:
+        self._bus = bus
+        self._timeout = timeout
+        self.failures: list[str] = []
+
+    async def attempt(self, call: Awaitable[_T]) -> _T | HoldfastError:
+        try:
+            return await call
+        except HoldfastError as error:
+            self.failures.append(error.message)
+            return error
+
+    async def listed(self, call: Awaitable[list[_T]]) -> list[_T]:
+        result = await self.attempt(call)
+        return [] if isinstance(result, HoldfastError) else result
+
+    async def stuck(self, groups: list[str], now: datetime) -> dict[str, StuckRecord]:
+        """Return the record that has been stuck longest, for each group in which it needs a person."""
+        turn = asyncio.Semaphore(_AT_ONCE)
+
+        async def longest(group: str) -> list[StuckRecord]:
+            try:
+                async with turn:
+                    return await self._bus.stuck_records(group, limit=1, timeout=self._timeout)
+            except (PermissionDeniedError, UnauthenticatedError, UnknownGroupError):
+                # The caller may see only the group's lag, which `unseen` reports, or the group was deleted.
+                return []
+
+        answers = await asyncio.gather(*(self.listed(longest(group)) for group in groups))
+        pairs = zip(groups, answers, strict=True)
+        return {group: record for group, records in pairs for record in records if _needs_person(record, now)}
+
+    async def tokens(self) -> list[TokenInfo]:
+        """Return all tokens to an administrator, and everybody else's own."""
+        access = await self._bus.check_access(action="manage", resource="*", timeout=self._timeout)
+        return await self._bus.tokens("" if access.allowed else access.identity, timeout=self._timeout)
+
+    async def unseen(self) -> list[Finding]:
+        """Return a finding if the brokers may be hiding topics or groups from the caller."""
+        access = await self._bus.check_access(action="consume", resource="*", timeout=self._timeout)
+        if access.allowed:
+            return []
+        title = f"Only the topics and groups that {access.identity} may see were checked"
+        advice = "Check as an administrator, or let this identity read everything."
+        allow = command("auth allow", access.identity, "consume", "*")
+        return [Finding("warn", title, advice, ("cluster", "access"), allow)]
+
+
+def _suspects(behind: Summary | HoldfastError, failing: Summary | HoldfastError, limit: int) -> list[str]:
+    """Return the groups that may have a stuck record."""
+    if isinstance(behind, HoldfastError) or isinstance(failing, HoldfastError):
+        return []
+    late = [it for it in behind.groups if it.members and it.lag_seconds >= _STUCK_AFTER.total_seconds()]
+    return list(dict.fromkeys(group.name for group in (*failing.groups, *late[:limit])))
+
+
+def _needs_person(record: StuckRecord, now: datetime) -> bool:
+    retry = record.retry
+    if retry is not None and (retry.due_at is None or retry.attempts >= 3):
+        return True
+    return now - record.since >= _STUCK_AFTER
