@@ -21,6 +21,7 @@ from holdfast.cli.app import app
 from holdfast.cli.framework.context_option import with_context
 from holdfast.cli.framework.help_pages import use_help_pages
 from holdfast.cli.framework.repeated_options import warn_of_repeats
+from holdfast.cli.framework.synonyms import add_synonyms
 from holdfast.cli.output.printing import note
 from holdfast.errors import FailedPreconditionError, HoldfastError, InternalError
 from holdfast.integrations.extras import MissingExtraError
@@ -36,6 +37,7 @@ def command_tree(only: str | None = None) -> Any:
         only: if this names a command, the others are left out, because building them takes time.
     """
     tree = with_context(_narrowed(only))
+    add_synonyms(tree)
     warn_of_repeats(tree)
     use_help_pages(tree)
     return tree

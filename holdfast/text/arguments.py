@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import datetime
-from time import time_ns
 from typing import Literal, TypeVar
 
 from holdfast.errors import InvalidArgumentError
@@ -37,7 +37,7 @@ def read_position(
         InvalidArgumentError: the text is no position.
     """
     with parsing(field):
-        kind, number = parse_position(text, time_ns() // 1000 if now_us is None else now_us)
+        kind, number = parse_position(text, time.time_ns() // 1000 if now_us is None else now_us)
     if kind == "cut":
         return parse_cut(text.strip())
     if kind == "time":

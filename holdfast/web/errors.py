@@ -49,7 +49,6 @@ _STATUS_OF_REASON = {
 }
 #: These words replace the regular expressions that pydantic would quote.
 _FORMS = {
-    "delay": "write seconds, or a duration like 90s, 15m, 12h or 7d",
     "header": "write NAME=VALUE",
     "topic": "a name has 1 to 249 letters, digits, '.', '_' or '-'",
     "group": "a name has 1 to 249 letters, digits, '.', '_' or '-'",

@@ -23,7 +23,7 @@ _MODULES = ("holdfast", "holdfast.testing", "holdfast.inbox", "holdfast.outbox",
 _INTRODUCTION = """# Python
 
 `SyncClient` has the calls of `Client` without `async` and `await`. The [errors](errors.md) have a page of
-their own.
+their own, and so have [positions, times and durations](times.md).
 
 """
 #: A longer signature has one parameter on each line.

@@ -12,14 +12,15 @@ import typer
 
 import holdfast
 from holdfast.cli.actions.publishing import Wishes
-from holdfast.cli.framework.times import format_time
+from holdfast.cli.framework.times import format_time, parse_duration, parsing
 from holdfast.cli.input.events import Event
 from holdfast.cli.input.feed import Feed
 from holdfast.cli.output.printing import print_json, say, text_or_base64
 from holdfast.client.model.times import to_us
 from holdfast.errors import HoldfastError
 from holdfast.records import Headers
-from holdfast.text.durations import parse_duration_us, relative_us
+from holdfast.text.positions import parse_due
+from holdfast.text.time_text import moment
 
 #: One transaction ends at this many records, or bytes of values.
 _RECORDS = 500
@@ -43,38 +44,13 @@ class When:
         """
         if (delay is None) == (at is None):
             raise typer.BadParameter("a delayed record needs either --delay or --at.")
-        try:
-            if at is not None and (distance := relative_us(at, future=True)) is not None:
-                return cls(timedelta(microseconds=max(0, distance)), None, name)
-            time = None if at is None else _zoned(at)
-        except (ValueError, OverflowError) as error:
-            raise typer.BadParameter(f"{error}.", param_hint="'--at'") from None
-        return cls(None if delay is None else parse_duration(delay, "--delay"), time, name)
-
-
-def _zoned(text: str) -> datetime:
-    """Parse a time that names its zone. Taken as UTC, a local time would be hours early or late."""
-    try:
-        time = datetime.fromisoformat(text.strip().upper())
-    except ValueError:
-        raise ValueError(
-            f"{text!r} is not a time like 2030-01-31T09:00Z, or a relative time like 15m"
-        ) from None
-    if time.tzinfo is None:
-        raise ValueError(f"{text!r} has no time zone: add Z, or an offset such as +02:00")
-    return time
-
-
-def parse_duration(text: str, option: str) -> timedelta:
-    """Parse a duration such as ``3d``.
-
-    Raises:
-        typer.BadParameter: it is none.
-    """
-    try:
-        return timedelta(microseconds=parse_duration_us(text))
-    except (ValueError, OverflowError) as error:
-        raise typer.BadParameter(f"{error}.", param_hint=f"'{option}'") from None
+        if at is None:
+            return cls(parse_duration(delay or "", "--delay"), None, name)
+        with parsing("--at"):
+            kind, number = parse_due(at)
+            if kind == "delay":
+                return cls(timedelta(microseconds=number), None, name)
+        return cls(None, moment(number), name)
 
 
 async def delay_all(

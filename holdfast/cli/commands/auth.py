@@ -10,10 +10,10 @@ import typer
 
 from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.framework.times import format_time
+from holdfast.cli.framework.times import format_time, parse_moment, parsing
 from holdfast.cli.output.printing import note, say
 from holdfast.text.durations import relative_us
-from holdfast.text.time_text import parse_time
+from holdfast.text.time_text import moment
 
 if TYPE_CHECKING:
     import holdfast
@@ -371,20 +371,10 @@ def _action(text: str) -> Any:
 
 
 def _parse_end(text: str) -> datetime | timedelta:
-    from holdfast.client.model.times import from_us
-
-    try:
+    with parsing("--expires"):
         if (distance := relative_us(text, future=True)) is not None:
             return timedelta(microseconds=distance)
-    except OverflowError:
-        raise typer.BadParameter(f"{text!r} is too long.", param_hint="'--expires'") from None
-    try:
-        return from_us(parse_time(text))
-    except (ValueError, OverflowError):
-        raise typer.BadParameter(
-            f"{text!r} is neither a duration like 90d or 12h nor a time like 2030-01-31.",
-            param_hint="'--expires'",
-        ) from None
+    return moment(parse_moment(text, "--expires"))
 
 
 def _grant_as_dict(grant: Grant) -> dict[str, str]:

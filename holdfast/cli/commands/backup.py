@@ -15,10 +15,9 @@ import typer
 from typer.core import TyperGroup
 
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
-from holdfast.cli.framework.times import parse_moment
+from holdfast.cli.framework.times import parse_duration, parse_moment
 from holdfast.cli.output.printing import note, say
 from holdfast.common.portability import require_broker_system
-from holdfast.text.durations import parse_duration_us
 from holdfast.text.sizes import counted, human_bytes
 
 if TYPE_CHECKING:
@@ -384,13 +383,7 @@ def restore(
 
 
 def _duration(text: str, option: str) -> float:
-    try:
-        found = parse_duration_us(text) / 1e6
-    except ValueError as error:
-        raise typer.BadParameter(f"{error}.", param_hint=f"'{option}'") from None
-    if found < 1:
-        raise typer.BadParameter("the minimum is 1s.", param_hint=f"'{option}'")
-    return found
+    return parse_duration(text, option, minimum="1s").total_seconds()
 
 
 def _time(point: Point) -> str:

@@ -12,9 +12,8 @@ import typer
 from holdfast.cli.commands import group_lag, group_records, group_replay
 from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.framework.times import parse_position
+from holdfast.cli.framework.times import parse_duration, parse_position
 from holdfast.cli.output.printing import note, say
-from holdfast.text.durations import parse_duration_us
 
 if TYPE_CHECKING:
     from holdfast.client.model.group_diagnosis import GroupDiagnosis
@@ -503,10 +502,7 @@ def _pauses(
 
 
 def _seconds(text: str, option: str) -> float:
-    try:
-        return parse_duration_us(text) / 1_000_000
-    except ValueError as error:
-        raise typer.BadParameter(f"{error}.", param_hint=f"'{option}'") from None
+    return parse_duration(text, option).total_seconds()
 
 
 def _start(text: str) -> Any:

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.framework.times import parse_duration
 from holdfast.cli.output.printing import note
-from holdfast.text.durations import parse_duration_us
 
 if TYPE_CHECKING:
     import holdfast
@@ -30,7 +30,7 @@ def lag(
     as_json: Json = False,
 ) -> None:
     """Show the lag of each partition, in records and in time."""
-    pause = _seconds(every)
+    pause = parse_duration(every, "--every", minimum="100ms").total_seconds()
     from holdfast.cli.framework.session import with_client
 
     async def show(bus: holdfast.Client) -> None:
@@ -45,16 +45,6 @@ def lag(
             await asyncio.sleep(pause)
 
     with_client(endpoints, show)
-
-
-def _seconds(text: str) -> float:
-    try:
-        seconds = parse_duration_us(text) / 1_000_000
-    except ValueError as error:
-        raise typer.BadParameter(f"{error}.", param_hint="'--every'") from None
-    if seconds < 0.1:
-        raise typer.BadParameter("the minimum is 100ms.", param_hint="'--every'")
-    return seconds
 
 
 def _print(lags: list[holdfast.PartitionLag], as_json: bool, name: str | None) -> None:

@@ -18,6 +18,7 @@ from holdfast.cli.framework.options import (
     Timeout,
     parse_size,
 )
+from holdfast.cli.framework.times import parsing
 from holdfast.cli.output.printing import note, say
 from holdfast.text.durations import parse_duration_us
 from holdfast.text.sizes import counted, human_bytes
@@ -294,10 +295,8 @@ def _limits(
         ("--idempotency-ttl", idempotency_ttl, "idempotency_ttl_ms"),
     ):
         if text is not None:
-            try:
+            with parsing(option):
                 found[name] = 0 if text == "none" else parse_duration_us(text) // 1000
-            except ValueError as error:
-                raise typer.BadParameter(f"{error}.", param_hint=f"'{option}'") from None
     for option, text, name in (
         ("--retention-size", retention_size, "retention_bytes"),
         ("--max-record", max_record, "max_record_bytes"),
@@ -321,11 +320,9 @@ def _compaction(compact_after: str | None, tombstone_ttl: str | None) -> dict[st
         if text == "none" and name == "compact_after_ms":
             found[name] = 0
         elif text is not None:
-            try:
+            with parsing(option):
                 # To brokers 0 means "off" or "the default", which is not what "0s" asks for.
                 found[name] = max(1, parse_duration_us(text) // 1000)
-            except ValueError as error:
-                raise typer.BadParameter(f"{error}.", param_hint=f"'{option}'") from None
     return found
 
 

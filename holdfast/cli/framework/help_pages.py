@@ -37,7 +37,7 @@ def spelling(parameter: Any) -> str:
     value = parameter.metavar or "|".join(parameter.type_descriptor.choices or ())
     if parameter.param_type_name == "argument":
         return value
-    names = ", ".join([*sorted(parameter.opts, key=len, reverse=True), *parameter.secondary_opts])
+    names = ", ".join([*sorted(parameter.opts, key=lambda name: name[1] != "-"), *parameter.secondary_opts])
     return names if parameter.is_flag else f"{names} {value}"
 
 

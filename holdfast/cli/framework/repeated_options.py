@@ -39,5 +39,5 @@ class _SingleValueOption(TyperOption):
     def consume_value(self, ctx: Any, opts: Mapping[str, Any]) -> Any:
         values = opts.get(self.name) or [None]
         if len(set(values)) > 1 and not ctx.resilient_parsing:
-            warn_overridden("/".join([max(self.opts, key=len), *self.secondary_opts]))
+            warn_overridden("/".join([self.opts[0], *self.secondary_opts]))
         return super().consume_value(ctx, {**opts, self.name: values[-1]})

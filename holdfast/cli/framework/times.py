@@ -1,17 +1,19 @@
-"""Times and positions as people write them."""
+"""Passes options to the parsers of ``holdfast.text``, and reports their errors as usage errors."""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Literal
 
 import typer
 
+import holdfast
 from holdfast.errors import InvalidArgumentError
-from holdfast.text.durations import parse_duration_us, relative_us
-from holdfast.text.time_text import parse_time
+from holdfast.text import durations, positions
 
 if TYPE_CHECKING:
     from holdfast.client.model.cut import Cut
@@ -28,63 +30,44 @@ class At:
     cut: Cut | None = None
 
 
-def parse_position(text: str, option: str) -> At:
-    """``earliest``, ``latest``, an offset, a cut, a time, or how long ago (``-15m``).
-
-    Raises:
-        typer.BadParameter: it is none of these.
-    """
-    text = text.strip()
-    if text in ("earliest", "latest"):
-        return At("earliest" if text == "earliest" else "latest")
-    if text.isascii() and text.isdigit():
-        return At("offset", int(text))
-    if text.lower().startswith("cut:"):
-        from holdfast.client.model.cut import Cut
-
-        try:
-            return At("cut", cut=Cut.parse(text))
-        except InvalidArgumentError as error:
-            raise typer.BadParameter(f"{error.message}.", param_hint=f"'{option}'") from None
+@contextmanager
+def parsing(option: str | None) -> Iterator[None]:
+    """Turn a parser's error into ``typer.BadParameter``. Without an option's name, Typer adds it."""
+    hint = option and f"'{option}'"
     try:
-        return At("time", parse_moment(text, option))
-    except typer.BadParameter:
-        raise typer.BadParameter(
-            f"{text!r} is not 'earliest', 'latest', an offset, a time like 2013-07-04T12:00:00Z, "
-            "a relative time like 15m, or a cut.",
-            param_hint=f"'{option}'",
-        ) from None
+        yield
+    except (ValueError, InvalidArgumentError) as error:
+        raise typer.BadParameter(f"{error}.", param_hint=hint) from None
+    except OverflowError:
+        raise typer.BadParameter("it is too long.", param_hint=hint) from None
+
+
+def parse_position(text: str, option: str) -> At:
+    """Parse ``earliest``, ``latest``, an offset, a cut or a time."""
+    with parsing(option):
+        kind, number = positions.parse_position(text, time.time_ns() // 1000)
+        return At(kind, number, holdfast.Cut.parse(text.strip()) if kind == "cut" else None)
 
 
 def parse_moment(text: str, option: str) -> int:
-    """Return the microseconds since the epoch of a time, or of a relative time such as ``15m`` (ago).
+    """Return the microseconds since the epoch of a time, or of a relative time such as ``15m`` (ago)."""
+    with parsing(option):
+        return positions.parse_moment(text, time.time_ns() // 1000)
 
-    Raises:
-        typer.BadParameter: the text is neither.
-    """
-    if (distance := relative_us(text)) is not None:
-        return time.time_ns() // 1000 + distance
-    try:
-        return parse_time(text)
-    except ValueError as error:
-        raise typer.BadParameter(
-            f"{error}; a relative time like 15m works too.", param_hint=f"'{option}'"
-        ) from None
+
+def parse_duration(text: str, option: str, *, minimum: str = "0s") -> timedelta:
+    """Parse a duration such as ``3d``."""
+    with parsing(option):
+        microseconds = durations.parse_duration_us(text)
+        if microseconds < durations.parse_duration_us(minimum):
+            raise ValueError(f"the minimum is {minimum}")
+        return timedelta(microseconds=microseconds)
 
 
 def parse_seconds(text: str | float) -> float:
-    """Return the seconds of a duration such as ``2m``, or of a plain number of seconds.
-
-    Raises:
-        typer.BadParameter: the text is neither, or is less than 100ms.
-    """
-    try:
-        seconds = float(text)
-    except ValueError:
-        try:
-            seconds = parse_duration_us(str(text)) / 1e6
-        except (ValueError, OverflowError) as error:
-            raise typer.BadParameter(f"{error}.") from None
+    """Return the seconds of a timeout: a duration such as ``2m``, or a plain number of seconds."""
+    with parsing(None):
+        seconds = durations.parse_seconds(str(text))
     if not seconds >= _MIN_SECONDS:
         raise typer.BadParameter("the minimum is 100ms.")
     return seconds

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from datetime import datetime
 from typing import Annotated, TypeVar
@@ -61,17 +62,19 @@ def decode(body: bytes, kind: type[_T], hook: Callable[[type, object], object] |
         raise invalid("body", f"is not valid: {str(error)[:300]}") from None
 
 
+def with_plus(text: str) -> str:
+    """Put back the plus sign of a time zone, which arrives as a space unless the caller has escaped it."""
+    return re.sub(r"(:\d\d(?:\.\d+)?) (\d\d:?\d\d)$", r"\1+\2", text)
+
+
 def parse_time(text: str, field: str) -> datetime:
     """Parse a time in the form of RFC 3339.
 
     Raises:
         InvalidArgumentError: it has another form, or no time zone.
     """
-    # In a query, the plus sign of an offset arrives as a space unless it was escaped.
-    if text[-6:-5] == " ":
-        text = f"{text[:-6]}+{text[-5:]}"
     try:
-        found: datetime = msgspec.convert(text, Time)
+        found: datetime = msgspec.convert(with_plus(text), Time)
     except msgspec.ValidationError:
         raise invalid(field, f"must be a time like 2026-03-01T08:30:00Z, not {text[:60]!r}") from None
     return found

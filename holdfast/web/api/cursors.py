@@ -8,15 +8,14 @@ import zlib
 from collections.abc import Collection
 from contextlib import aclosing, suppress
 from dataclasses import KW_ONLY, dataclass, replace
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 
-from holdfast import Client, TopicInfo
+from holdfast import Client, Cut, TopicInfo
 from holdfast.errors import FailedPreconditionError, HistoryChangedError, NoLeaderError, UnknownPartitionError
-from holdfast.text.durations import relative_us
-from holdfast.web.api.bodies import invalid, parse_time
+from holdfast.text.arguments import read_position
+from holdfast.web.api.bodies import with_plus
 from holdfast.web.offsets import format_offsets, parse_offsets
 
-_OFFSET = "[0-9]{1,18}"
 _CURSOR = re.compile(r"([^@]+)(?:@([0-9a-f]{8})(?:~([^~]*)(?:~([0-9a-f]{8})~([^~]+))?)?)?")
 #: Replaces the end in the last id of an event stream.
 FINISHED = "finished"
@@ -62,20 +61,11 @@ class Cursor:
         return self.end if self.end_stamp == _checksum(asked or "") else ""
 
 
-def parse_place(text: str, field: str) -> str | int | datetime | dict[int, int]:
-    """Return what the client takes for a place; the client itself checks words and cuts."""
-    if re.fullmatch(_OFFSET, text):
-        return int(text)
-    if cursor := Cursor.parse(text):
+def parse_place(text: str, field: str) -> str | int | datetime | Cut | dict[int, int]:
+    """Return what the client takes for a cursor or a position."""
+    if not text.isdigit() and (cursor := Cursor.parse(text)):
         return cursor.offsets
-    if re.match("[0-9]{4}-", text):
-        return parse_time(text, field)
-    if (distance := relative_us(text)) is not None:
-        try:
-            return datetime.now(UTC) + timedelta(microseconds=distance)
-        except OverflowError:
-            raise invalid(field, "is too far from now") from None
-    return text.lower()
+    return read_position(with_plus(text), field, Cut.parse)
 
 
 async def fix_end(bus: Client, cursor: Cursor, asked: str | None) -> None:
@@ -85,7 +75,7 @@ async def fix_end(bus: Client, cursor: Cursor, asked: str | None) -> None:
     cursor.end_stamp, cursor.end = _checksum(asked or ""), ""
     place = None if asked is None else parse_place(asked, "end")
     if isinstance(place, datetime):
-        cursor.end = _format_time(place, "end")
+        cursor.end = _format_time(place)
     elif place == "latest":
         # A cluster that cannot make a cut can still be read, and each request then has its own `latest`.
         with suppress(FailedPreconditionError, NoLeaderError):
@@ -127,12 +117,10 @@ async def find_start(bus: Client, topic: str, start: str, partitions: Collection
             missed = await _search(bus, topic, place, offsets)
     if earlier is not None:
         return replace(earlier, offsets=offsets, stamp=stamp)
-    return Cursor(
-        offsets, stamp, _format_time(place, "start") if isinstance(place, datetime) else "", missed=missed
-    )
+    return Cursor(offsets, stamp, _format_time(place) if isinstance(place, datetime) else "", missed=missed)
 
 
-async def _search(bus: Client, topic: str, place: str | datetime, offsets: dict[int, int]) -> int:
+async def _search(bus: Client, topic: str, place: str | datetime | Cut, offsets: dict[int, int]) -> int:
     """Set the offset of each partition to that of its first record at or after a place, if it has one.
 
     Returns:
@@ -165,9 +153,6 @@ def _checksum(text: str) -> str:
     return f"{zlib.crc32(text.encode()):08x}"
 
 
-def _format_time(time: datetime, field: str) -> str:
-    """Write a time without a plus sign, which a caller would have to escape in a query."""
-    try:
-        return time.astimezone(UTC).isoformat().replace("+00:00", "Z")
-    except OverflowError:
-        raise invalid(field, "is too far from now") from None
+def _format_time(time: datetime) -> str:
+    """Write a UTC time without a plus sign, which a caller would have to escape in a query."""
+    return time.isoformat().replace("+00:00", "Z")

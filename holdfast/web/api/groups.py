@@ -10,6 +10,7 @@ from fastapi import APIRouter, Query, Request, Response
 from msgspec import Meta, Raw, Struct, structs
 from pydantic import (
     BaseModel,
+    BeforeValidator,
     Field,
     ModelWrapValidatorHandler,
     ValidationError,
@@ -20,6 +21,7 @@ from pydantic import (
 import holdfast
 from holdfast import GroupDefinition, Received
 from holdfast.errors import HoldfastError
+from holdfast.text.durations import parse_seconds
 from holdfast.web import errors
 from holdfast.web.api import cloud_events, counting
 from holdfast.web.api.bodies import JSON, NAME_PATTERN, Name, Strict, decode, invalid, read_body
@@ -76,7 +78,7 @@ class ReceiveQuery(BaseModel):
     """Holds the fields of ``Receive`` that the query may give instead of the body."""
 
     max_records: Annotated[int, Field(ge=1, le=_MAX_RECORDS), _ANY_VALUE] = 1
-    wait: Annotated[float, Field(ge=0, le=_MAX_WAIT), _ANY_VALUE] = 0
+    wait: Annotated[float, Field(ge=0, le=_MAX_WAIT), BeforeValidator(parse_seconds), _ANY_VALUE] = 0
     request_id: Annotated[str | None, Field(max_length=_MAX_REQUEST_ID), _ANY_VALUE] = None
     format: Annotated[Literal["json", "cloudevents"], _ANY_VALUE] = "json"
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from datetime import datetime
 from typing import Annotated, Literal
 from urllib.parse import parse_qsl
 
@@ -11,9 +12,12 @@ from fastapi import Request
 from pydantic import BaseModel, Field
 
 from holdfast.headers import TRACEPARENT, TRACESTATE
-from holdfast.text.durations import parse_duration_us
+from holdfast.text.arguments import parsing
+from holdfast.text.durations import parse_seconds
+from holdfast.text.positions import parse_due
+from holdfast.text.time_text import moment, parse_time
 from holdfast.web.api import counting
-from holdfast.web.api.bodies import invalid, parse_time
+from holdfast.web.api.bodies import invalid, with_plus
 from holdfast.web.api.records import Header, NewRecord
 from holdfast.web.refusals import check_limit
 
@@ -33,11 +37,9 @@ class PublishQuery(BaseModel, extra="forbid"):
     key: str | None = Field(None, description="Records with the same key keep their order.")
     header: list[Annotated[str, Field(pattern="^[^=]+=")]] = Field([], description="NAME=VALUE")
     keep_header: list[str] = Field([], description="A header of the request to store, if it is present.")
-    timestamp: str | None = Field(None, description="Event time.", json_schema_extra={"format": "date-time"})
-    delay: str | None = Field(
-        None, pattern=r"^[0-9]{1,9}(\.[0-9]{1,6})?(ms|s|m|h|d)?$", description="Seconds, or like 15m."
-    )
-    at: str | None = Field(None, description="Delay until then.", json_schema_extra={"format": "date-time"})
+    timestamp: str | None = Field(None, description="Event time with its zone, like 2026-03-01T08:30:00Z.")
+    delay: str | None = Field(None, description="Seconds, or like 15m.")
+    at: str | None = Field(None, description="Delay until this time, like 2026-03-01T08:30:00Z.")
     name: str | None = Field(None, max_length=256, description="Replaces the delayed record of this name.")
     atomic: bool = Field(False, description="Store all records or none.")
     answer: Literal["json", "empty"] = Field("json", description="`empty` is like `Prefer: return=minimal`.")
@@ -70,9 +72,8 @@ def apply_options(
     pairs = [text.encode("latin-1").partition(b"=") for name, text in raw if name == "header"]
     added = [Header(name.decode(errors="replace"), value_base64=value) for name, _, value in pairs]
     _check_copies(keys, added + kept, found)
-    timestamp = None if query.timestamp is None else parse_time(query.timestamp, "timestamp")
-    at = None if query.at is None else parse_time(query.at, "at")
-    delay = None if query.delay is None else _parse_delay(query.delay)
+    timestamp = None if query.timestamp is None else _parse_timestamp(query.timestamp)
+    delay, at = _parse_when(query)
     if query.name is not None and len(found) > 1:
         raise invalid("name", "names one record, and this request has several")
     for record in found:
@@ -117,5 +118,21 @@ def _add_headers(record: NewRecord, added: list[Header], kept: list[Header]) -> 
     record.headers = headers + [header for header in kept if header.name not in taken]
 
 
-def _parse_delay(text: str) -> float:
-    return float(text) if text[-1].isdigit() else parse_duration_us(text) / 1e6
+def _parse_timestamp(text: str) -> datetime:
+    with parsing("timestamp"):
+        return moment(parse_time(with_plus(text), require_zone=True))
+
+
+def _parse_when(query: PublishQuery) -> tuple[float | None, datetime | None]:
+    """Return the delay in seconds or the due time, if the query gives one."""
+    if query.delay is not None and query.at is not None:
+        raise invalid("delay", "cannot be given together with at")
+    if query.at is not None:
+        with parsing("at"):
+            kind, number = parse_due(with_plus(query.at))
+        return (number / 1e6, None) if kind == "delay" else (None, moment(number))
+    with parsing("delay"):
+        delay = None if query.delay is None else parse_seconds(query.delay)
+    if delay is not None and delay < 0:
+        raise invalid("delay", "must not be negative")
+    return delay, None

@@ -35,7 +35,7 @@ MAX_EXAMINED_BYTES = 64 << 20
 #: An event stream ends with an error after this many seconds without a broker.
 _FOLLOW_TIMEOUT = 30.0
 _WRITE_BYTES = 64 << 10
-_PLACES = "earliest, latest, an offset, a time (RFC 3339), how long ago (-15m), a cut, or `next` of a page."
+_PLACES = "earliest, latest, an offset, a date or a time, how long ago (-15m), a cut, or `next` of a page."
 
 _R = TypeVar("_R")
 

@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from typing import Annotated, Literal
 
 from fastapi import Depends, Request
 
 from holdfast import Cut
 from holdfast.errors import InvalidArgumentError
+from holdfast.text.arguments import read_position
 from holdfast.text.durations import relative_us
-from holdfast.text.time_text import parse_time
 from holdfast.web.form_data import read_form
 
 Position = Literal["earliest", "latest"] | int | datetime | Cut
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _WHOLE = re.compile("[0-9]{1,18}")
 
 
@@ -51,25 +50,11 @@ class Fields(dict[str, str]):
     def position(self, name: str) -> Position | None:
         """Return a position as the command line spells it, or None if the field is empty."""
         text = self.text(name)
-        match text.lower():
-            case "":
-                return None
-            case "earliest":
-                return "earliest"
-            case "latest":
-                return "latest"
-        if _WHOLE.fullmatch(text):
-            return int(text)
-        if text.lower().startswith("cut:"):
-            return Cut.parse(text)
-        try:
-            if (distance := relative_us(text)) is not None:
-                # The form shows this time again, so it has whole seconds; "now" must not lie in the past.
-                now = datetime.now(UTC)
-                return now.replace(microsecond=0) + timedelta(microseconds=distance) if distance else now
-            return _EPOCH + timedelta(microseconds=parse_time(text))
-        except (ValueError, OverflowError) as error:
-            raise invalid(name, f"{error}. You can also give earliest, latest, an offset or -15m") from None
+        position = read_position(text, name, Cut.parse) if text else None
+        # The form shows a relative time again, so it has whole seconds; "now" must not lie in the past.
+        if isinstance(position, datetime) and relative_us(text):
+            return position.replace(microsecond=0)
+        return position
 
 
 def invalid(field: str, problem: str) -> InvalidArgumentError:

@@ -109,7 +109,7 @@ async def test_mistakes_are_refused_and_store_nothing(http, bus, topic, monkeypa
         (f"{url}/", {}, (404, "UNKNOWN_PATH")),
     ]:
         assert refusal(await http.post(path, **options)) == expected, (path, options)
-    assert "a duration like 90s" in (await http.post(f"{url}?delay=1h30m")).text
+    assert "write it like 90s" in (await http.post(f"{url}?delay=soon")).text
     assert await stored(bus, topic) == []
 
 
@@ -238,9 +238,10 @@ async def test_a_page_ends_at_its_size(http, bus, topic, monkeypatch):
 async def test_positions_that_do_not_exist_are_refused(http, bus, topic):
     url = f"/v1/topics/{topic}/records"
     assert refusal(await http.get(f"{url}?start=5&follow=true")) == (409, "OFFSET_OUT_OF_RANGE")
-    for query in ("start=soon", "start=-1m&end=-1h", "start=99999999999d"):
+    for query in ("start=soon", "start=-1m&end=-1h"):
         assert refusal(await http.get(f"{url}?{query}")) == (400, "INVALID_ARGUMENT"), query
-    ok(await http.get(f"{url}?start=15m&end=now"))
+    for start in ("15m", "2020-01-01", "99999999999d"):
+        ok(await http.get(f"{url}?start={start}&end=now"))
     assert refusal(await http.get(f"{url}?partition=3")) == (404, "UNKNOWN_PARTITION")
     for offset in (0, 9):
         response = await http.get(f"/v1/topics/{topic}/partitions/0/records/{offset}")

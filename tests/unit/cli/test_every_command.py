@@ -119,3 +119,22 @@ def test_contexts_answer_in_json(tmp_path, monkeypatch, capsys):
         '{"current":"a"}',
         '{"removed":"a"}',
     ]
+
+
+@pytest.mark.parametrize(
+    ("command", "names"),
+    [
+        ("route set", "--start --from --since"),
+        ("replay", "--to --end --until"),
+        ("dead-letter redrive", "--until --end"),
+        ("dead-letter redrive", "--to"),
+        ("group seek", "--to"),
+        ("group seek", "--partition -p"),
+        ("where", "--key -k"),
+    ],
+)
+def test_options_with_the_same_meaning_have_the_same_names(command, names):
+    leaf = LEAVES[tuple(command.split())]
+    (option,) = (each for each in leaf.params if each.opts == names.split())
+    for name in option.opts:
+        assert "17" in str(leaf.make_context("x", [name, "17"], resilient_parsing=True).params[option.name])

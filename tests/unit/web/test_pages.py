@@ -254,7 +254,7 @@ async def test_the_tail_of_a_busy_topic_says_what_it_skipped(shop, monkeypatch):
         ("/groups?skip=-1", 400, "skip"),
         ("/groups/billing/move?to=5", 200, "choose one topic"),
         ("/groups/billing/move?to=5&topic=orders", 200, "offsets 0 to 0"),
-        ("/groups/billing/move?to=-99999999999d", 200, "You can also give"),
+        ("/groups/billing/move?to=noon", 200, "a relative time like 15m"),
         ("/dead-letters/dead/0/0", 404, "no dead letter"),
         ("/routing/try?topic=orders&where=(", 200, "column"),
     ],

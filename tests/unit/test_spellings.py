@@ -1,0 +1,137 @@
+"""One table of spellings holds for Python, the command line, the console's forms and HTTP."""
+
+from datetime import UTC, datetime, timedelta
+
+import httpx
+import pytest
+import typer
+
+import holdfast
+from holdfast import Cut, GroupDefinition
+from holdfast.cli.actions.delaying import When
+from holdfast.cli.framework import times
+from holdfast.cli.output.reading import to_place
+from holdfast.client.model.positions import to_position
+from holdfast.client.model.times import to_us
+from holdfast.errors import InvalidArgumentError
+from holdfast.testing import TestBus
+from holdfast.web.api.cursors import parse_place
+from holdfast.web.app import create_app
+from holdfast.web.pages.forms import Fields
+from holdfast.web.settings import Settings
+
+DAY = datetime(2026, 12, 1, tzinfo=UTC)
+MINUTE, HOUR = timedelta(minutes=1), timedelta(hours=1)
+NOW = DAY + 10 * HOUR
+CUT = f"cut:{'ab' * 16}:7"
+
+POSITIONS = {
+    "earliest": ["earliest", " EARLIEST "],
+    "latest": ["latest", "Latest"],
+    20261201: ["20261201"],
+    Cut.parse(CUT): [CUT, CUT.upper()],
+    NOW: [
+        "now",
+        "Now",
+        "2026-12-01T10:00:00Z",
+        "2026-12-01t10:00z",
+        "2026-12-01 11:00+01:00",
+        "2026-12-01 10:00",
+        "1 Dec 2026 10:00",
+    ],
+    DAY: ["2026-12-01", "1.12.2026", "Dec 1, 2026", "today"],
+    DAY - 24 * HOUR: ["yesterday"],
+    DAY + 24 * HOUR: ["Tomorrow"],
+    NOW - 15 * MINUTE: ["-15m", "15m", "15 minutes ago", "0.25H"],
+    NOW + 90 * MINUTE: ["+90m", "+1h30m"],
+}
+WRONG_POSITIONS = {
+    "noon": "'noon' is not 'earliest'",
+    "-15x": "a relative time like 15m",
+    "01/12/2026": "could be 1 December or 12 January",
+    "9" * 5000: "too large for an offset",
+    "cut:zz": "cut",
+}
+#: The option, its text, and either the delay or a part of the error.
+DELAYS = [
+    ("delay", "3d", 72 * HOUR),
+    ("delay", "3 Days", 72 * HOUR),
+    ("delay", "1w", 168 * HOUR),
+    ("delay", "1h 30min", 90 * MINUTE),
+    ("delay", "4.1s", timedelta(milliseconds=4100)),
+    ("delay", "1M", "minutes or months"),
+    ("delay", "1h30", "not a duration"),
+    ("at", "15m", 15 * MINUTE),
+    ("at", "+15m", 15 * MINUTE),
+    ("at", "2026-12-01T12:00+01:00", HOUR),
+    ("at", "1 Dec 2026 11:00 UTC", HOUR),
+    ("at", "2026-12-01 11:00", "no time zone"),
+    ("at", "20261202", "no time zone"),
+    ("at", "tomorrow", "no time zone"),
+]
+FRONT_ENDS = {
+    "python": lambda text: text,
+    "command": lambda text: to_place(times.parse_position(text, "--from")),
+    "page": lambda text: Fields(start=text).position("start"),
+    "http": lambda text: parse_place(text, "start"),
+}
+
+
+@pytest.fixture
+async def bus():
+    client = holdfast.connect("127.0.0.1:1")
+    async with TestBus(client, start=NOW), client:
+        await client.create_topic("t", partitions=1)
+        yield client
+
+
+@pytest.mark.parametrize("front_end", FRONT_ENDS)
+def test_a_position_means_the_same_everywhere(front_end, monkeypatch):
+    monkeypatch.setattr("time.time_ns", lambda: to_us(NOW) * 1000)
+    read = FRONT_ENDS[front_end]
+    for meaning, texts in POSITIONS.items():
+        for text in texts:
+            assert to_position(read(text), "start") == to_position(meaning, "start"), text
+    for text, cause in WRONG_POSITIONS.items():
+        with pytest.raises((InvalidArgumentError, typer.BadParameter), match=cause):
+            to_position(read(text), "start")
+
+
+async def test_a_delay_means_the_same_everywhere(bus):
+    async def python(option, text):
+        return (await bus.publish_later("t", "v", **{option: text})).due_at
+
+    async def command(option, text):
+        when = When.parse(**{"delay": None, "at": None, "name": None, option: text})
+        return when.at or NOW + when.delay
+
+    async def request(option, text):
+        answer = await http.post("/v1/topics/t/records", params={option: text}, content="v")
+        if answer.status_code == 400:
+            raise InvalidArgumentError(answer.text)
+        return datetime.fromisoformat(answer.json()["due_at"])
+
+    transport = httpx.ASGITransport(create_app(Settings(endpoints=[]), lambda token: bus))
+    async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as http:
+        for option, text, expected in DELAYS:
+            for due in (python, command, request):
+                if isinstance(expected, str):
+                    with pytest.raises((InvalidArgumentError, typer.BadParameter), match=expected):
+                        await due(option, text)
+                else:
+                    assert await due(option, text) == NOW + expected, (due.__name__, text)
+
+
+def test_a_plus_sign_may_arrive_as_a_space_in_a_query():
+    assert parse_place("2026-12-01T11:00:00 01:00", "start") == NOW
+
+
+async def test_python_counts_relative_text_from_the_clients_clock(bus):
+    await bus.publish_many("t", ["old", "new"], timestamps=["2026-11-30T10:00Z", "2026-12-01T09:50Z"])
+    assert [record.value async for record in bus.replay("t", start="today")] == [b"new"]
+    async with bus.subscribe("t", "plain", initial="15m") as records:
+        assert (await anext(aiter(records))).value == b"new"
+    definition = GroupDefinition(topics="t", start="15m")
+    assert (await bus.create_group("g", definition)).definition.start == NOW - 15 * MINUTE
+    with pytest.raises(InvalidArgumentError, match="changes with every call"):
+        await bus.receive("g", definition=definition)
