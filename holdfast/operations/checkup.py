@@ -122,8 +122,11 @@ class _Checks:
 
     async def unseen(self) -> list[Finding]:
         """Return a finding if the brokers may be hiding topics or groups from the caller."""
-        access = await self._bus.check_access(action="consume", resource="*", timeout=self._timeout)
-        if access.allowed:
+        for resource in ("topic:*", "group:*"):
+            access = await self._bus.check_access(action="consume", resource=resource, timeout=self._timeout)
+            if not access.allowed:
+                break
+        else:
             return []
         title = f"Only the topics and groups that {access.identity} may see were checked"
         advice = "Check as an administrator, or let this identity read everything."

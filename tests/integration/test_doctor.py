@@ -53,6 +53,7 @@ async def test_a_caller_who_cannot_see_a_problem_is_not_told_that_all_is_well(tm
         await cluster.admin.settle(nacks=[Nack(record.token)])
         for bus in (cluster.admin, await cluster.as_("monitor", "consume *")):
             assert await titles(bus) == ["dead holds 1 dead letter"]
-        for name, grants in (("shop", ["publish orders"]), ("half", ["consume topic:*"]), ("nobody", [])):
+        halves = [(kind, [f"consume {kind}:*"]) for kind in ("topic", "group")]
+        for name, grants in (("shop", ["publish orders"]), ("nobody", []), *halves):
             found = await titles(await cluster.as_(name, *grants))
             assert f"Only the topics and groups that {name} may see were checked" in found
