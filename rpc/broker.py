@@ -25,6 +25,7 @@ from holdfast.cluster.engine import Engine
 from holdfast.cluster.ports import Clock, EventSink
 from holdfast.cluster.results import Progress, Role
 from holdfast.cluster.state.machine import StateMachine
+from holdfast.common.members import Address
 from holdfast.errors import HoldfastError, NoLeaderError, RemovedError, UnavailableError
 from holdfast.rpc.access.certified import CallerCertificates
 from holdfast.rpc.access.guard import Guard
@@ -51,7 +52,7 @@ from holdfast.rpc.process.wiring import engine_settings
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.consume.subscribe import SubscribeService
 from holdfast.rpc.services.monitoring.activity import ActivityService
-from holdfast.rpc.settings import MIB, Address, Settings
+from holdfast.rpc.settings import MIB, Settings
 from holdfast.rpc.telemetry.state_log import PATIENCE_S, StateLog
 from holdfast.storage.identity import open_store
 from holdfast.storage.lmdb_store import DEFAULT_MAP_SIZE

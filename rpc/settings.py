@@ -9,17 +9,17 @@ from __future__ import annotations
 
 import codecs
 import difflib
-import ipaddress
 import os
 import re
 import tomllib
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 import msgspec
 
 from holdfast.common.identities import ANONYMOUS, fault_of
+from holdfast.common.members import Address, is_node_id, parse_members
 from holdfast.errors import ConfigurationError
 from holdfast.text.sizes import parse_size
 
@@ -34,7 +34,7 @@ _SERVICE_ENV = re.compile(
 )
 _SERVICE_URL = re.compile(r"(tcp|udp|sctp)://")
 
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}$")
+
 #: Matches a size without quotes, such as 10GB, which is not valid TOML.
 _BARE_SIZE = re.compile(r"^\s*(\w+)\s*=\s*(\d[\d.]*\s*[KMGT]i?B?)\s*(?:#.*)?$", re.IGNORECASE | re.MULTILINE)
 
@@ -59,48 +59,6 @@ _MAY_BE_ZERO = frozenset(
         "delivery.handover_ms",
     }
 )
-
-
-class Address(NamedTuple):
-    """A host name or IP address and a port."""
-
-    host: str
-    port: int
-
-    def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
-
-    @property
-    def is_every_interface(self) -> bool:
-        """Whether whoever listens here can be reached through each network of the machine."""
-        try:
-            return ipaddress.ip_address(self.host).is_unspecified
-        except ValueError:
-            return False
-
-    @property
-    def is_loopback(self) -> bool:
-        """Whether only programs of this machine reach whoever listens here."""
-        try:
-            return ipaddress.ip_address(self.host).is_loopback
-        except ValueError:
-            return self.host == "localhost"
-
-    @classmethod
-    def parse(cls, text: str, what: str = "address") -> Address:
-        """``host:port``, ``[ipv6]:port`` or ``:port`` (all interfaces).
-
-        Raises:
-            ConfigurationError: not of that form; ``what`` names the setting.
-        """
-        host, colon, port = text.rpartition(":")
-        if host.startswith("[") and host.endswith("]"):
-            host = host[1:-1]
-        elif ":" in host:
-            raise ConfigurationError(f"{what}: {text!r}: an IPv6 address is written [address]:port")
-        if not colon or not port.isascii() or not port.isdigit() or int(port) > 65535:
-            raise ConfigurationError(f"{what}: {text!r} is not host:port with a port of 0 to 65535")
-        return cls(host or "0.0.0.0", int(port))
 
 
 class Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -342,36 +300,6 @@ class Settings(Section, frozen=True):
         return Path(self.data_dir).expanduser()
 
 
-def is_node_id(text: str) -> bool:
-    """Whether a broker may have this name."""
-    return _NAME.match(text) is not None
-
-
-def parse_members(text: str) -> dict[str, dict[str, str]]:
-    """``n1=host:clientport/peerport,n2=…`` as the ``members`` setting.
-
-    The part after the slash is a port of the same host, or a full host:port.
-
-    Raises:
-        ConfigurationError: not of that form.
-    """
-    members: dict[str, dict[str, str]] = {}
-    for part in filter(None, (piece.strip() for piece in text.split(","))):
-        node_id, equals, where = part.partition("=")
-        client, slash, peer = where.partition("/")
-        if not equals or not slash or not node_id:
-            raise ConfigurationError(f"members: {part!r} is not of the form n1=host:clientport/peerport")
-        if node_id in members:
-            raise ConfigurationError(f"members: {node_id!r} is named twice")
-        address = Address.parse(client, f"members.{node_id}.client")
-        if ":" not in peer:
-            peer = str(Address(address.host, 0))[:-1] + peer
-        members[node_id] = {"client": client, "peer": peer}
-    if not members:
-        raise ConfigurationError("members: empty; leave it out to run a single broker")
-    return members
-
-
 def load(
     file: Path | None = None,
     *,
@@ -572,7 +500,7 @@ def _readable(error: msgspec.ValidationError) -> str:
 def _check(settings: Settings) -> None:
     for what in ("node_id", "cluster_id", "zone"):
         value = getattr(settings, what)
-        if not _NAME.match(value) and (value or what != "zone"):
+        if not is_node_id(value) and (value or what != "zone"):
             raise _bad(
                 what,
                 f"{value!r} is not 1 to 63 characters of A-Z a-z 0-9 . _ -, starting with one of A-Z a-z 0-9",

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from holdfast.chaos import released
-from holdfast.client.transport.contexts import ContextFile
+from holdfast.common.contexts import ContextFile
 
 from . import secure_mode, stalls
 

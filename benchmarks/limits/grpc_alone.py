@@ -17,10 +17,10 @@ import uvloop
 from benchmarks.limits import threads
 from benchmarks.limits.apart import Apart
 from holdfast.client.options import CHANNEL_OPTIONS
+from holdfast.common.members import Address
 from holdfast.rpc.process import server as grpc_server
 from holdfast.rpc.process.main import SWITCH_INTERVAL_S
 from holdfast.rpc.process.malloc import keep_freed_memory
-from holdfast.rpc.settings import Address
 
 _PATH = "/limits.Alone/"
 

@@ -58,7 +58,8 @@ def _channel(address: str, certificate: Path | None) -> grpc.Channel:
 
 def _channel_beside(address: str) -> grpc.Channel:
     """A channel to the broker that has our environment."""
-    from holdfast.rpc.settings import Address, load
+    from holdfast.common.members import Address
+    from holdfast.rpc.settings import load
 
     tls = load().tls
     if not tls.only:

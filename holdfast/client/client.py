@@ -48,7 +48,7 @@ from holdfast.client.transport.connection import Connection, parse_endpoints
 from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.survey import Survey
-from holdfast.client.transport.target import FileName, Target, find
+from holdfast.common.target import FileName, Target, find
 from holdfast.errors import ClosedError
 
 

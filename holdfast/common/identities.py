@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+from typing import Literal
 
 from holdfast.errors import InvalidArgumentError
 
+#: What a grant can allow an identity.
+Action = Literal["publish", "consume", "manage"]
 #: Of a caller without certificate and token.
 ANONYMOUS = "anonymous"
 MAX_LENGTH = 249

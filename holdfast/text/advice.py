@@ -1,8 +1,22 @@
-"""Words the advice that both a broker's log and the cluster's status give."""
+"""Words the advice that both logs and commands give."""
 
 from __future__ import annotations
 
 from collections.abc import Set
+
+#: Why a partition is paused, and what to do.
+_PAUSES = {
+    "max_unacked": (
+        "max_unacked records were delivered beyond offset {offset}, which is not settled; delivery resumes "
+        "when that record is settled (holdfast group retries {group})"
+    ),
+    "retries_full": "max_retrying records are waiting for a retry (holdfast group retries {group})",
+    "parked": (
+        "offset {offset} is parked, and what follows waits for it (holdfast group retries {group}, and "
+        "holdfast group restore {group})"
+    ),
+    "storage": "the brokers' disks have no space for the dead letter of offset {offset}",
+}
 
 
 def lost_majority_advice(emptied: Set[str], voters: Set[str]) -> str:
@@ -17,3 +31,9 @@ def lost_majority_advice(emptied: Set[str], voters: Set[str]) -> str:
         f"data is lost, stop all brokers and run `holdfast recover` on {where}. A recovery {records}, and "
         "begins a new history"
     )
+
+
+def pause_advice(group: str, topic: str, partition: int, offset: int, reason: str) -> str | None:
+    """Explain why a partition is paused and what to do; None if the member asked for the pause."""
+    why = _PAUSES.get(reason)
+    return why and f"{topic}[{partition}] is paused: {why.format(offset=offset, group=group)}"

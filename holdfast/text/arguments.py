@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from typing import Literal, TypeVar
@@ -43,3 +43,8 @@ def read_position(
     if kind == "time":
         return moment(number)
     return number if kind == "offset" else kind
+
+
+def is_merged(topic: str | Sequence[str]) -> bool:
+    """Tell whether the first argument of a replay asks for the order of the log: a list or a pattern does."""
+    return not isinstance(topic, str) or "*" in topic or "?" in topic

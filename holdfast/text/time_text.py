@@ -65,14 +65,14 @@ def parse_time(text: str, written: str = "", *, require_zone: bool = False) -> i
             raise ValueError(f"{text!r} is not a number of {_SINCE_1970[written][0]} since 1970")
         return _scaled(text, written)
     if written:
-        return _to_us(datetime.strptime(text, written))
+        return epoch_us(datetime.strptime(text, written))
     if _NUMBER.fullmatch(text):
         digits = re.split("[.,]", text)[0]
         if len(digits) == 8 and digits == text:
             if require_zone:
                 raise missing_zone(text)
             try:
-                return _to_us(datetime.strptime(text, "%Y%m%d"))
+                return epoch_us(datetime.strptime(text, "%Y%m%d"))
             except ValueError:
                 raise ValueError(f"{text!r} is not a time: 8 digits are a date like 20130704") from None
         if digits.isdigit() and len(digits) in _BY_DIGITS:
@@ -84,7 +84,7 @@ def parse_time(text: str, written: str = "", *, require_zone: bool = False) -> i
         time = _spelled(text)
     if require_zone and time.tzinfo is None:
         raise missing_zone(text)
-    return _to_us(time)
+    return epoch_us(time)
 
 
 def moment(time_us: int) -> datetime:
@@ -99,7 +99,8 @@ def _scaled(text: str, unit: str) -> int:
     return int((Decimal(text.replace(",", ".")) * _SINCE_1970[unit][1]).to_integral_value(ROUND_FLOOR))
 
 
-def _to_us(time: datetime) -> int:
+def epoch_us(time: datetime) -> int:
+    """Return the microseconds since the epoch. A time without a zone is in UTC."""
     if time.tzinfo is None:
         time = time.replace(tzinfo=UTC)
     since = time - _EPOCH

@@ -9,9 +9,9 @@ from weakref import WeakKeyDictionary
 
 import grpc
 
+from holdfast.common.members import Address
 from holdfast.rpc.node.caller import Port, at_port
 from holdfast.rpc.node.certificates import Certificates, Files, dns_names
-from holdfast.rpc.settings import Address
 
 #: Makes a channel to the client address of a broker.
 ChannelFactory = Callable[[str], grpc.aio.Channel | Awaitable[grpc.aio.Channel]]

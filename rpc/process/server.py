@@ -12,13 +12,14 @@ from typing import Any
 
 import grpc
 
+from holdfast.common.members import Address
 from holdfast.errors import ConfigurationError, PortInUseError
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.node.certificates import Certificates, Files
 from holdfast.rpc.process import call_intake
 from holdfast.rpc.process.logs import quiet_grpc
-from holdfast.rpc.settings import Address, Limits
+from holdfast.rpc.settings import Limits
 
 MAX_MESSAGE_BYTES = 64 << 20
 

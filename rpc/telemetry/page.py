@@ -9,8 +9,8 @@ from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
 
+from holdfast.common.members import Address
 from holdfast.errors import HoldfastError, PortInUseError
-from holdfast.rpc.settings import Address
 
 #: How long a text is served again. A scraper that has given up leaves its request behind: those that
 #: wait for one text cost no more than one.

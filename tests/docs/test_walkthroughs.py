@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from holdfast.chaos.processes import is_free
-from holdfast.client.transport.contexts import ContextFile
-from holdfast.client.transport.target import Target
+from holdfast.common.contexts import ContextFile
+from holdfast.common.target import Target
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = ("start/quickstart.md", "operate/upgrading.md", "operate/brokers.md", "operate/security.md")

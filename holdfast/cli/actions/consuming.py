@@ -10,13 +10,12 @@ from datetime import datetime
 from typing import Any, Literal
 
 import holdfast
+from holdfast import GroupDefinition, GroupInfo, Retry
 from holdfast.cli.framework.times import At
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.reading import printer, say_waiting, to_place
-from holdfast.client.handlers.event_log import why_still
-from holdfast.client.model.groups import GroupDefinition, GroupInfo
-from holdfast.client.model.retry import Retry
 from holdfast.errors import FailedPreconditionError, UnknownGroupError
+from holdfast.text.advice import pause_advice
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,9 +56,9 @@ class Outages:
 
     def on_event(self, event: holdfast.SubscriptionEvent) -> None:
         if isinstance(event, holdfast.Paused):
-            why = why_still(self._group, event)
+            why = pause_advice(self._group, event.topic, event.partition, event.offset, event.reason)
             place = f"{event.topic}[{event.partition}]"
-            if why is not None and place not in self._still:
+            if event.paused and why is not None and place not in self._still:
                 self._still.add(place)
                 note(f"holdfast: {why}")
         elif isinstance(event, holdfast.Assigned):

@@ -16,11 +16,10 @@ from holdfast.cli.framework.times import format_time, parse_duration, parsing
 from holdfast.cli.input.events import Event
 from holdfast.cli.input.feed import Feed
 from holdfast.cli.output.printing import print_json, say, text_or_base64
-from holdfast.client.model.times import to_us
 from holdfast.errors import HoldfastError
 from holdfast.records import Headers
 from holdfast.text.positions import parse_due
-from holdfast.text.time_text import moment
+from holdfast.text.time_text import epoch_us, moment
 
 #: One transaction ends at this many records, or bytes of values.
 _RECORDS = 500
@@ -107,7 +106,7 @@ def _parts(events: list[Event]) -> Iterator[list[Event]]:
 
 def shown_time(time: datetime) -> str:
     """Format a time as all commands do."""
-    return format_time(to_us(time))
+    return format_time(epoch_us(time))
 
 
 def delayed_json(delayed: holdfast.Delayed) -> dict[str, Any]:

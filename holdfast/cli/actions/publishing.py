@@ -6,13 +6,12 @@ import asyncio
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
-from holdfast import Appender, Client
+from holdfast import Appender, BatchAck, Client
 from holdfast.cli.input.events import Event
 from holdfast.cli.input.feed import Feed
 from holdfast.cli.input.sources import Source
 from holdfast.cli.output.printing import note, print_json, say
 from holdfast.cli.output.progress import ProgressBar
-from holdfast.client.model.types import BatchAck
 from holdfast.errors import HoldfastError
 from holdfast.records import Headers
 from holdfast.text.places import format_place

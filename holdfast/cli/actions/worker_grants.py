@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from holdfast import Grant
 from holdfast.cli.output.printing import note
-from holdfast.client.model.access import Grant
 from holdfast.errors import UnknownGroupError, UnknownTopicError
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, get_args
 
 import typer
 
@@ -12,12 +12,13 @@ from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.times import format_time, parse_moment, parsing
 from holdfast.cli.output.printing import note, say
+from holdfast.common import identities
 from holdfast.text.durations import relative_us
 from holdfast.text.time_text import moment
 
 if TYPE_CHECKING:
     import holdfast
-    from holdfast.client.model.access import Grant, TokenInfo
+    from holdfast import Grant, TokenInfo
 
 app = typer.Typer(no_args_is_help=True, help="Manage grants and tokens.")
 token_app = typer.Typer(no_args_is_help=True, help="Create, list and revoke tokens.")
@@ -360,13 +361,10 @@ def revoke_token(
 
 
 def _action(text: str) -> Any:
-    from holdfast.client.model.access import to_action
-    from holdfast.errors import InvalidArgumentError
-
-    try:
-        to_action(text)
-    except InvalidArgumentError as error:
-        raise typer.BadParameter(f"{error}.", param_hint="'ACTION'") from None
+    if text not in get_args(identities.Action):
+        raise typer.BadParameter(
+            f"an action is {', '.join(get_args(identities.Action))}, not {text!r}.", param_hint="'ACTION'"
+        )
     return text
 
 
@@ -392,6 +390,6 @@ def _token_as_dict(token: TokenInfo) -> dict[str, Any]:
 
 
 def _time(moment: datetime | None) -> str | None:
-    from holdfast.client.model.times import to_us
+    from holdfast.text.time_text import epoch_us
 
-    return None if moment is None else format_time(to_us(moment) // 1_000_000 * 1_000_000)
+    return None if moment is None else format_time(epoch_us(moment) // 1_000_000 * 1_000_000)

@@ -236,8 +236,8 @@ def _connect(endpoints: str, timeout: float) -> SyncClient:
 
 def _parse(texts: list[str]) -> dict[str, tuple[str, str]]:
     """Return the client and the peer address of each broker, by node id."""
+    from holdfast.common.members import parse_members
     from holdfast.errors import ConfigurationError
-    from holdfast.rpc.settings import parse_members
 
     try:
         members = parse_members(",".join(texts))

@@ -12,8 +12,8 @@ from holdfast.cli.framework.options import Json, find_target, split_endpoints
 from holdfast.cli.output.printing import note, print_json, print_table, say
 
 if TYPE_CHECKING:
-    from holdfast.client.transport.contexts import ContextFile
-    from holdfast.client.transport.target import Target
+    from holdfast.common.contexts import ContextFile
+    from holdfast.common.target import Target
 
 app = typer.Typer(
     help="Save the addresses and credentials of clusters under names.",
@@ -74,9 +74,9 @@ def add(
 
     The context stores the paths of the files, and does not copy them.
     """
-    from holdfast.client.options import ClientOptions
-    from holdfast.client.transport.credentials import Credentials
-    from holdfast.client.transport.target import Target
+    from holdfast import ClientOptions
+    from holdfast.common.credential_files import read_credentials
+    from holdfast.common.target import Target
     from holdfast.errors import FailedPreconditionError
 
     if certificate is not None:
@@ -88,7 +88,9 @@ def add(
     files = {"ca": ca, "cert": cert, "key": key, "token_file": token_file}
     whole = {what: str(file.expanduser().absolute()) for what, file in files.items() if file is not None}
     target = Target(endpoints=",".join(split_endpoints(brokers)), **whole)
-    Credentials(ClientOptions(**target.security))  # which says what is wrong with them
+    # Both calls raise an error if a client could not use the files.
+    ClientOptions(**target.security)
+    read_credentials(**{what: Path(whole[what]) if what in whole else None for what in files})
     with _file().change() as contexts:
         if name in contexts.targets and not replace:
             raise FailedPreconditionError(f"context {name!r} already exists; --replace replaces it")
@@ -182,7 +184,7 @@ def _say_what_goes_before() -> None:
 
 
 def _file() -> ContextFile:
-    from holdfast.client.transport.contexts import ContextFile
+    from holdfast.common.contexts import ContextFile
 
     return ContextFile.of(os.environ)
 

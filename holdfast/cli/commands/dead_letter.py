@@ -13,7 +13,7 @@ from holdfast.cli.framework.times import parse_moment
 from holdfast.cli.output.printing import note, print_json
 
 if TYPE_CHECKING:
-    from holdfast.client.calls.dead_letter_requests import DeadLetterFilter
+    from holdfast import DeadLetterFilter
 
 app = typer.Typer(help="List, redrive and discard dead letters.", no_args_is_help=True)
 
@@ -91,8 +91,8 @@ def list_letters(
     """List dead letters with their origin, attempts and last error."""
     topic, partition, offsets = _split_place(topic, partition, offsets)
     chosen = _filter(group, origin, error, key, since, until, partition, offsets)
+    from holdfast.cli.actions.dead_letters import print_letters
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.dead_letters import print_letters
 
     with_client(
         endpoints, lambda bus: print_letters(bus, topic, chosen, limit, values=values, as_json=as_json)
@@ -142,17 +142,17 @@ def redrive(
     """
     topic, partition, offsets = _split_place(topic, partition, offsets)
     chosen = _filter(group, origin, error, key, since, until, partition, offsets)
-    from holdfast.client.calls.dead_letter_requests import EVERY
+    from holdfast import DeadLetterFilter
 
-    if chosen == EVERY:  # seldom meant
+    if chosen == DeadLetterFilter():  # seldom meant
         confirm(
             yes or dry_run,
             f"this redrives all dead letters of {topic} (options such as --group and --error select some)",
             f"Redrive all dead letters of {topic}?",
             "nothing was done",
         )
+    from holdfast.cli.actions.dead_letters import run_redrive
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.dead_letters import run_redrive
 
     done = with_client(
         endpoints,
@@ -195,8 +195,8 @@ def discard(
     """
     topic, partition, offsets = _split_place(topic, partition, offsets)
     chosen = _filter(group, origin, error, key, since, until, partition, offsets)
+    from holdfast.cli.actions.dead_letters import count_letters, run_discard
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.dead_letters import count_letters, run_discard
 
     if not yes and not dry_run:
         count = 1
@@ -250,7 +250,7 @@ def _filter(
         check_given(given, option, "all")
     if offsets and partition is None:
         raise typer.BadParameter("an offset needs a partition: add --partition.", param_hint="'--offset'")
-    from holdfast.client.calls.dead_letter_requests import DeadLetterFilter
+    from holdfast import DeadLetterFilter
 
     return DeadLetterFilter(
         group=group or "",

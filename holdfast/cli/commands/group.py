@@ -16,8 +16,7 @@ from holdfast.cli.framework.times import parse_duration, parse_position
 from holdfast.cli.output.printing import note, say
 
 if TYPE_CHECKING:
-    from holdfast.client.model.group_diagnosis import GroupDiagnosis
-    from holdfast.client.model.groups import GroupDefinition, GroupInfo
+    from holdfast import GroupDefinition, GroupDiagnosis, GroupInfo
 
 app = typer.Typer(
     help="Manage consumer groups, their positions and their retries.",
@@ -296,10 +295,9 @@ def create(
         on_filter_error,
     )
     pauses = _pauses(attempts, backoff, multiplier, jitter)
+    from holdfast import GroupDefinition, Retry
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.groups import show
-    from holdfast.client.model.groups import GroupDefinition
-    from holdfast.client.model.retry import Retry
 
     definition = GroupDefinition(
         semantics=semantics.value.replace("-", "_"),  # type: ignore[arg-type]

@@ -76,7 +76,7 @@ def _print(lags: list[holdfast.PartitionLag], as_json: bool, name: str | None) -
 
 def _as_dict(lag: holdfast.PartitionLag) -> dict[str, Any]:
     from holdfast.cli.framework.times import format_time
-    from holdfast.client.model.times import to_us
+    from holdfast.text.time_text import epoch_us
 
     return {
         "group": lag.group,
@@ -84,7 +84,7 @@ def _as_dict(lag: holdfast.PartitionLag) -> dict[str, Any]:
         "partition": lag.partition,
         "records": lag.records,
         "seconds": lag.seconds,
-        "oldest_at": None if lag.oldest_at is None else format_time(to_us(lag.oldest_at)),
+        "oldest_at": None if lag.oldest_at is None else format_time(epoch_us(lag.oldest_at)),
         "floor": lag.floor,
         "end": lag.end,
         "retrying": lag.retrying,

@@ -74,9 +74,9 @@ def set_quota(
             "nothing to set: give --bytes, --requests or --streams above 0. "
             "To forbid publishing, use `holdfast auth disallow`."
         )
+    from holdfast import Quota
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.printing import print_json
-    from holdfast.client.calls.quotas import Quota
     from holdfast.text.sizes import human_bytes
 
     async def replace(bus: Any) -> None:

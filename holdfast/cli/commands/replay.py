@@ -94,7 +94,7 @@ def replay(
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.framework.times import parse_position
     from holdfast.cli.output.reading import ReplayRequest, print_replay, printer
-    from holdfast.client.consuming.merged_replay import is_merged
+    from holdfast.text.arguments import is_merged
 
     topic = topics[0] if len(topics) == 1 else tuple(topics)
     if is_merged(topic) and (partitions or last is not None):

@@ -353,9 +353,9 @@ def _sources(route: holdfast.RouteInfo) -> str:
 
 def _time(moment: datetime) -> str:
     from holdfast.cli.framework.times import format_time
-    from holdfast.client.model.times import to_us
+    from holdfast.text.time_text import epoch_us
 
-    return format_time(to_us(moment))
+    return format_time(epoch_us(moment))
 
 
 def _as_dict(route: holdfast.RouteInfo) -> dict[str, Any]:

@@ -214,22 +214,22 @@ def _print(entries: list[Entry], *, as_json: bool) -> None:
 
 def _as_dict(file: Path, looked: Looked) -> dict[str, Any]:
     from holdfast.cli.framework.times import format_time
-    from holdfast.client.model.times import to_us
+    from holdfast.text.time_text import epoch_us
 
     return {
         "name": looked.name,
         "kind": looked.kind,
         "hosts": list(looked.hosts),
         "issuer": looked.issuer,
-        "from": format_time(to_us(looked.begins)),
-        "until": format_time(to_us(looked.ends)),
+        "from": format_time(epoch_us(looked.begins)),
+        "until": format_time(epoch_us(looked.ends)),
         "file": str(file),
         "problems": list(looked.problems),
     }
 
 
 def _parse_nodes(texts: list[str] | None) -> dict[str, list[str]]:
-    from holdfast.rpc.settings import is_node_id
+    from holdfast.common.members import is_node_id
 
     found: dict[str, list[str]] = {}
     for text in texts or ():

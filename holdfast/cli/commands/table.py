@@ -22,7 +22,7 @@ def table(
 
     With --follow, a deleted key is printed without a value.
     """
+    from holdfast.cli.actions.tables import print_table_of
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.tables import print_table_of
 
     with_client(endpoints, lambda bus: print_table_of(bus, topic, key, follow=follow, as_json=as_json))

@@ -213,6 +213,6 @@ def _as_dict(found: holdfast.FoundRecord) -> dict[str, Any]:
 
 def _time(moment: Any) -> str:
     from holdfast.cli.framework.times import format_time
-    from holdfast.client.model.times import to_us
+    from holdfast.text.time_text import epoch_us
 
-    return format_time(to_us(moment))
+    return format_time(epoch_us(moment))

@@ -10,8 +10,7 @@ import typer
 from holdfast.text.durations import human_duration, parse_duration_us
 
 if TYPE_CHECKING:
-    from holdfast.client.model.backlog import BacklogLimit, GroupBacklog
-    from holdfast.client.model.types import TopicInfo
+    from holdfast import BacklogLimit, GroupBacklog, TopicInfo
 
 _HINT = "'--backlog'"
 _STATES = {
@@ -27,7 +26,7 @@ def parse_backlogs(given: Iterable[str]) -> list[BacklogLimit]:
     Raises:
         typer.BadParameter: one is none of these.
     """
-    from holdfast.client.model.backlog import BacklogLimit
+    from holdfast import BacklogLimit
 
     found = []
     for text in given:

@@ -14,7 +14,7 @@ from holdfast.common.local_addresses import LOCAL
 from holdfast.text import places, sizes
 
 if TYPE_CHECKING:
-    from holdfast.client.transport.target import Target
+    from holdfast.common.target import Target
 
 DEFAULT_ENDPOINTS = ",".join(LOCAL)
 #: In place of addresses: nobody named any on the command line.
@@ -79,7 +79,7 @@ def find_target(endpoints: str) -> tuple[list[str], Target]:
         ConfigurationError: there is no such context.
         typer.BadParameter: an address is none.
     """
-    from holdfast.client.transport.target import Target, find
+    from holdfast.common.target import Target, find
 
     given = Target(endpoints=None if endpoints == _NOT_GIVEN else endpoints)
     target = find(given, CONTEXT.get(), os.environ)

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import holdfast
 from holdfast.cli.framework.options import find_target
-from holdfast.client.transport.target import CERTIFICATE_PORT
+from holdfast.common.target import CERTIFICATE_PORT
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 
 T = TypeVar("T")

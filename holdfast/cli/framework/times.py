@@ -16,7 +16,7 @@ from holdfast.errors import InvalidArgumentError
 from holdfast.text import durations, positions
 
 if TYPE_CHECKING:
-    from holdfast.client.model.cut import Cut
+    from holdfast import Cut
 
 _MIN_SECONDS = 0.1
 

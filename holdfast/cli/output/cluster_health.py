@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from holdfast import BrokerHealth, ClusterHealth, ClusterInfo
-from holdfast.client.model.times import to_us
 from holdfast.errors import FailedPreconditionError, NoLeaderError
 from holdfast.text.plain_text import readable
 from holdfast.text.sizes import human_bytes
+from holdfast.text.time_text import epoch_us
 
 _COLUMNS = [
     "NODE",
@@ -82,7 +82,7 @@ def status_dict(view: ClusterHealth) -> dict[str, Any]:
         "level": view.info.level,
         "highest_level": view.info.highest_level,
         "level_blockers": dict(view.info.level_blockers),
-        "level_rises_at_us": 0 if rises_at is None else to_us(rises_at),
+        "level_rises_at_us": 0 if rises_at is None else epoch_us(rises_at),
     }
 
 

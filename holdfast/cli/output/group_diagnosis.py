@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from holdfast.client.model.group_diagnosis import GroupDiagnosis
+from holdfast import GroupDiagnosis
 from holdfast.text.plain_text import readable
 
 

@@ -5,15 +5,14 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
+from holdfast import GroupDefinition, GroupDiagnosis, GroupInfo, RetryingRecord
 from holdfast.cli.framework.times import format_time
 from holdfast.cli.output import group_diagnosis
 from holdfast.cli.output.printing import print_json, print_table, say
-from holdfast.client.model.group_diagnosis import GroupDiagnosis
-from holdfast.client.model.groups import GroupDefinition, GroupInfo, RetryingRecord
-from holdfast.client.model.times import seconds_of, to_seconds, to_us
 from holdfast.text.durations import human_duration
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, readable
+from holdfast.text.time_text import epoch_us
 
 
 def as_dict(group: GroupInfo) -> dict[str, Any]:
@@ -161,7 +160,7 @@ def _summary(group: GroupInfo) -> str:
     else:
         parts.append(_retrying(definition))
         if definition.ack_timeout is not None:
-            parts.append(f"ack timeout {_duration(to_seconds(definition.ack_timeout, 0))}")
+            parts.append(f"ack timeout {_duration(_seconds(definition.ack_timeout) or 0)}")
     if definition.where:
         fate = (
             f"go to {definition.dead_letter}"
@@ -213,8 +212,8 @@ def _definition(definition: GroupDefinition) -> dict[str, Any]:
         "multiplier": retry.multiplier,
         "jitter": retry.jitter,
         "dead_letter": definition.dead_letter or None,
-        "ack_timeout_ms": _ms(seconds_of(definition.ack_timeout, "ack_timeout")),
-        "max_lease_ms": _ms(seconds_of(definition.max_lease, "max_lease")),
+        "ack_timeout_ms": _ms(_seconds(definition.ack_timeout)),
+        "max_lease_ms": _ms(_seconds(definition.max_lease)),
         "start": _time(start) if isinstance(start, datetime) else start and str(start),
         "max_unacked": definition.max_unacked,
         "max_retrying": definition.max_retrying,
@@ -239,9 +238,15 @@ def _duration(seconds: float) -> str:
     return human_duration(round(seconds * 1000)) if seconds else "0s"
 
 
+def _seconds(duration: object) -> float | None:
+    """Narrow the type of a definition's duration, which the definition has converted to seconds."""
+    assert duration is None or isinstance(duration, int | float)
+    return duration
+
+
 def _ms(seconds: float | None) -> int | None:
     return None if seconds is None else round(seconds * 1000)
 
 
 def _time(moment: datetime) -> str:
-    return format_time(to_us(moment))
+    return format_time(epoch_us(moment))

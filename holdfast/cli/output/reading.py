@@ -13,9 +13,9 @@ import holdfast
 from holdfast.cli.framework.times import At, format_time
 from holdfast.cli.output.printing import note, text_or_base64, to_json
 from holdfast.cli.output.progress import ProgressBar
-from holdfast.client.model.times import moment
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
+from holdfast.text.time_text import moment
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,13 +11,12 @@ from typing import Any
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
+from holdfast import Client, ReplayInfo
 from holdfast.cli.framework.times import format_time
 from holdfast.cli.output.printing import note, print_json, print_table, say
-from holdfast.client.client import Client
-from holdfast.client.model.replays import ReplayInfo
-from holdfast.client.model.times import to_us
 from holdfast.errors import HoldfastError
 from holdfast.text.plain_text import plain
+from holdfast.text.time_text import epoch_us
 
 _POLL_S = 0.25
 #: Workers need a moment to join, so a reason for waiting is shown once so many polls have seen it.
@@ -125,4 +124,4 @@ def _as_dict(replay: ReplayInfo) -> dict[str, Any]:
 
 
 def _time(at: datetime | None) -> str | None:
-    return None if at is None else format_time(to_us(at.replace(microsecond=0)))
+    return None if at is None else format_time(epoch_us(at.replace(microsecond=0)))

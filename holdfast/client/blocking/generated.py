@@ -21,7 +21,7 @@ from holdfast.client.calls.erasing import Keys, Progress
 from holdfast.client.calls.lag import PartitionLag
 from holdfast.client.calls.quotas import Quota
 from holdfast.client.client import Client
-from holdfast.client.model.access import AccessCheck, Action, Grant, TokenInfo
+from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
 from holdfast.client.model.backlog import BacklogLimit
 from holdfast.client.model.bookmark import Bookmark
 from holdfast.client.model.cluster_health import ClusterHealth
@@ -40,6 +40,7 @@ from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict
 from holdfast.client.model.timers import Delayed, Missed, ScheduleInfo
 from holdfast.client.model.times import Duration, Milliseconds, Time
 from holdfast.client.model.types import Batch, ClusterInfo, PartitionDigest, TopicInfo
+from holdfast.common.identities import Action
 from holdfast.conditions import Condition
 from holdfast.errors import HoldfastError
 

@@ -8,7 +8,6 @@ from typing import TypeVar
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.access import (
     AccessCheck,
-    Action,
     Grant,
     TokenInfo,
     to_action,
@@ -18,7 +17,7 @@ from holdfast.client.model.access import (
 from holdfast.client.model.times import Duration, from_us, moment_us, to_us
 from holdfast.client.transport.endpoint import Method
 from holdfast.common import tokens
-from holdfast.common.identities import ANONYMOUS, check_identity
+from holdfast.common.identities import ANONYMOUS, Action, check_identity
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import access_pb2
 

@@ -11,7 +11,7 @@ from holdfast.client.calls.base import Calls
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
 from holdfast.client.consuming.membership import Membership
-from holdfast.client.consuming.merged_replay import MergedReplay, is_merged
+from holdfast.client.consuming.merged_replay import MergedReplay
 from holdfast.client.consuming.replay import Replay
 from holdfast.client.consuming.replay_filter import ReplayFilter, without_redriven
 from holdfast.client.consuming.resuming import CaughtUp
@@ -29,6 +29,7 @@ from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.feature_level import check_level
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
+from holdfast.text.arguments import is_merged
 from holdfast.v1 import bus_pb2
 
 _GET_CUT: Method[bus_pb2.GetCutRequest, bus_pb2.GetCutResponse] = Method(

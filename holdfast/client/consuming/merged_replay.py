@@ -15,11 +15,6 @@ from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
 
 
-def is_merged(topic: str | Sequence[str]) -> bool:
-    """Tell whether the first argument of a replay asks for the order of the log: a list or a pattern does."""
-    return not isinstance(topic, str) or "*" in topic or "?" in topic
-
-
 class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
     """Tracks how far a merged replay has come in each partition."""
 

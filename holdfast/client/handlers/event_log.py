@@ -7,33 +7,13 @@ from collections.abc import Callable
 
 from holdfast.client.model.events import Assigned, Disconnected, Paused, SubscriptionEvent, Welcomed
 from holdfast.common.log_limit import LogLimit
+from holdfast.text.advice import pause_advice
 from holdfast.text.plain_text import plain
 
 logger = logging.getLogger(__name__)
 
-#: Why a partition is paused, and what to do.
-_REASONS = {
-    "max_unacked": (
-        "max_unacked records were delivered beyond offset {offset}, which is not settled; delivery resumes "
-        "when that record is settled (holdfast group retries {group})"
-    ),
-    "retries_full": "max_retrying records are waiting for a retry (holdfast group retries {group})",
-    "parked": (
-        "offset {offset} is parked, and what follows waits for it (holdfast group retries {group}, and "
-        "holdfast group restore {group})"
-    ),
-    "storage": "the brokers' disks have no space for the dead letter of offset {offset}",
-}
 #: A partition is not spoken of again before so many seconds are over: at its bound it stops all the time.
 _SILENCE_SECONDS = 60.0
-
-
-def why_still(group: str, event: Paused) -> str | None:
-    """Explain why a partition is paused and what to do; None if it is not, or the member asked for it."""
-    why = _REASONS.get(event.reason)
-    if not event.paused or why is None:
-        return None
-    return f"{event.topic}[{event.partition}] is paused: {why.format(offset=event.offset, group=group)}"
 
 
 class EventLog:
@@ -78,8 +58,9 @@ class EventLog:
             logger.warning("group %s: %s", self._group, text, extra=self._fields)
 
     def _pause(self, event: Paused) -> None:
-        place, why, now = (event.topic, event.partition), why_still(self._group, event), self._time()
-        if why is not None and now >= self._stopped.get(place, now):
+        place, now = (event.topic, event.partition), self._time()
+        why = pause_advice(self._group, event.topic, event.partition, event.offset, event.reason)
+        if event.paused and why is not None and now >= self._stopped.get(place, now):
             self._stopped[place] = now + _SILENCE_SECONDS
             where = {"topic": event.topic, "partition": event.partition, "offset": event.offset}
             logger.warning("group %s: %s", self._group, why, extra=self._fields | where)

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Literal
 
 from holdfast.client.model.times import moment
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import access_pb2
-
-Action = Literal["publish", "consume", "manage"]
 
 _ACTIONS: dict[str, access_pb2.Action] = {
     "publish": access_pb2.ACTION_PUBLISH,

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from holdfast.client.transport.credentials import Credentials
-from holdfast.client.transport.target import CERTIFICATE_PORT, TOKEN_PORT
 from holdfast.common.identities import ANONYMOUS
+from holdfast.common.target import CERTIFICATE_PORT, TOKEN_PORT
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError
 from holdfast.text.plain_text import plain
 

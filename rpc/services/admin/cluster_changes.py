@@ -18,6 +18,7 @@ from holdfast.cluster.raft.log_clock import LARGE_JUMP_US
 from holdfast.cluster.raft.membership import quorum
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Role
+from holdfast.common.members import Address, is_node_id
 from holdfast.errors import (
     BrokerExistsError,
     DeadlineExceededError,
@@ -33,7 +34,6 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.admin.cluster import status_of
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
-from holdfast.rpc.settings import Address, is_node_id
 from holdfast.v1 import cluster_pb2, log_pb2
 
 _STATUS = "/holdfast.v1.Cluster/GetStatus"

@@ -16,6 +16,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.results import Completed, EngineStatus, Progress, Role
 from holdfast.cluster.state.machine import StateMachine
+from holdfast.common.members import Address
 from holdfast.errors import HoldfastError
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.clock import SystemClock
@@ -23,7 +24,7 @@ from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process import server
 from holdfast.rpc.process.node_services import NodeServices
 from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.settings import Address, Limits, Settings
+from holdfast.rpc.settings import Limits, Settings
 from holdfast.storage import journal
 from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.storage.damage import DamagedRowError

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from holdfast.common.members import Address, parse_members
 from holdfast.errors import ConfigurationError
-from holdfast.rpc.settings import Address, Member, Settings, load, make, parse_members
+from holdfast.rpc.settings import Member, Settings, load, make
 
 
 def test_defaults_run_a_single_node() -> None:

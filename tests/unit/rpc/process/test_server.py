@@ -9,9 +9,9 @@ from typing import Any
 import grpc
 import pytest
 
+from holdfast.common.members import Address
 from holdfast.rpc.process import call_intake
 from holdfast.rpc.process import server as grpc_server
-from holdfast.rpc.settings import Address
 
 _OTHERS = 100
 

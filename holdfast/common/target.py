@@ -78,7 +78,7 @@ def find(given: Target, context: str | None, environment: Mapping[str, str]) -> 
     if context == "":
         return given
     # Most programs name their cluster, and need not know of contexts.
-    from holdfast.client.transport.contexts import ContextFile  # noqa: PLC0415
+    from holdfast.common.contexts import ContextFile  # noqa: PLC0415
 
     file = ContextFile.of(environment)
     around = from_environment(environment)

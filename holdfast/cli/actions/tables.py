@@ -10,8 +10,6 @@ import holdfast
 from holdfast.cli.output.printing import text_or_base64, to_json
 from holdfast.cli.output.progress import ProgressBar
 from holdfast.cli.output.reading import say_waiting
-from holdfast.client.tables.rows import stored_key
-from holdfast.client.transport.tasks import cancel
 from holdfast.errors import FailedPreconditionError
 from holdfast.text.plain_text import readable
 
@@ -32,7 +30,8 @@ async def print_table_of(
         try:
             await stack.enter_async_context(table)
         finally:
-            await cancel([showing])
+            showing.cancel()
+            await asyncio.gather(showing, return_exceptions=True)
         # Nothing is awaited from here to the last row, so the changes begin exactly behind the rows.
         changes = table.changes()
         if key is not None and key not in table and not follow:
@@ -56,7 +55,7 @@ async def _show_progress(table: holdfast.Table[bytes]) -> None:
 
 
 def _print_row(key: str, value: bytes | None, as_json: bool) -> None:
-    stored = stored_key(key)
+    stored = key.encode(errors="surrogateescape")
     if as_json:
         shown = {"value": None} if value is None else text_or_base64("value", value)
         line = to_json({**text_or_base64("key", stored), **shown})

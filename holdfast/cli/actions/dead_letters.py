@@ -6,18 +6,12 @@ import sys
 from contextlib import aclosing
 
 import holdfast
+from holdfast import DeadLetter, DeadLetterFilter, DiscardResult, RedriveResult
 from holdfast.cli.framework.times import format_time
 from holdfast.cli.output.printing import note, print_json, print_table, say, text_or_base64
-from holdfast.client.calls.dead_letter_requests import (
-    EVERY,
-    DeadLetter,
-    DeadLetterFilter,
-    DiscardResult,
-    RedriveResult,
-)
-from holdfast.client.model.times import to_us
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
+from holdfast.text.time_text import epoch_us
 
 _COLUMNS = ["DEAD LETTER", "GROUP", "ORIGIN", "ATTEMPTS", "TIME", "LAST ERROR"]
 #: Aligning needs the rows in memory, so a long list is printed as several tables.
@@ -47,7 +41,7 @@ async def print_letters(
     finally:
         table.flush()
     if not count and not as_json:
-        fit = "" if chosen == EVERY else " that match"
+        fit = "" if chosen == DeadLetterFilter() else " that match"
         note(f"no dead letters in {topic}{fit}")
 
 
@@ -134,9 +128,9 @@ def as_dict(letter: DeadLetter, *, values: bool) -> dict[str, object]:
             "offset": letter.origin_offset,
         },
         "attempts": letter.attempts,
-        "errors": [{"time": format_time(to_us(at)), "error": text} for at, text in letter.errors],
-        "first_failed_at": format_time(to_us(letter.first_failed_at)),
-        "dead_at": format_time(to_us(letter.dead_at)),
+        "errors": [{"time": format_time(epoch_us(at)), "error": text} for at, text in letter.errors],
+        "first_failed_at": format_time(epoch_us(letter.first_failed_at)),
+        "dead_at": format_time(epoch_us(letter.dead_at)),
         "redrives": letter.redrives,
     }
     if letter.replay:
@@ -183,7 +177,7 @@ def _cells(letter: DeadLetter, *, values: bool) -> list[str]:
         letter.group or "-",
         origin if letter.origin_topic else "-",
         str(letter.attempts),
-        format_time(to_us(letter.dead_at)),
+        format_time(epoch_us(letter.dead_at)),
         error,
     ]
     if values:
