@@ -150,8 +150,8 @@ class Hand(Worker):
 
     def _look_at(self, bus: Client, calls: HandlerNotes) -> None:
         """Have all that the library makes for the handlers watched."""
-        host = bus._host
-        join, make, begin = host._join, host._runner, host._begin
+        starter = bus._host.starter
+        join, make, begin = starter.join, starter.make_runner, starter.transaction
 
         def joining(*given: Any, on_event: Callable[[SubscriptionEvent], None], **named: Any) -> Membership:
             def heard(event: SubscriptionEvent) -> None:
@@ -173,8 +173,7 @@ class Hand(Worker):
             calls.watch_transaction(transaction)
             return transaction
 
-        host._join, host._begin = joining, beginning
-        host._runner = making  # type: ignore[method-assign]
+        starter.join, starter.make_runner, starter.transaction = joining, making, beginning
 
     def _handler(self) -> Handler[Any, Any]:
         async def one(record: Record) -> None:

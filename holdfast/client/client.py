@@ -33,6 +33,7 @@ from holdfast.client.calls.topics import TopicCalls
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.host import HandlerHost
+from holdfast.client.handlers.starting import Starter
 from holdfast.client.model.clock import Clock
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.health import ClientHealth
@@ -89,11 +90,13 @@ class Client(
         self._session: Session | None = None
         self._subscriptions: set[Subscription | Membership] = set()
         self._host = HandlerHost(
-            self.topic,
-            self.create_topic,
-            self._join,
-            self.transaction,
-            links=self.options.trace_context == "links",
+            Starter(
+                self.topic,
+                self.create_topic,
+                self._join,
+                self.transaction,
+                links=self.options.trace_context == "links",
+            )
         )
         self._closed = False
 

@@ -68,6 +68,7 @@ class LocalBroker:
         write_applied(self.store.writer(), StoredConfiguration(self._index, self.configuration.encode()))
         self.store.commit()  # Services read the feature level before the first entry, too.
         self._term = 0
+        self._group_entries = 0
         self._proposed: deque[tuple[bytes, Token]] = deque()
         self.live = self._lead()
 
@@ -149,6 +150,11 @@ class LocalBroker:
         """Of the last entry of the log."""
         return self._index
 
+    @property
+    def changes(self) -> int:
+        """Count the log's entries, except those that groups proposed: even a refused join can add one."""
+        return self._index - self._group_entries
+
     def apply(self, framed: bytes) -> log_pb2.OpResult:
         """One entry with one operation, visible at once."""
         self._stamped_us = self._stamp_us() + 1
@@ -182,6 +188,7 @@ class LocalBroker:
         some = bool(self._proposed)
         while self._proposed:
             framed, token = self._proposed.popleft()
+            self._group_entries += 1
             result = self.apply(framed)
             self.live.answered(token, Completed(token, result, None, self._index))
         return some

@@ -5,8 +5,7 @@ nobody who was woken is still on the way. Real time decides one thing only: a ca
 for a thread or for I/O. It is waited for, for ``patience`` real seconds after the last thing that happened,
 and then taken for one that hangs, so that timeouts can be tested.
 
-By itself it has no ``replay``, no groups but those of the handlers, and nothing is redriven or discarded. A
-client that it is given has all that (``stand_in``).
+A ``TestBus`` always stands on a client (``stand_in``): the program's own, or else a private one.
 """
 
 from __future__ import annotations
@@ -15,52 +14,41 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property
 from itertools import count
 from types import TracebackType
-from typing import Any, ClassVar, cast
-
-import grpc
+from typing import Any, ClassVar
 
 from holdfast.client.calls import dead_letter_requests as dead_letters
 from holdfast.client.calls.dead_letter_requests import DeadLetter
 from holdfast.client.calls.erasing import EraseCalls
 from holdfast.client.calls.replays import NamedReplayCalls
-from holdfast.client.calls.routes import set_route_request
+from holdfast.client.calls.routes import RouteCalls
 from holdfast.client.calls.timers import TimerCalls
 from holdfast.client.client import Client
 from holdfast.client.handlers.calls import SideCall
-from holdfast.client.handlers.group_setup import filter_warnings
-from holdfast.client.handlers.host import failure_of, pass_on, settling
+from holdfast.client.handlers.host import failure_of
 from holdfast.client.handlers.job import Job
+from holdfast.client.handlers.starting import dead_letter_bytes
 from holdfast.client.handlers.subscriber import Handler, Options, Subscribe, subscriber
-from holdfast.client.model.cut import Cut, from_cut
+from holdfast.client.model.cut import Cut
 from holdfast.client.model.encoding import Value, to_value
-from holdfast.client.model.events import ReplayOffered, SubscriptionEvent, Welcomed
+from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.parameters import method_like_function
-from holdfast.client.model.positions import Place
-from holdfast.client.model.routes import RouteInfo, from_route
-from holdfast.client.model.times import Duration, Milliseconds, Time, seconds_of, to_ms, to_seconds, to_wait
+from holdfast.client.model.times import Duration, Milliseconds, Time, seconds_of, to_ms, to_wait
 from holdfast.client.model.types import Ack, Batch, Record
 from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.transaction import Transaction
-from holdfast.client.telemetry.publish_spans import TransactionSpans
-from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import REAL
-from holdfast.client.transport.endpoint import Method
-from holdfast.client.transport.failures import from_rpc
 from holdfast.cluster.group_definition import sources_of
 from holdfast.errors import ClosedError, HoldfastError, InternalError, InvalidArgumentError
 from holdfast.records import decode_batch
-from holdfast.rpc.services.admin.routes import RouteService
-from holdfast.rpc.services.consume.cuts import CutService
 from holdfast.rpc.services.groups.dead_letters import to_message
-from holdfast.rpc.services.publish.transact import TransactService, written_topics
+from holdfast.rpc.services.publish.transact import written_topics
 from holdfast.testing.broker import PARTITIONS, LocalBroker
 from holdfast.testing.clock import EPOCH, VirtualClock
 from holdfast.testing.member import LocalMember, LocalRunner
@@ -81,25 +69,18 @@ _REST = 0.0005
 _STEPS = 100_000
 #: Time does not stand still, in seconds.
 _LEAST = 1e-6
-#: The timeout of calls that name none.
-_TIMEOUT_S = 30.0
-#: As brokers are asked for it by ``HandlerHost``.
-_DEAD_LETTER_ROOM = 16 << 10
 
 
 @dataclass(eq=False, slots=True)
 class _Running:
     """A handler as a member of its group."""
 
-    handler: Handler[Any, Any]
-    member: LocalMember
-    runner: LocalRunner
+    #: The runner of the live records, and then that of the named replay which it joined last.
+    runners: list[LocalRunner]
     task: asyncio.Task[BaseException | None]
-    #: Its part in the named replay that it joined last.
-    replay: _Running | None = None
 
 
-class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
+class TestBus(RouteCalls, EraseCalls, TimerCalls, NamedReplayCalls):
     """Runs handlers against the rules of brokers, without a broker: no server, no sockets, no disk.
 
     ::
@@ -148,15 +129,17 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
             )
         self.clock = VirtualClock(start)
         self._patience = to_wait(patience, "patience")
-        self.options, self._effects = ClientOptions(), REAL
         self._broker = LocalBroker(self.clock)
-        self._stand_in = (
-            None if client is None else StandIn(client, self._broker, self._start_handlers, self._stop_all)
-        )
-        self._connection = cast(Connection, _LocalConnection(self._broker, lambda: self._node))
+        #: The client is private, so topics are created on first use.
+        self._bare = client is None
+        self._client = client or Client("testbus:1", ClientOptions())
+        self.options, self._effects = self._client.options, replace(REAL, wall_us=self.clock.wall_us)
+        self._stand_in = StandIn(self._client, self._broker, self._include_handlers, self._stop_all)
         self._numbers = count(1)
         self._open: bool | None = None
         self._included: list[tuple[str, Handler[Any, Any]]] = []
+        #: These handlers start together at the next turn, as one worker.
+        self._pending: dict[str, Handler[Any, Any]] = {}
         self._running: dict[str, _Running] = {}
         #: Calls that were waited for long enough.
         self._left_alone: set[Job | SideCall] = set()
@@ -170,29 +153,26 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         if self._open is not None:
             raise ClosedError("a TestBus is used once; make another one")
         self._open = True
-        node = self._node
-        for name, handler in self._included:
-            self._start(name, handler)
-        if self._stand_in is not None:
-            await self._stand_in.enter(node, self.clock, self._make_matching_topics)
+        for handler in self._pending.values():
+            self._make_topics(handler.options)
+        await self._connect()
         return self
+
+    async def _connect(self) -> None:
+        if not self._bare or self._client._session is None:
+            await self._stand_in.enter(self._node, self.clock, self._make_used_topics)
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        try:
-            if self._stand_in is not None:
-                await self._stand_in.leave(failed=kind is not None)
-        finally:
-            await self._end()
-
-    async def _end(self) -> None:
         self._open = False
         for name in list(self._running):
             self.kill(name)
-        tasks = [running.task for running in self._running.values()]
-        await asyncio.gather(*tasks, return_exceptions=True)
-        await self._node.close()
+        try:
+            await asyncio.gather(*[each.task for each in self._running.values()], return_exceptions=True)
+            await self._stand_in.leave(failed=kind is not None)
+        finally:
+            await self._node.close()
 
     # -- handlers ----------------------------------------------------------------------
 
@@ -213,8 +193,9 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
             )
         name = f"{handler.options.group}-{next(self._numbers)}"
         self._included.append((name, handler))
+        self._pending[name] = handler
         if self._open:
-            self._start(name, handler)
+            self._make_topics(handler.options)
         return name
 
     @method_like_function(subscriber)
@@ -225,6 +206,7 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
     @property
     def members(self) -> list[str]:
         """Return the ids of the running members, such as ``billing-1``, for ``stop`` and ``kill``."""
+        self._start_pending()
         return [name for name, running in self._running.items() if not running.task.done()]
 
     def stop(self, member: str, grace: Duration = 30.0) -> None:
@@ -236,7 +218,7 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         Raises:
             InvalidArgumentError: there is no such member.
         """
-        self._member(member).runner.stop(seconds_of(grace, "grace"))
+        self._member(member).runners[0].stop(seconds_of(grace, "grace"))
 
     def kill(self, member: str) -> None:
         """End a member as ``kill -9`` does. Its unsettled records are delivered again.
@@ -245,24 +227,23 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
             InvalidArgumentError: there is no such member.
         """
         running = self._member(member)
-        running.member.cut()
-        if running.replay is not None:
-            running.replay.member.cut()
+        for runner in running.runners:
+            runner.member.cut()
         running.task.cancel()
 
-    def _start_handlers(self) -> None:
-        """Run those of the program's own client that do not run yet."""
-        if self._stand_in is not None:
-            included = [handler for _, handler in self._included]
-            for handler in self._stand_in.handlers:
-                if handler not in included:
-                    self.include(handler)
+    def _include_handlers(self) -> None:
+        """Include the handlers of the client that are not included yet."""
+        included = [handler for _, handler in self._included]
+        for handler in self._stand_in.handlers:
+            if handler not in included:
+                self.include(handler)
 
     def _stop_all(self, grace: float) -> None:
-        for running in self._living():
-            running.runner.stop(grace)
+        for runner in self._living():
+            runner.stop(grace)
 
     def _member(self, name: str) -> _Running:
+        self._start_pending()
         running = self._running.get(name)
         if running is None:
             known = ", ".join(self._running) or "none"
@@ -278,56 +259,45 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         while self._hand_over():
             pass
 
-    def _start(self, name: str, handler: Handler[Any, Any]) -> None:
-        self._make_topics(handler.options)
-        member, runner = self._join(name, handler)
-        task = asyncio.get_running_loop().create_task(failure_of(runner))
-        self._running[name] = _Running(handler, member, runner, task)
+    def _start_pending(self) -> None:
+        if self._open and self._pending:
+            pending, self._pending = self._pending, {}
+            for name, handler in pending.items():
+                self._start(name, handler, list(pending.values()))
+
+    def _start(self, name: str, handler: Handler[Any, Any], worker: Sequence[Handler[Any, Any]]) -> None:
+        """Start a handler with the client's code, but with members and runners that go by turns."""
+        runners: list[LocalRunner] = []
+        begun = self._begun.setdefault(handler.options.group, [])
+
+        def make_runner(*given: Any, **named: Any) -> LocalRunner:
+            runners[1:] = [LocalRunner(*given, **named, timers=self.clock, begun=begun)]
+            return runners[-1]
+
+        async def pause() -> None:
+            await runners[0].member.wait_for_change()
+
+        starter = replace(self._client._host.starter, join=self._join, make_runner=make_runner, pause=pause)
+        runner = starter.start(handler, f"member-{name.rpartition('-')[2]}", None, beside=worker)
+        self._running[name] = _Running(runners, asyncio.create_task(failure_of(runner)))
 
     def _join(
-        self, name: str, handler: Handler[Any, Any], replay: ReplayOffered | None = None
-    ) -> tuple[LocalMember, LocalRunner]:
-        """Make the member of a handler's group, or of a replay of that group, and its runner."""
-        options = handler.options
-        hello = bus_pb2.SubscribeStart(
-            group=options.group,
-            format=bus_pb2.FORMAT_BATCHES,
-            protocol=2,
-            member_id=f"member-{name.rpartition('-')[2]}",
-            concurrency=options.at_risk,
-            prefetch_bytes=options.prefetch_bytes or 0,
-            lets_go=options.lets_go,
-            definition=options.definition(),
-            takes_replays=handler.for_replays is not None,
-            replay=None
-            if replay is None
-            else bus_pb2.ReplayOffer(name=replay.name, id=replay.id, rate=replay.rate),
-            own_topics=True,
+        self,
+        *given: Any,
+        max_in_flight: int,
+        queues: bool,
+        on_event: Callable[[SubscriptionEvent], None],
+        **named: Any,
+    ) -> LocalMember:
+        hello = self._client._hello(*given, **named)
+        return LocalMember(
+            self._broker,
+            self._connected,
+            hello,
+            max_in_flight=max_in_flight,
+            queues=queues,
+            on_event=on_event,
         )
-
-        def heard(event: SubscriptionEvent) -> None:
-            if isinstance(event, Welcomed) and replay is None and member.definition is not None:
-                for warning in filter_warnings(handler, member.definition):
-                    logger.warning("group %s: %s", options.group, warning)
-            pass_on(event, runner)
-
-        def join_replay(offer: ReplayOffered) -> LocalRunner:
-            live, replaying = self._running[name], handler.for_replays or handler
-            live.replay = _Running(replaying, *self._join(name, replaying, offer), live.task)
-            return live.replay.runner
-
-        capacity = options.capacity if replay is None else options.replay_capacity(replay.rate)
-        member = LocalMember(self._broker, hello, max_in_flight=capacity, on_event=heard)
-        runner = LocalRunner(
-            handler,
-            member,
-            transaction=self._consuming,
-            timers=self.clock,
-            begun=self._begun.setdefault(options.group, []),
-            join_replay=join_replay if handler.for_replays else None,
-            live=None if replay is None else self._running[name].runner,
-        )
-        return member, runner
 
     def _make_topics(self, options: Options) -> None:
         first = None
@@ -341,25 +311,17 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
             self._broker.need_topic(
                 name,
                 PARTITIONS if first is None else first.partitions,
-                max_record_bytes=largest + _DEAD_LETTER_ROOM if largest else 0,
+                max_record_bytes=dead_letter_bytes(largest),
             )
 
-    def _make_matching_topics(self, request: object) -> None:
-        """Create the topics that the client is about to publish to, if a handler's pattern matches them."""
-        if isinstance(request, topics_pb2.GetTopicRequest) and request.to_publish:
-            names = [request.name]
-        elif isinstance(request, bus_pb2.TransactRequest):
-            names = list(written_topics(request))
-        else:
-            return
-        for name in names:
-            if self._broker.topic(name) is None and any(
-                sources_of(handler.options.definition()).reads(name) for _, handler in self._included
+    def _make_used_topics(self, request: object) -> None:
+        """Create the missing topics of a request. For a program's own client, a handler must read them."""
+        for name in _used_topics(request):
+            if self._broker.topic(name) is None and (
+                self._bare
+                or any(sources_of(handler.options.definition()).reads(name) for _, handler in self._included)
             ):
                 self._broker.need_topic(name)
-
-    def _consuming(self, records: Sequence[Record]) -> AbstractAsyncContextManager[Transaction]:
-        return settling(self.transaction(), records)
 
     # -- publishing -----------------------------------------------------------------------
 
@@ -407,10 +369,13 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         Raises:
             HoldfastError: the errors of ``Client.publish``.
         """
-        if self._stand_in is not None:
-            return await self._stand_in.client.publish(
+        if not self._bare:
+            return await self._client.publish(
                 topic, value, key, headers=headers, timestamp=timestamp, idempotency_key=idempotency_key
             )
+        if self._open is None:
+            await self._connect()
+        # A transaction is sent at once, whereas the client's batches linger in real time.
         async with self.transaction() as transaction:
             transaction.publish(
                 topic,
@@ -424,48 +389,15 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
 
     @property
     def _connected(self) -> Connection:
-        return self._connection if self._stand_in is None else self._stand_in.client._connected
-
-    async def set_route(
-        self,
-        name: str,
-        topics: str | Sequence[str],
-        *,
-        to: str,
-        where: str | None = None,
-        new_key: str | None = None,
-        start: Place = "latest",
-        dead_letter: str | None = None,
-        exclude: str | Sequence[str] = (),
-    ) -> None:
-        """Set a route, as ``Client.set_route`` does. Without a client, its named topics are created."""
-        request = set_route_request(
-            name, topics, to, where, new_key, start, dead_letter, self.clock.wall_us(), exclude
-        )
-        if self._stand_in is None:
-            for topic in filter(None, (*request.definition.topics, to, dead_letter)):
-                self._broker.need_topic(topic)
-        await self._node.services[RouteService].set(request, 30.0)
+        return self._client._connected
 
     async def cut(self) -> Cut:
         """Name the present moment in all topics, as ``Client.cut`` does."""
-        answer = await self._node.services[CutService].get_cut(bus_pb2.GetCutRequest(), _TIMEOUT_S)
-        return from_cut(answer.cut)
-
-    async def route(self, name: str) -> RouteInfo:
-        """Return a route's state and counts, as ``Client.route`` does."""
-        answer = await self._node.services[RouteService].get(routes_pb2.GetRouteRequest(name=name), 30.0)
-        return from_route(answer.route)
+        return await self._client.cut()
 
     def transaction(self, *, timeout: Duration | None = None) -> Transaction:
         """As ``Client.transaction``: records published and consumed ones settled, all or nothing."""
-        if self._stand_in is not None:
-            return self._stand_in.client.transaction(timeout=timeout)
-        number = next(self._numbers).to_bytes(16, "big")
-        seconds = to_seconds(timeout, _TIMEOUT_S)
-        return Transaction(
-            self._connection, number, TransactionSpans(enabled=True), self.clock.wall_us, seconds
-        )
+        return self._client.transaction(timeout=timeout)
 
     # -- time ---------------------------------------------------------------------------
 
@@ -495,7 +427,7 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
     async def _until(self, seconds: float) -> None:
         if not self._open:
             raise ClosedError("the TestBus is not open: use it with async with")
-        self._start_handlers()
+        self._include_handlers()
         clock = self.clock
         end = clock.time() + seconds
         soon = end + MOMENT
@@ -503,8 +435,8 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         while True:
             if await self._quiet():
                 soon = max(soon, clock.time() + MOMENT)
-            for running in self._living():
-                running.member.stay_alive(soon)
+            for runner in self._living():
+                runner.member.stay_alive(soon)
             at = min(self._broker.due(), clock.due())
             if at > soon:
                 break
@@ -542,28 +474,32 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
     def _publishing(self, since: float) -> bool:
         """Whether records of the program's own client are on their way to the broker, and may get there."""
         patient = time.monotonic() - since < self._patience
-        return self._stand_in is not None and self._stand_in.publishing and patient
+        return self._stand_in.publishing and patient
 
     def _turn(self) -> bool:
         some = self._hand_over()
-        return some or any(each.member.waiting and each.runner.has_room for each in self._living())
+        return some or any(
+            each.member.recovering or (each.member.waiting and each.has_room) for each in self._living()
+        )
 
     def _hand_over(self) -> bool:
         some = self._broker.turn()
-        for running in self._living():
-            some |= running.member.turn()
+        for runner in self._living():
+            some |= runner.member.turn()
         return some
 
     def _at_work(self) -> set[Job | SideCall]:
         found: set[Job | SideCall] = set()
-        for running in self._living():
-            found |= running.runner.at_work(self.clock)
+        for runner in self._living():
+            found |= runner.at_work(self.clock)
         self._left_alone = {call for call in self._left_alone if not call.told}
         return found - self._left_alone
 
-    def _living(self) -> list[_Running]:
-        living = [running for running in self._running.values() if not running.task.done()]
-        return living + [running.replay for running in living if running.replay is not None]
+    def _living(self) -> list[LocalRunner]:
+        """Return the runners of all members that have not ended, those of live records first."""
+        self._start_pending()
+        living = [running.runners for running in self._running.values() if not running.task.done()]
+        return [each[0] for each in living] + [replay for each in living for replay in each[1:]]
 
     def _raise_failures(self) -> None:
         for name, running in list(self._running.items()):
@@ -606,35 +542,20 @@ class TestBus(EraseCalls, TimerCalls, NamedReplayCalls):
         return [record.attempt for record in self.calls(group, topic)]
 
 
-class _LocalConnection:
-    """As much of a connection as transactions, timers, named replays and erases need."""
-
-    def __init__(self, broker: LocalBroker, node: Callable[[], LocalNode]) -> None:
-        self._broker = broker
-        self._node = node
-        self.effects = broker.times
-
-    def backoff(self) -> Backoff:
-        return Backoff()
-
-    async def call(
-        self, method: Method[Any, Any], request: Any, timeout: Duration | None, tries: Any = None
-    ) -> Any:
-        timeout = seconds_of(timeout, "timeout")
-        if isinstance(request, bus_pb2.TransactRequest):
-            for name in written_topics(request):
-                self._broker.need_topic(name)
-            return await self._node().services[TransactService].commit(request, timeout or _TIMEOUT_S)
-        if isinstance(request, timers_pb2.SetScheduleRequest):
-            self._broker.need_topic(request.schedule.topic)
-        elif isinstance(request, timers_pb2.ListDelayedRequest):
-            self._broker.need_topic(request.topic)
-        channel = self._node().channel()
-        call = channel.unary_unary(method.path, type(request).SerializeToString, method.response.FromString)
-        try:
-            return await call(request, timeout=timeout)
-        except grpc.aio.AioRpcError as error:
-            raise from_rpc(error, "TestBus") from None
+def _used_topics(request: object) -> list[str]:
+    """Return the topics that must exist for a request."""
+    match request:
+        case topics_pb2.GetTopicRequest(to_publish=True):
+            return [request.name]
+        case bus_pb2.TransactRequest():
+            return list(written_topics(request))
+        case timers_pb2.SetScheduleRequest():
+            return [request.schedule.topic]
+        case timers_pb2.ListDelayedRequest():
+            return [request.topic]
+        case routes_pb2.SetRouteRequest(definition=route):
+            return list(filter(None, (*route.topics, route.target, route.dead_letter_topic)))
+    return []
 
 
 def _encode(value: Value) -> bytes:

@@ -11,9 +11,9 @@ from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.model.events import Disconnected, SubscriptionEvent
 from holdfast.client.model.types import Record
-from holdfast.client.options import ClientOptions
 from holdfast.client.transport.connection import Connection
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
@@ -33,9 +33,11 @@ class LocalMember(Membership):
     def __init__(
         self,
         broker: LocalBroker,
+        connection: Connection,
         hello: bus_pb2.SubscribeStart,
         *,
         max_in_flight: int,
+        queues: bool,
         on_event: Callable[[SubscriptionEvent], None],
     ) -> None:
         self._broker = broker
@@ -43,15 +45,18 @@ class LocalMember(Membership):
         self._assigned = False
         #: The group may have something to say.
         self._notified = False
+        #: The broker's ``changes`` at the last refusal, and the count at which a join would fail again.
+        self._refused_at = self._waits_at = -1
+        self._recovery: asyncio.Task[None] | None = None
         super().__init__(
-            Connection("unused:1", ClientOptions()),  # It is never started.
+            connection,
             hello,
             max_in_flight=max_in_flight,
             give_up_after=None,
             timeout=math.inf,
             on_event=on_event,
             on_end=lambda membership: None,
-            queues=True,
+            queues=queues,
         )
 
     @property
@@ -59,9 +64,20 @@ class LocalMember(Membership):
         """Records are here that nobody has taken."""
         return bool(self._queue) and not self._closing
 
+    @property
+    def recovering(self) -> bool:
+        """Tell whether the member is removing the cause of a refusal, or is about to end with it."""
+        return self._recovery is not None and (not self._recovery.done() or self._failure is not None)
+
+    async def wait_for_change(self) -> None:
+        """Put off the next join until the log has changed, because polling would slow a long ``advance``."""
+        self._waits_at = self._refused_at
+
     def turn(self) -> bool:
         """Hand over what there is to say, in both directions; False: nothing."""
         if self._closing or self._failure is not None:
+            return False
+        if self.recovering or self._waits_at == self._broker.changes:
             return False
         session = self._stream_here
         try:
@@ -81,6 +97,8 @@ class LocalMember(Membership):
     def cut(self) -> None:
         """The process is gone, without a word."""
         self._closing = True
+        if self._recovery is not None:
+            self._recovery.cancel()
         session, self._stream_here = self._stream_here, None
         if session is not None:
             self._broker.live.leave(session)
@@ -95,6 +113,8 @@ class LocalMember(Membership):
         while self.turn() | self._broker.turn():
             pass
         self._closing = True
+        if self._recovery is not None:
+            self._recovery.cancel()
         session, self._stream_here = self._stream_here, None
         if session is not None:
             self._broker.live.say_goodbye(session)
@@ -170,15 +190,30 @@ class LocalMember(Membership):
         self._disconnected()
         if error.retriable:
             self._tell(Disconnected(error))
-        else:
+        elif self.on_refusal is None or self.definition is not None:
+            self._recovery = None
             self._fail(error)
+        else:
+            self._refused_at = self._broker.changes
+            self._recovery = self._loop.create_task(self._recover_or_fail(error))
+            self._recovery.add_done_callback(self._stopped)
+
+    async def _recover_or_fail(self, error: HoldfastError) -> None:
+        try:
+            if not await self._recover(error):
+                self._fail(error)
+        except HoldfastError as final:
+            self._fail(final)
 
 
 class LocalRunner(Runner):
     """A runner that keeps account of its calls."""
 
-    def __init__(self, *given: Any, begun: list[Record], **named: Any) -> None:
-        super().__init__(*given, **named)
+    def __init__(
+        self, handler: Handler[Any, Any], member: LocalMember, *, begun: list[Record], **named: Any
+    ) -> None:
+        super().__init__(handler, member, **named)
+        self.member = member
         self._begun_before = begun
 
     @property

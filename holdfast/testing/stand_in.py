@@ -1,4 +1,4 @@
-"""A program's own client, connected to a ``TestBus`` in place of its brokers."""
+"""Connects a client to a ``TestBus`` in place of its brokers."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ class _Host(HandlerHost):
     """In place of the client's: ``run`` waits for ``stop``, for the handlers run already."""
 
     def __init__(self, real: HandlerHost, stop: Callable[[float], None]) -> None:
-        super().__init__(real._topic, real._create_topic, real._join, real._begin)
+        super().__init__(real.starter)
         self.handlers = real.handlers
         self._end = stop
         self._over = asyncio.Event()

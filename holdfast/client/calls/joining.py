@@ -111,27 +111,24 @@ class MemberCalls(Calls):
             on_event=on_event,
         )
 
-    def _join(
+    def _hello(
         self,
         group: str,
         definition: bus_pb2.GroupDefinition | None,
         *,
         topics: str | Sequence[str] = (),
-        max_in_flight: int,
         prefetch_bytes: int | None,
         concurrency: int,
         member_id: str | None = None,
         static_grace: float | None = None,
         name: str | None = None,
-        give_up_after: float | None = None,
         lets_go: bool = False,
-        queues: bool = False,
         takes_replays: bool = False,
         replay: bus_pb2.ReplayOffer | None = None,
         own_topics: bool = False,
-        on_event: Callable[[SubscriptionEvent], None] | None,
-    ) -> Membership:
-        hello = bus_pb2.SubscribeStart(
+    ) -> bus_pb2.SubscribeStart:
+        """Build the first message of a member."""
+        return bus_pb2.SubscribeStart(
             group=group,
             topics=[topics] if isinstance(topics, str) else list(topics),
             format=bus_pb2.FORMAT_BATCHES,
@@ -147,9 +144,21 @@ class MemberCalls(Calls):
             own_topics=own_topics,
             static_grace_ms=None if static_grace is None else round(static_grace * 1000),
         )
+
+    def _join(
+        self,
+        group: str,
+        definition: bus_pb2.GroupDefinition | None,
+        *,
+        max_in_flight: int,
+        give_up_after: float | None = None,
+        queues: bool = False,
+        on_event: Callable[[SubscriptionEvent], None] | None,
+        **hello: Any,
+    ) -> Membership:
         membership = Membership(
             self._connected,
-            hello,
+            self._hello(group, definition, **hello),
             max_in_flight=max_in_flight,
             give_up_after=give_up_after,
             timeout=min(self.options.timeout, self.options.delivery_timeout),

@@ -40,16 +40,31 @@ _WARN_SECONDS = 60.0
 _MAX_UPDATES = 10
 
 
+async def poll_pause() -> None:
+    """Wait before a refused handler tries to join again."""
+    await asyncio.sleep(_POLL_SECONDS)
+
+
 class GroupSetup:
     """Removes the causes for which brokers refuse a handler's first join.
 
     Args:
         make_dead_letter_topic: creates the handler's dead-letter topic if that is missing.
+        pause: awaited before the next attempt, if somebody else has to remove the cause.
+        alone: the worker serves no other group. Otherwise a handler with a changed filter waits for an
+            operator, because its failure would stop the other groups too.
     """
 
     def __init__(
-        self, handler: Handler[Any, Any], make_dead_letter_topic: Callable[[Options], Awaitable[None]]
+        self,
+        handler: Handler[Any, Any],
+        make_dead_letter_topic: Callable[[Options], Awaitable[None]],
+        pause: Callable[[], Awaitable[None]] = poll_pause,
+        *,
+        alone: bool = True,
     ) -> None:
+        self._pause = pause
+        self._alone = alone
         self._handler = handler
         self._group = handler.options.group
         self._wanted = handler.options.definition()
@@ -72,6 +87,13 @@ class GroupSetup:
                 await self._update(connection)
             except UnknownTopicError as missing:
                 error = missing
+            except GroupConflictError as conflict:
+                if self._alone or conflict.metadata.get("field") != "where":
+                    raise
+                if self._is_due("the filter"):
+                    logger.error("a handler waits and gets no records, while the others run: %s", conflict)
+                await self._pause()
+                return self._wanted
             else:
                 self._updates += 1
                 return self._essentials()
@@ -90,12 +112,18 @@ class GroupSetup:
             except (UnknownTopicError, PermissionDeniedError, UnauthenticatedError):
                 self._warn_of(name)
                 break
-        await asyncio.sleep(_POLL_SECONDS)
+        await self._pause()
+
+    def _is_due(self, subject: str) -> bool:
+        """Tell whether to log a subject now, which is the case once a minute."""
+        now = asyncio.get_running_loop().time()
+        if now < self._next_warning.get(subject, now):
+            return False
+        self._next_warning[subject] = now + _WARN_SECONDS
+        return True
 
     def _warn_of(self, topic: str) -> None:
-        now = asyncio.get_running_loop().time()
-        if now >= self._next_warning.get(topic, now):
-            self._next_warning[topic] = now + _WARN_SECONDS
+        if self._is_due(topic):
             text = "group %s: handler %s waits for topic %s, which does not exist: holdfast topic create %s"
             logger.warning(text, self._group, self._handler.name, topic, topic)
             if (metrics := client_metrics()) is not None:

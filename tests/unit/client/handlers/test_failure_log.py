@@ -17,6 +17,7 @@ from holdfast.client.handlers import core as core_module
 from holdfast.client.handlers.breaker import Breaker
 from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.starting import Starter
 from holdfast.client.handlers.subscriber import Handler, subscriber
 from holdfast.client.model.handler_errors import ParkRecord, RejectRecord, RetryLater
 from holdfast.client.model.retry import Retry
@@ -451,7 +452,7 @@ def test_a_second_signal_is_mentioned_only_after_a_first(
     stop: Callable[[HandlerHost, float], None], hint: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     nobody: Any = None
-    host = HandlerHost(nobody, nobody, nobody, nobody)
+    host = HandlerHost(Starter(nobody, nobody, nobody, nobody))
     runner: Any = Busy(3)
     host._runners = [runner]
     with caplog.at_level("INFO"):
@@ -463,7 +464,7 @@ def test_a_second_signal_is_mentioned_only_after_a_first(
 @pytest.mark.parametrize("busy", [0, 3])
 def test_ctrl_c_once_and_twice(busy: int, caplog: pytest.LogCaptureFixture) -> None:
     nobody: Any = None
-    host = HandlerHost(nobody, nobody, nobody, nobody)
+    host = HandlerHost(Starter(nobody, nobody, nobody, nobody))
     runner: Any = Busy(busy)
     host._runners = [runner]
     caplog.set_level("INFO")

@@ -23,6 +23,7 @@ from holdfast.client.handlers.breaker import Breaker
 from holdfast.client.handlers.context import Context
 from holdfast.client.handlers.host import HandlerHost, member_ids
 from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.starting import Starter
 from holdfast.client.handlers.subscriber import Handler, subscriber
 from holdfast.client.model.handler_errors import ParkRecord, RejectRecord, RetryLater
 from holdfast.client.model.types import Record
@@ -720,7 +721,7 @@ async def test_a_program_that_is_stopped_while_it_begins_ends() -> None:
         with pytest.raises(FailedPreconditionError, match="run already"):
             await host.run(grace=30.0, signals=False)
 
-    host = HandlerHost(topic, nobody, nobody, nobody)
+    host = HandlerHost(Starter(topic, nobody, nobody, nobody))
     host.handlers.append(decorate(lambda record: None))
     await host.run(grace=30.0, signals=False)
 
@@ -736,7 +737,7 @@ async def test_a_program_may_be_stopped_by_the_thread_of_a_handler() -> None:
         host.stop(30.0)
 
     asyncio.get_running_loop().set_debug(True)  # then it refuses what other threads may not ask of it
-    host = HandlerHost(topic, nobody, lambda *_, **options: connection, nobody)
+    host = HandlerHost(Starter(topic, nobody, lambda *_, **options: connection, nobody))
     host.handlers.append(decorate(last))
     await host.run(grace=30.0, signals=False)
     assert connection.outcomes[1] == "ack"

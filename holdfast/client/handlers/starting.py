@@ -1,0 +1,192 @@
+"""Starts a handler as a member of its group, for clients and for ``TestBus``."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from holdfast.client.consuming.membership import Membership
+from holdfast.client.handlers.event_log import EventLog
+from holdfast.client.handlers.group_setup import GroupSetup, filter_warnings, other_topics, poll_pause
+from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.subscriber import Handler, Options
+from holdfast.client.model.events import Assigned, Lost, ReplayOffered, Revoking, SubscriptionEvent, Welcomed
+from holdfast.client.model.types import Record, TopicInfo
+from holdfast.client.publishing.transaction import Transaction
+from holdfast.errors import (
+    FailedPreconditionError,
+    PermissionDeniedError,
+    TopicExistsError,
+    UnauthenticatedError,
+    UnknownTopicError,
+)
+from holdfast.v1 import bus_pb2
+
+logger = logging.getLogger(__name__)
+
+#: A dead letter holds its record and the errors, so its topic must take this many bytes more.
+_DEAD_LETTER_ROOM = 16 << 10
+
+
+@dataclass(slots=True)
+class Starter:
+    """Makes the member and the runner of a handler.
+
+    Attributes:
+        topic, create_topic, transaction: the client's methods of these names.
+        join: makes a member of a handler's group.
+        links: see ``Spans``.
+        make_runner: takes the arguments of ``Runner``.
+        pause: see ``GroupSetup``.
+    """
+
+    topic: Callable[[str], Awaitable[TopicInfo]]
+    create_topic: Callable[..., Awaitable[TopicInfo]]
+    join: Callable[..., Membership]
+    transaction: Callable[[], Transaction]
+    links: bool = False
+    make_runner: Callable[..., Runner] = Runner
+    pause: Callable[[], Awaitable[None]] = poll_pause
+
+    def start(
+        self,
+        handler: Handler[Any, Any],
+        member_id: str | None,
+        static_grace: float | None,
+        replay: ReplayOffered | None = None,
+        live: Runner | None = None,
+        *,
+        beside: Iterable[Handler[Any, Any]] = (),
+    ) -> Runner:
+        """Join a handler's group, or a replay of the group beside its ``live`` runner.
+
+        Args:
+            beside: the handlers of the same worker.
+        """
+        options = handler.options
+        event_log = EventLog(options.group, asyncio.get_running_loop().time)
+
+        def heard(event: SubscriptionEvent) -> None:
+            event_log.hear(event)
+            if isinstance(event, Welcomed) and replay is None and connection.definition is not None:
+                has = connection.definition
+                for note in (*other_topics(handler, has), *filter_warnings(handler, has)):
+                    event_log.warn_once(note)
+            _pass_on(event, runner)
+
+        def join_replay(offer: ReplayOffered) -> Runner:
+            return self.start(handler.for_replays or handler, connection.member_id, None, offer, runner)
+
+        connection = self.join(
+            options.group,
+            options.definition(),
+            takes_replays=handler.for_replays is not None,
+            replay=None
+            if replay is None
+            else bus_pb2.ReplayOffer(name=replay.name, id=replay.id, rate=replay.rate),
+            max_in_flight=options.capacity if replay is None else options.replay_capacity(replay.rate),
+            prefetch_bytes=options.prefetch_bytes,
+            queues=True,
+            concurrency=options.at_risk,
+            member_id=member_id,
+            static_grace=static_grace,
+            lets_go=options.lets_go,
+            own_topics=True,
+            on_event=heard,
+        )
+        if replay is None:
+            alone = all(other.options.group == options.group for other in beside)
+            setup = GroupSetup(handler, self.make_dead_letter_topic, self.pause, alone=alone)
+            connection.on_refusal = setup.recover
+        runner = self.make_runner(
+            handler,
+            connection,
+            transaction=self._transaction,
+            links=self.links,
+            join_replay=join_replay if handler.for_replays else None,
+            live=live,
+        )
+        return runner
+
+    def _transaction(self, records: Sequence[Record]) -> AbstractAsyncContextManager[Transaction]:
+        return settling(self.transaction(), records)
+
+    async def make_dead_letter_topic(self, options: Options) -> None:
+        """Create a missing dead-letter topic like the first source topic, unless that is missing, too."""
+        name = options.dead_letter
+        if name is None or not options.create_dead_letter:
+            return
+        try:
+            await self.topic(name)
+        except (PermissionDeniedError, UnauthenticatedError):
+            # A member of a defined group needs no grant on the topic. If this worker has to define the
+            # group, the join is refused and names the grant.
+            return
+        except UnknownTopicError:
+            source = await self._source(options.topics)
+            if source is None:
+                return  # The handler waits for its topics, and then comes back here.
+            partitions, largest = source
+            try:
+                await self.create_topic(
+                    name,
+                    partitions=partitions,
+                    max_record_bytes=dead_letter_bytes(largest),
+                )
+            except TopicExistsError:
+                return  # another process of these handlers was faster
+            logger.info("made the dead-letter topic %s of group %s", name, options.group)
+
+    async def _source(self, topics: Sequence[str]) -> tuple[int, int] | None:
+        """Return the partitions and record size limit of the first existing topic.
+
+        Without one, return the defaults (0) if there is a pattern, and otherwise None.
+        """
+        for name in topics:
+            if "*" not in name and "?" not in name:
+                try:
+                    topic = await self.topic(name)
+                except UnknownTopicError:
+                    continue
+                return topic.partitions, topic.max_record_bytes
+        return (0, 0) if any("*" in name or "?" in name for name in topics) else None
+
+
+def dead_letter_bytes(max_record_bytes: int) -> int:
+    """Return the record size limit of a dead-letter topic, given that of its source. 0 is the default."""
+    return max_record_bytes + _DEAD_LETTER_ROOM if max_record_bytes else 0
+
+
+def _pass_on(event: SubscriptionEvent, runner: Runner) -> None:
+    """Pass a member's event on to its runner, if it matters there."""
+    if isinstance(event, Lost):
+        runner.lost(event.topic, event.partition, event.offset)
+    elif isinstance(event, Assigned):
+        runner.assigned(event.fences)
+    elif isinstance(event, Welcomed):
+        runner.welcomed()
+    elif isinstance(event, ReplayOffered):
+        runner.offered(event)
+    elif isinstance(event, Revoking):
+        for topic, partition in event.partitions:
+            runner.revoke(topic, partition, event.within)
+
+
+@asynccontextmanager
+async def settling(transaction: Transaction, records: Sequence[Record]) -> AsyncIterator[Transaction]:
+    """Run a handler's transaction, which must settle these records or fail the call.
+
+    Raises:
+        FailedPreconditionError: the handler gave it up, or caught the error of its commit, and went on.
+        HoldfastError: of its commit.
+    """
+    for record in records:
+        transaction.consume(record)
+    async with transaction:
+        yield transaction
+    if not transaction.committed:
+        raise FailedPreconditionError("the handler returned, but its transaction was not committed")
