@@ -11,8 +11,8 @@ from contextlib import AbstractContextManager
 from holdfast.chaos.sim.planting import Planted, replaced, together
 from holdfast.client.handlers.classify import Outcome, Verdict
 from holdfast.client.handlers.core import RunnerCore
-from holdfast.client.handlers.hooks import Hooks
-from holdfast.client.handlers.job import Job, Partition, Why
+from holdfast.client.handlers.hooks import Hooks, Partition
+from holdfast.client.handlers.job import Job, Why
 from holdfast.client.handlers.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.verdicts import Verdicts
@@ -20,7 +20,7 @@ from holdfast.client.handlers.verdicts import Verdicts
 
 def _lane_freed_early() -> AbstractContextManager[None]:
     """A call that is told to end is given up then, and the next of its queue begun."""
-    return replaced(RunnerCore, "abandons_on_cancel", lambda _: True)
+    return replaced(RunnerCore, "abandons_on_cancel", lambda *_: True)
 
 
 def _stop_charges() -> AbstractContextManager[None]:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, get_args, get_origin, get_type_hints
+from functools import reduce
+from operator import or_
+from types import UnionType
+from typing import Annotated, Any, NewType, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
 
 def needs_pydantic(kind: Any) -> bool:
     """Tell whether values of this type are decoded by pydantic, and not by msgspec."""
-    if any(map(is_pydantic, _parts(kind))):
+    if any(map(is_pydantic, type_parts(kind))):
         return True
     try:
         return any(map(is_pydantic, custom_types(kind)))
@@ -28,11 +31,41 @@ def is_pydantic(kind: Any) -> bool:
     )
 
 
-def _parts(kind: Any) -> Iterator[Any]:
-    """Yield a type and, recursively, its arguments: four types for ``list[Order] | None``."""
+def type_parts(kind: Any, within: tuple[Any, ...] = ()) -> Iterator[Any]:
+    """Yield a type and, recursively, its arguments: four types for ``list[Order] | None``.
+
+    Args:
+        within: the aliases that are being expanded, because an alias may refer to itself.
+    """
     yield kind
+    alias: Any = get_origin(kind) or kind
+    if _is_alias(alias) and alias not in within:
+        yield from type_parts(alias.__value__, (*within, alias))
     for part in get_args(kind):
-        yield from _parts(part)
+        yield from type_parts(part, within)
+
+
+def bare_type(kind: Any) -> Any:
+    """Strip aliases, ``NewType`` and ``Annotated`` from a type."""
+    if _is_alias(kind):
+        return bare_type(kind.__value__)
+    if isinstance(kind, NewType):
+        return bare_type(kind.__supertype__)
+    return bare_type(kind.__origin__) if get_origin(kind) is Annotated else kind
+
+
+def without_alias(kind: Any) -> Any:
+    """Resolve the aliases of a type and of a union's members, because msgspec does not know the backport."""
+    if _is_alias(kind):
+        return without_alias(kind.__value__)
+    if get_origin(kind) in (Union, UnionType) and any(map(_is_alias, get_args(kind))):
+        return reduce(or_, map(without_alias, get_args(kind)))
+    return kind
+
+
+def _is_alias(kind: Any) -> bool:
+    """Tell whether a ``type`` statement, or its backport in typing_extensions, made this object."""
+    return type(kind).__name__ == "TypeAliasType"
 
 
 def custom_types(kind: Any) -> set[Any]:
@@ -58,6 +91,6 @@ def _customs(info: Any, seen: set[int] | None = None) -> Iterator[msgspec.inspec
         fields = getattr(info, "cls", None)
         for hint in get_type_hints(get_origin(fields) or fields or object, include_extras=True).values():
             # Of what a field is annotated with, msgspec keeps only what is its own.
-            yield from map(msgspec.inspect.CustomType, filter(is_pydantic, _parts(hint)))
+            yield from map(msgspec.inspect.CustomType, filter(is_pydantic, type_parts(hint)))
         for field in info.__struct_fields__:
             yield from _customs(getattr(info, field), seen)

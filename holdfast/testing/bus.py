@@ -29,6 +29,7 @@ from holdfast.client.calls.routes import RouteCalls
 from holdfast.client.calls.timers import TimerCalls
 from holdfast.client.client import Client
 from holdfast.client.handlers.calls import SideCall
+from holdfast.client.handlers.combining import combine
 from holdfast.client.handlers.host import failure_of
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.starting import dead_letter_bytes
@@ -141,6 +142,8 @@ class TestBus(RouteCalls, EraseCalls, TimerCalls, NamedReplayCalls):
         #: These handlers start together at the next turn, as one worker.
         self._pending: dict[str, Handler[Any, Any]] = {}
         self._running: dict[str, _Running] = {}
+        #: Handlers that form one member run under the id of the first.
+        self._member_ids: dict[str, str] = {}
         #: Calls that were waited for long enough.
         self._left_alone: set[Job | SideCall] = set()
         self._begun: dict[str, list[Record]] = {}
@@ -244,7 +247,7 @@ class TestBus(RouteCalls, EraseCalls, TimerCalls, NamedReplayCalls):
 
     def _member(self, name: str) -> _Running:
         self._start_pending()
-        running = self._running.get(name)
+        running = self._running.get(self._member_ids.get(name, name))
         if running is None:
             known = ", ".join(self._running) or "none"
             raise InvalidArgumentError(
@@ -262,8 +265,14 @@ class TestBus(RouteCalls, EraseCalls, TimerCalls, NamedReplayCalls):
     def _start_pending(self) -> None:
         if self._open and self._pending:
             pending, self._pending = self._pending, {}
-            for name, handler in pending.items():
-                self._start(name, handler, list(pending.values()))
+            members = combine(list(pending.values()))
+            for member in members:
+                names = []
+                for part in member.parts:
+                    names.append(next(name for name, handler in pending.items() if handler is part))
+                    del pending[names[-1]]
+                self._member_ids |= dict.fromkeys(names, names[0])
+                self._start(names[0], member, members)
 
     def _start(self, name: str, handler: Handler[Any, Any], worker: Sequence[Handler[Any, Any]]) -> None:
         """Start a handler with the client's code, but with members and runners that go by turns."""

@@ -4,12 +4,14 @@ import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
+import msgspec
 import pytest
 
 import holdfast
 from holdfast import Retry, subscriber
 from holdfast.errors import GroupConflictError
 from holdfast.testing import TestBus, embedded_broker
+from tests.waiting import eventually
 
 
 class InMemory:
@@ -46,10 +48,8 @@ class OnBroker:
                 await self.running
 
     async def until(self, check):
-        async with asyncio.timeout(30):
-            while not check():
-                ended, _ = await asyncio.wait([self.running], timeout=0.01)
-                assert not ended
+        await eventually(lambda: check() or self.running.done())
+        assert check()
 
 
 @pytest.fixture(params=["TestBus", pytest.param("broker", marks=pytest.mark.slow)])
@@ -121,3 +121,35 @@ async def test_a_changed_filter_waits_for_the_operator_while_other_groups_run(si
         stored = (await site.bus.group("billing")).definition
         await site.bus.put_group("billing", replace(stored, where="json.id < 9"))
         await site.until(lambda: billed == [2])
+
+
+class Paid(msgspec.Struct, tag=True):
+    id: int
+
+
+class Cancelled(msgspec.Struct, tag=True):
+    id: int
+
+
+@pytest.mark.parametrize("ordering", ["key", "partition"])
+async def test_a_keys_order_holds_across_types_retries_threads_and_batches(site, ordering):
+    seen = []
+    shared = {"group": "billing", "ordering": ordering, "concurrency": 4}
+
+    @subscriber("orders", **shared, retry=Retry(attempts=3, initial=0.01), dead_letter="dead")
+    def paid(event: Paid, record: holdfast.Record):
+        if event.id == 3 and record.attempt == 1:
+            raise ValueError("the bank is closed")
+        seen.append(event)
+
+    @subscriber("orders", **shared, batch=10)
+    async def cancelled(events: list[Cancelled]):
+        seen.extend(events)
+
+    events = [Cancelled(n) if n % 3 else Paid(n) for n in range(12)]
+    await site.bus.publish_many("orders", [{"type": "Shipped"}, *events], ["ada"] * 13)
+    async with site.worker(paid, cancelled):
+        await site.until(lambda: len(seen) == 12)
+        assert len((await site.bus.group("billing")).members) == 1
+    assert seen == events
+    assert [record.value async for record in site.bus.replay("dead")] == [b'{"type":"Shipped"}']

@@ -13,28 +13,18 @@ batch again, and may give up a record for the fault of another; with JetStream i
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from functools import partial
 from types import MappingProxyType
 
 from holdfast.client.handlers.classify import DONE, LET_GO, Outcome, Verdict, classify
 from holdfast.client.handlers.flow_control import FlowControl
-from holdfast.client.handlers.job import (
-    Begin,
-    Cancel,
-    Decision,
-    Job,
-    Leave,
-    Partition,
-    QueueId,
-    Settle,
-    Warn,
-    Why,
-)
+from holdfast.client.handlers.hooks import Partition
+from holdfast.client.handlers.job import Begin, Cancel, Decision, Job, Leave, QueueId, Settle, Warn, Why
 from holdfast.client.handlers.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.queues import JobQueues
-from holdfast.client.handlers.subscriber import Options
+from holdfast.client.handlers.subscriber import AnyHandler, Options
 from holdfast.client.handlers.verdicts import Policy, Verdicts, gone
 from holdfast.client.model.types import Record
 from holdfast.common.redrives import is_for
@@ -61,6 +51,7 @@ class RunnerCore:
         threaded: calls run in threads: they cannot be cancelled, only given up.
         live: the core of the live records, if this one runs a named replay beside it. The two share their
             slots, and live records go first.
+        choose: returns the handler of a record if the member has several, or None to skip the record.
 
     Attributes:
         beside: the core that shares the slots with this one, while there is one.
@@ -68,7 +59,15 @@ class RunnerCore:
 
     beside: RunnerCore | None
 
-    def __init__(self, options: Options, *, threaded: bool, live: RunnerCore | None = None) -> None:
+    def __init__(
+        self,
+        options: Options,
+        *,
+        threaded: bool,
+        live: RunnerCore | None = None,
+        choose: Callable[[Record], AnyHandler | None] | None = None,
+    ) -> None:
+        self._choose = choose
         self._options = options
         self._live = self.beside = live
         #: The next batch could begin, but waits to be filled.
@@ -87,7 +86,7 @@ class RunnerCore:
         self._queues = JobQueues(by_partition=options.ordering == "partition")
         #: Records at work.
         self._working = 0
-        #: At work, in the order they were begun: that of their deadlines.
+        #: At work, in the order they were begun.
         self._running: dict[Job, None] = {}
         #: At work and told to end.
         self._ending: dict[Job, None] = {}
@@ -173,7 +172,11 @@ class RunnerCore:
             # What has failed before is handed over alone: it is nobody else's fault, nor risk.
             most = 1 if self._batch is None or record.attempt > 1 else self._batch
             job = Job(record, self._queue_id(record), most, now)
-            if (
+            if self._choose is not None:
+                job.handler = self._choose(record)
+                job.skip = job.handler is None
+                job.most = min(most, job.options(self._options).batch or 1)
+            if job.skip or (
                 not selected
                 and record.headers
                 and not is_for(self._options.group, record.topic, record.headers)
@@ -227,7 +230,7 @@ class RunnerCore:
     def tick(self, now: float) -> list[Decision]:
         """Act on the deadlines that have passed: of calls, batches, hand-overs, the breaker and a stop."""
         out: list[Decision] = []
-        while self._running and (job := next(iter(self._running))).due is not None and job.due <= now:
+        for job in [job for job in self._running if job.due is not None and job.due <= now]:
             self._cancel(job, Why.TIMEOUT, now, out)
         for job in [job for job in self._ending if job.due is not None and job.due <= now]:
             self._abandon(job, now, out)
@@ -357,8 +360,8 @@ class RunnerCore:
                 break
             self._running[job] = None
             self._working += len(job.company) + 1 if job.company else 1
-            if self._options.timeout is not None:
-                job.due = now + self._options.timeout
+            if self._options.timeout is not None and (timeout := job.options(self._options).timeout):
+                job.due = now + timeout
             self._flow_control.begun(job)
             out.append(Begin(job))
 
@@ -414,7 +417,7 @@ class RunnerCore:
         most = (len(stay) + 1) // 2
         back = [Job(each.record, each.queue_id, most, each.since) for each in stay]
         for again, each in zip(back, stay, strict=True):
-            again.skip = each.skip
+            again.skip, again.handler = each.skip, each.handler
         self._queues.put_back(back)
 
     def _tell(
@@ -481,12 +484,12 @@ class RunnerCore:
 
     # -- ending calls ------------------------------------------------------------------
 
-    def abandons_on_cancel(self) -> bool:
+    def abandons_on_cancel(self, job: Job) -> bool:
         """Tell whether a cancelled call is abandoned at once, as one in a thread must be.
 
         Any other call blocks its queue until it has ended or ``CANCEL_GRACE`` is over, to keep the order.
         """
-        return self._threaded
+        return self._threaded if job.handler is None else not job.handler.signature.is_async
 
     def _cancel(self, job: Job, why: Why, now: float, out: list[Decision]) -> None:
         """Cancel a call whose time is over; abandon it if it runs in a thread."""
@@ -495,7 +498,7 @@ class RunnerCore:
         job.why = why
         job.due = now + CANCEL_GRACE
         out.append(Cancel(job))
-        if self.abandons_on_cancel():
+        if self.abandons_on_cancel(job):
             self._abandon(job, now, out)
 
     def _abandon(self, job: Job, now: float, out: list[Decision], *, quietly: bool = False) -> None:
@@ -508,11 +511,15 @@ class RunnerCore:
         self._abandoned += 1
         if not quietly:
             out.append(Warn(self._left_behind(job), tuple(each.record for each in job.batch), job))
-        self._tell(job, self._verdicts.timed_out() if job.why is Why.TIMEOUT else LET_GO, now, out)
+        self._tell(job, self._verdicts.timed_out(job) if job.why is Why.TIMEOUT else LET_GO, now, out)
         self._steer(out)
 
     def _left_behind(self, job: Job) -> str:
-        why = "a thread cannot be stopped" if self._threaded else "it does not end though it was cancelled"
+        why = (
+            "a thread cannot be stopped"
+            if self.abandons_on_cancel(job)
+            else "it does not end though it was cancelled"
+        )
         text = f"the call for {job.place} is given up: {why}; what it had is handed back"
         if self._phase is not _Phase.RUNNING:
             return text

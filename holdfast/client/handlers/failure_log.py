@@ -48,7 +48,8 @@ class FailureLog:
             "a batch of %d records, %s, failed, and is retried in halves until the failing "
             "record is found: %s"
         )
-        why = f"not done within {self._options.timeout:g} s" if job.why is Why.TIMEOUT else describe(error)
+        timeout = job.options(self._options).timeout
+        why = f"not done within {timeout:g} s" if job.why is Why.TIMEOUT else describe(error)
         self._say(logging.WARNING, job, _records(job), text, len(job.batch), job.place, why)
 
     def unfit(self, call: Job, job: Job, error: BaseException, decisions: Iterable[Decision]) -> None:
@@ -94,7 +95,7 @@ class FailureLog:
         elif job.why is Why.STOPPED:
             info("%s was not done within the grace, and %s", place, fate)
         elif job.why is Why.TIMEOUT and isinstance(error, asyncio.CancelledError):
-            warn("%s was not done within %g s, and %s", place, self._options.timeout, fate)
+            warn("%s was not done within %g s, and %s", place, job.options(self._options).timeout, fate)
         else:
             say = info if verdict.outcome is Outcome.RELEASE else warn
             say("%s failed, and %s", place, fate, traceback=error)
@@ -120,23 +121,24 @@ class FailureLog:
         """
         if not self._log.isEnabledFor(level):
             return
+        name = self._name if call is None or call.handler is None else call.handler.name
         line = partial(
             self._log.log,
             level,
             f"%s: {text}",
-            self._name,
+            name,
             *(_one_line(fact) for fact in facts),
             exc_info=traceback,
-            extra=self._fields(records),
+            extra=self._fields(name, records),
         )
         if call is None or call.within is None:
             line()
         else:
             call.within.run(line)
 
-    def _fields(self, records: Sequence[Record]) -> dict[str, object]:
+    def _fields(self, name: str, records: Sequence[Record]) -> dict[str, object]:
         """Return the structured log fields: the details of the first record, and the places of all."""
-        fields: dict[str, object] = {"handler": self._name, "group": self._options.group}
+        fields: dict[str, object] = {"handler": name, "group": self._options.group}
         if records:
             first = records[0]
             fields.update(

@@ -13,10 +13,12 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from holdfast.client.handlers.calls import Calls, set_result
-from holdfast.client.handlers.job import Partition
 from holdfast.client.handlers.timers import Timers
 
 logger = logging.getLogger(__name__)
+
+#: (topic, partition)
+Partition: TypeAlias = tuple[str, int]
 
 #: Told of partitions; a coroutine function, or a function, which is called in a thread.
 Hook: TypeAlias = Callable[[list[Partition]], Awaitable[None] | None]

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
 
+from holdfast.client.handlers.combining import combine
 from holdfast.client.handlers.loop_watch import LoopWatch
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.starting import Starter
@@ -116,10 +117,11 @@ class HandlerHost:
             undo = self._catch_signals(grace) if signals else []
             while not self._stopped:
                 self._restarts = False
-                ids = member_ids(member_id, [handler.options.group for handler in self.handlers])
+                members = combine(self.handlers)
+                ids = member_ids(member_id, [handler.options.group for handler in members])
                 self._runners = [
                     self.starter.start(handler, each, static_grace, beside=self.handlers)
-                    for handler, each in zip(self.handlers, ids, strict=True)
+                    for handler, each in zip(members, ids, strict=True)
                 ]
                 await self._all(grace)
         finally:

@@ -8,13 +8,12 @@ from enum import Enum
 from typing import NamedTuple, TypeAlias
 
 from holdfast.client.handlers.classify import Verdict
+from holdfast.client.handlers.hooks import Partition
+from holdfast.client.handlers.subscriber import AnyHandler, Options
 from holdfast.client.model.types import Record
 
 #: What is handled in order, one at a time: (topic, partition), with the key or the offset behind it.
 QueueId: TypeAlias = tuple[str | int | bytes, ...]
-
-#: (topic, partition)
-Partition: TypeAlias = tuple[str, int]
 
 
 class Why(Enum):
@@ -35,6 +34,7 @@ class Job:
     __slots__ = (
         "company",
         "due",
+        "handler",
         "leaving",
         "lost",
         "most",
@@ -53,6 +53,8 @@ class Job:
         self.queue_id = queue_id
         self.most = most
         self.since = since
+        #: The handler of the record's type, if the member has several.
+        self.handler: AnyHandler | None = None
         #: The others of its batch, in their order.
         self.company: Sequence[Job] = ()
         #: Monotonic seconds at which its time is over, then at which it is given up.
@@ -65,7 +67,7 @@ class Job:
         self.leaving = False
         #: The broker has been told, though its call may not have ended.
         self.told = False
-        #: Another group's: to be settled without a call.
+        #: The record is settled without a call: it is another group's, or its handler takes no replays.
         self.skip = False
         #: The record is a deletion, and the handler has got None for it.
         self.takes_deletion = False
@@ -81,6 +83,10 @@ class Job:
     def given_up(self) -> bool:
         """Tell whether the job's call was cancelled."""
         return self.why is not None
+
+    def options(self, member: Options) -> Options:
+        """Return the options of this job's call, given those of its member."""
+        return member if self.handler is None else self.handler.options
 
     def __repr__(self) -> str:
         return f"<job {self.place}>"

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-from holdfast.client.handlers.job import Assign, Decision, Partition, Revoke
+from holdfast.client.handlers.hooks import Partition
+from holdfast.client.handlers.job import Assign, Decision, Revoke
 from holdfast.client.handlers.queues import JobQueues
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, TypeAlias
 
 from holdfast.client.handlers.calls import Calls
-from holdfast.client.handlers.job import Partition
+from holdfast.client.handlers.hooks import Partition
 from holdfast.client.handlers.timers import Timer, Timers
 
 logger = logging.getLogger(__name__)

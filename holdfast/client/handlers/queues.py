@@ -9,7 +9,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby
 
-from holdfast.client.handlers.job import Job, Partition, QueueId
+from holdfast.client.handlers.hooks import Partition
+from holdfast.client.handlers.job import Job, QueueId
 
 
 class JobQueues:
@@ -87,14 +88,22 @@ class JobQueues:
         for job in self._ready if self.by_partition else list(self._ready)[:1]:
             queue = self._busy[job.queue_id] or deque[Job]() if self.by_partition else self._ready
             here = len(queue) + 1 if self.by_partition else len(queue)
-            if job.since + wait <= now or job.most < size or here >= size:
+            full = size if job.handler is None else job.handler.options.batch or 1
+            if job.since + wait <= now or job.most < full or here >= full:
                 break
         else:
             return None
         self._ready.remove(job)
         company: list[Job] = []
-        while queue and queue[0].most == job.most and len(company) + 1 < job.most:
-            company.append(queue.popleft())
+        passed: list[Job] = []
+        while queue and len(company) + 1 < job.most:
+            if queue[0].handler is job.handler and queue[0].most == job.most:
+                company.append(queue.popleft())
+            elif queue[0].handler is not job.handler and not self.by_partition:
+                passed.append(queue.popleft())  # Ready jobs are of different queues, so no order is broken.
+            else:
+                break
+        queue.extendleft(reversed(passed))
         job.company = company
         self.waiting -= 1 + len(company)
         return job

@@ -18,7 +18,7 @@ from holdfast.client.handlers.classify import Outcome, Verdict
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.failure_log import FailureLog
 from holdfast.client.handlers.group_connection import GroupConnection
-from holdfast.client.handlers.hooks import LEAST, Hooks
+from holdfast.client.handlers.hooks import LEAST, Hooks, Partition
 from holdfast.client.handlers.invoking import Apart, Invoking, OpenTransaction
 from holdfast.client.handlers.job import (
     Assign,
@@ -27,7 +27,6 @@ from holdfast.client.handlers.job import (
     Decision,
     Job,
     Leave,
-    Partition,
     Pause,
     Resume,
     Revoke,
@@ -100,12 +99,14 @@ class Runner:
         if self._once and transaction is None:
             raise InvalidArgumentError(f"{handler!r} needs transactions", metadata={"field": "transaction"})
         self._batches = handler.options.batch is not None
-        self._is_async = handler.signature.is_async
         self._live = live
         #: The runner that shares the slots with this one, while there is one.
         self._beside = live
         self._core: RunnerCore = RunnerCore(
-            handler.options, threaded=not self._is_async, live=None if live is None else live._core
+            handler.options,
+            threaded=not handler.signature.is_async,
+            live=None if live is None else live._core,
+            choose=handler.choose,
         )
         self._threads: Threads = (
             live._threads
@@ -115,7 +116,10 @@ class Runner:
         self._spans = Spans(handler.options.group, links=links)
         self._loop = asyncio.get_running_loop()
         self._from_threads = FromThreads(connection, self._loop.call_soon_threadsafe)
-        self._invoking = Invoking(handler, connection, transaction if self._once else None)
+        self._invoking = {
+            each: Invoking(each, connection, transaction if self._once else None)
+            for each in {handler, *handler.parts}
+        }
         self._timers: Timers = timers or self._loop
         self._failure_log = FailureLog(logger, handler.name, handler.options, self._core.policy)
         self._calls = Calls(handler.name, self._timers)
@@ -318,8 +322,6 @@ class Runner:
         self.stop(0.0)
 
     def _deliver(self, records: list[Record]) -> None:
-        if not self._is_async:  # a handler may say something of its record by itself
-            records = [settled_through(record, self._from_threads) for record in records]
         selected = self._connection.broker_selects_copies
         self._do(self._core.deliver(records, self._timers.time(), selected=selected))
 
@@ -399,7 +401,9 @@ class Runner:
                 connection.release(record)
 
     def _begin(self, job: Job) -> None:
-        if not self._is_async:
+        if not (job.handler or self.handler).signature.is_async:
+            for each in job.batch:  # The handler may settle its record itself, from its thread.
+                each.record = settled_through(each.record, self._from_threads)
             self._threads.submit(partial(self._context.copy().run, self._call_in_thread, job))
             return
         self._begun.append(job)
@@ -445,7 +449,7 @@ class Runner:
         try:
             with self._spans.around(job):
                 job.within = copy_context()
-                self._invoking.call_plain(job, apart)
+                self._invoking[job.handler or self.handler].call_plain(job, apart)
         except BaseException as raised:  # noqa: BLE001  (whatever it is, the record needs its outcome)
             error = raised
         try:
@@ -479,7 +483,7 @@ class Runner:
                 raise asyncio.CancelledError
             with self._spans.around(job):
                 job.within = copy_context()
-                await self._invoking.call(job, apart)
+                await self._invoking[job.handler or self.handler].call(job, apart)
         except GeneratorExit:
             raise
         except BaseException as raised:  # noqa: BLE001  (whatever it is, the record needs its outcome)

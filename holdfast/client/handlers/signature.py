@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from holdfast.client.handlers.context import Context
 from holdfast.client.model.types import Record
+from holdfast.common.payload_types import without_alias
 from holdfast.errors import InvalidArgumentError
 
 if sys.version_info >= (3, 14):
@@ -134,7 +135,7 @@ def read(function: Callable[..., Any], *, payload_given: bool = False, batch: bo
         raise _wrong(function, f"a handler takes {_TAKES[batch]}")
     payload = hints.get(names[PAYLOAD]) if PAYLOAD in names else None
     if batch and payload is not None and not isinstance(payload, str):
-        payload = _item(function, names[PAYLOAD], payload)
+        payload = _item(function, names[PAYLOAD], without_alias(payload))
     if isinstance(payload, str) and not payload_given:
         raise _wrong(
             function,

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import dataclass, field, replace
 from datetime import datetime
+from fnmatch import fnmatchcase
 from typing import Any, Generic, Literal, ParamSpec, TypeAlias, TypeVar
 
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
@@ -26,6 +27,7 @@ from holdfast.client.model.positions import to_position
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.tenants import TenantRate, add_tenants
 from holdfast.client.model.times import Duration, seconds_of
+from holdfast.client.model.types import Record
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
@@ -229,6 +231,17 @@ class Options:
         """Return how many records may be to blame when this process dies, as reported to brokers."""
         return min(self.at_once, _MAX_CONCURRENCY)
 
+    def reads(self, topic: str) -> bool:
+        """Tell whether the handler names a topic, or has a pattern for it and does not exclude it."""
+        matches = functools.partial(fnmatchcase, topic)
+        return topic in self.topics or (
+            any(map(matches, self.topics)) and not any(map(matches, self.exclude))
+        )
+
+    def in_replays(self) -> Options:
+        """Return the options for replayed records. Hooks and pruning belong to the live group."""
+        return replace(self, on_replay=None, on_assigned=None, on_revoked=None, prune=None)
+
     def definition(self) -> bus_pb2.GroupDefinition:
         """Build the group definition to send to brokers; unset options stay as the group has them.
 
@@ -284,7 +297,7 @@ class Handler(Generic[P, R]):
             batch=options.batch is not None,
         )
         self.decode: Decoder = self._decoder()
-        self.takes_none = options.decode is None and allows_none(self._payload_type)
+        self.takes_none = options.decode is None and allows_none(self.payload_type)
         self.name = f"{getattr(function, '__module__', '?')}.{getattr(function, '__qualname__', function)}"
         if options.semantics == "exactly_once":
             # A thread could not end its transaction on the loop that it belongs to.
@@ -294,6 +307,8 @@ class Handler(Generic[P, R]):
             _require(False, "handler", text)
         if options.around is not None:
             _check_around(options.around, is_async=self.signature.is_async)
+        #: A ``Dispatcher`` sets this. It returns a record's handler, or None for a record to skip.
+        self.choose: Callable[[Record], AnyHandler | None] | None = None
         self.for_replays = self._replay_handler()
         # Not its attributes: those of a callable object may have the names of ours.
         functools.update_wrapper(self, function, updated=())
@@ -308,9 +323,7 @@ class Handler(Generic[P, R]):
         on_replay = self.options.on_replay
         if on_replay is None:
             return None
-        # Hooks and pruning go by the partitions and offsets of the live group.
-        options = replace(self.options, on_replay=None, on_assigned=None, on_revoked=None, prune=None)
-        return Handler(on_replay if callable(on_replay) else self.function, options)
+        return Handler(on_replay if callable(on_replay) else self.function, self.options.in_replays())
 
     def redefines(self, other: Handler[Any, Any]) -> bool:
         """Tell whether this is a new definition of another handler, as from a notebook's cell that ran again.
@@ -329,12 +342,21 @@ class Handler(Generic[P, R]):
             if self.options.payload is not None:
                 _require(False, "payload", f"is given, but {self.function!r} takes none")
             return decoder_for(bytes)
-        return decoder_for(self._payload_type)
+        return decoder_for(self.payload_type)
 
     @property
-    def _payload_type(self) -> Any:
+    def parts(self) -> Sequence[AnyHandler]:
+        """Return the handlers that this handler's member calls."""
+        return (self,)
+
+    @property
+    def payload_type(self) -> Any:
+        """Return the type of one payload."""
         kind = self.signature.payload if self.options.payload is None else self.options.payload
         return bytes if kind is None else kind
+
+
+AnyHandler: TypeAlias = Handler[Any, Any]
 
 
 @dataclass(frozen=True, slots=True)

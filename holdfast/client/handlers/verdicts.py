@@ -15,7 +15,8 @@ from __future__ import annotations
 import asyncio
 
 from holdfast.client.handlers.classify import DONE, LET_GO, Outcome, Verdict, classify, cut, explicit
-from holdfast.client.handlers.job import Decision, Job, Partition, Warn, Why
+from holdfast.client.handlers.hooks import Partition
+from holdfast.client.handlers.job import Decision, Job, Warn, Why
 from holdfast.client.handlers.subscriber import Options
 from holdfast.client.model.handler_errors import GivenBack
 from holdfast.client.model.types import Record
@@ -70,18 +71,19 @@ class Verdicts:
         if job.why is Why.STOPPED:
             return LET_GO
         if job.why is Why.TIMEOUT:
-            return self.timed_out()
+            return self.timed_out(job)
         if isinstance(error, asyncio.CancelledError) and (job.lost or stopping):
             return LET_GO
-        verdict = classify(error, self._options.fatal, self._options.classify)
+        options = job.options(self._options)
+        verdict = classify(error, options.fatal, options.classify)
         if job.takes_deletion and verdict.error.startswith(PARSER_ERRORS):
             # The handler has parsed something else, so the broker must not skip the deletion.
             return verdict._replace(error=cut(f"on a deletion: {verdict.error}"))
         return verdict
 
-    def timed_out(self) -> Verdict:
+    def timed_out(self, job: Job) -> Verdict:
         """Return the verdict for a call that timed out."""
-        return Verdict(Outcome.RETRY, f"timeout: not done within {self._options.timeout:g} s")
+        return Verdict(Outcome.RETRY, f"timeout: not done within {job.options(self._options).timeout:g} s")
 
     def unsure(self, job: Job, error: BaseException) -> bool:
         """Tell whether a batch failed without showing which record is at fault.

@@ -5,8 +5,9 @@ What a handler annotated with the value's type is called with equals what was pu
 
 from __future__ import annotations
 
+import logging
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from datetime import datetime
 from enum import Enum
 from functools import lru_cache, partial
@@ -21,11 +22,15 @@ from holdfast.client.model.types import Record
 from holdfast.common.payload_types import is_pydantic, needs_pydantic
 from holdfast.errors import InvalidArgumentError
 
+logger = logging.getLogger(__name__)
+
 #: What can be published: bytes and text; as JSON dicts, lists, dataclasses, msgspec and pydantic objects.
 Value: TypeAlias = object
 
 #: Types whose encoders are kept at hand; programs that make classes as they go are not to fill the memory.
 _MAX_TYPES = 1_000
+#: pydantic writes this in place of a secret.
+_STARS = b'"**********"'
 
 
 def to_value(value: Value) -> bytes:
@@ -86,14 +91,20 @@ def _encoder(kind: Any) -> Callable[[Any], bytes]:
     if hasattr(kind, "model_dump_json"):
         # Aliases: by these the model is validated.
         return _without_nan(
-            lambda model: bytes(model.model_dump_json(by_alias=True), "utf-8"),
+            _warning_of_secrets(
+                lambda model: bytes(model.model_dump_json(by_alias=True), "utf-8"),
+                lambda model: model.model_dump(),
+            ),
             lambda model: model.model_dump(),
         )
     if needs_pydantic(kind):
         from pydantic import TypeAdapter  # noqa: PLC0415  (the user's type has brought it)
 
         adapter = TypeAdapter(kind)
-        return _without_nan(partial(adapter.dump_json, by_alias=True), adapter.dump_python)
+        return _without_nan(
+            _warning_of_secrets(partial(adapter.dump_json, by_alias=True), adapter.dump_python),
+            adapter.dump_python,
+        )
     return _without_nan(
         partial(msgspec.json.encode, enc_hook=_convert), partial(msgspec.to_builtins, enc_hook=_to_plain)
     )
@@ -115,12 +126,41 @@ def _without_nan(encode: Callable[[Any], bytes], plain: Callable[[Any], Any]) ->
     return checked
 
 
+def _warning_of_secrets(
+    encode: Callable[[Any], bytes], plain: Callable[[Any], Any]
+) -> Callable[[Any], bytes]:
+    """Wrap one of pydantic's encoders, so that it warns once if it replaces a secret with stars."""
+    warned = False
+
+    def checked(value: Any) -> bytes:
+        nonlocal warned
+        encoded = encode(value)
+        if not warned and _STARS in encoded and _has_secret(plain(value)):
+            warned = True
+            logger.warning(
+                "a secret in a published %s is stored as stars, so no handler can read it. To store its "
+                "value, use str, or a field_serializer that returns get_secret_value()",
+                type(value).__qualname__,
+            )
+        return encoded
+
+    return checked
+
+
+def _has_secret(value: Any) -> bool:
+    return any(hasattr(leaf, "get_secret_value") for leaf in _leaves(value))
+
+
 def _has_nan(value: Any) -> bool:
-    if isinstance(value, float):
-        return not math.isfinite(value)
-    if isinstance(value, Mapping):
-        return any(map(_has_nan, value.values()))
-    return isinstance(value, list | tuple | set | frozenset) and any(map(_has_nan, value))
+    return any(isinstance(leaf, float) and not math.isfinite(leaf) for leaf in _leaves(value))
+
+
+def _leaves(value: Any) -> Iterator[Any]:
+    if isinstance(value, Mapping | list | tuple | set | frozenset):
+        for each in value.values() if isinstance(value, Mapping) else value:
+            yield from _leaves(each)
+    else:
+        yield value
 
 
 def _to_plain(value: object) -> object:

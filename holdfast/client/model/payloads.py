@@ -8,16 +8,20 @@ as they are.
 from __future__ import annotations
 
 import json
+import logging
 from collections.abc import Callable
 from contextlib import suppress
 from types import NoneType, UnionType
-from typing import Annotated, Any, NewType, TypeAlias, Union, get_args, get_origin
+from typing import Any, TypeAlias, Union, get_args, get_origin
 
 import msgspec
 
 from holdfast.client.model.handler_errors import PayloadError
-from holdfast.common.payload_types import custom_types, needs_pydantic
+from holdfast.client.model.payload_tags import lookalikes
+from holdfast.common.payload_types import bare_type, custom_types, needs_pydantic, without_alias
 from holdfast.errors import InvalidArgumentError
+
+logger = logging.getLogger(__name__)
 
 #: Raises PayloadError when the bytes are not what they should be.
 Decoder: TypeAlias = Callable[[bytes], Any]
@@ -38,7 +42,7 @@ def decoder_for(kind: Any) -> Decoder:
     Raises:
         InvalidArgumentError: nothing can be decoded into it.
     """
-    bare = _bare(kind)
+    bare = bare_type(without_alias(kind))
     if bare in (bytes, bytes | None):
         return _as_bytes
     if bare in (str, str | None):
@@ -51,13 +55,21 @@ def decoder_for(kind: Any) -> Decoder:
 
 def allows_none(kind: Any) -> bool:
     """Tell whether a type is a union with None."""
-    bare = _bare(kind)
+    bare = bare_type(without_alias(kind))
     return get_origin(bare) in (Union, UnionType) and NoneType in get_args(bare)
 
 
 def _json_decoder(kind: Any) -> Decoder:
     if needs_pydantic(kind):
+        for one, other in lookalikes(kind):
+            logger.warning(
+                "%s and %s have the same fields, so their union may decode one as the other. Give each a "
+                "tag, such as type: Literal['paid'] = 'paid'",
+                _name(one),
+                _name(other),
+            )
         return _pydantic_decoder(kind)
+    kind = without_alias(kind)
     try:
         if customs := custom_types(kind):
             raise TypeError(f"{', '.join(sorted(_name(custom) for custom in customs))} has no form in JSON")
@@ -137,13 +149,6 @@ def _pydantic_decoder(kind: Any) -> Decoder:
             raise PayloadError(("; ".join(told[:_TOLD_ERRORS]) + more)[:_TOLD]) from error
 
     return guarded(decoded)
-
-
-def _bare(kind: Any) -> Any:
-    """Strip ``NewType`` and ``Annotated`` from a type."""
-    if isinstance(kind, NewType):
-        return _bare(kind.__supertype__)
-    return _bare(kind.__origin__) if get_origin(kind) is Annotated else kind
 
 
 def _told(error: Exception) -> str:

@@ -1,0 +1,157 @@
+"""Decides which handlers of a worker form one member, and with which options. No I/O except the log."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from itertools import combinations, product
+from typing import Any
+
+from holdfast.client.handlers.dispatch import Dispatcher, tags_of
+from holdfast.client.handlers.subscriber import AnyHandler, Options
+from holdfast.client.model.payload_tags import shapes_of
+from holdfast.errors import GroupConflictError
+
+logger = logging.getLogger(__name__)
+
+#: A member has one value of these options: that of the first handler which sets the option.
+_FIRST = (
+    *("retry", "dead_letter", "ack_timeout", "start", "max_unacked", "on_filter_error", "breaker"),
+    *("fair_by", "tenant_rate", "tenant_concurrency"),
+)
+#: Brokers would refuse one of two members that differ in these options.
+_EQUAL = ("semantics", "ordering", "where")
+_HOOKS = ("on_assigned", "on_revoked", "prune")
+
+
+def combine(handlers: Sequence[AnyHandler]) -> list[AnyHandler]:
+    """Return one handler for each member of a worker, and warn of members that take each other's records.
+
+    Raises:
+        GroupConflictError: the handlers of one member differ in semantics, ordering or filter.
+    """
+    teams: list[list[AnyHandler]] = []
+    for handler in handlers:
+        joined: list[AnyHandler] = []
+        for team in teams:
+            if _overlap(team, [handler]) and _are_distinct([*joined, *team, handler]):
+                joined += team
+                team.clear()
+        teams = [*filter(None, teams), [*joined, handler]]
+    for one, other in combinations(teams, 2):
+        if _overlap(one, other) and _purpose(one) != _purpose(other):
+            logger.warning(
+                "group %s: %s and %s take each other's records, because each record goes to one member. "
+                "Give them separate groups, or payload types with different tags, such as "
+                "type: Literal['paid']",
+                *(one[0].options.group, _names(one), _names(other)),
+            )
+    return [team[0] if len(team) == 1 else _member(team) for team in teams]
+
+
+def _overlap(some: Sequence[AnyHandler], others: Sequence[AnyHandler]) -> bool:
+    return any(
+        one.group == other.group and (any(map(one.reads, other.topics)) or any(map(other.reads, one.topics)))
+        for one, other in product([each.options for each in some], [each.options for each in others])
+    )
+
+
+def _are_distinct(team: Sequence[AnyHandler]) -> bool:
+    """Tell whether each record has at most one handler in a team."""
+    shapes = {each: shapes_of(each.payload_type) for each in team}
+    tagged = {each for each in team if tags_of(each, team)}
+    return all(
+        (one in tagged) != (other in tagged)
+        or all(mine.differences(theirs) for mine, theirs in product(shapes[one], shapes[other]))
+        for one, other in combinations(team, 2)
+        if _overlap([one], [other])
+    )
+
+
+def _purpose(team: Sequence[AnyHandler]) -> set[tuple[str, str]]:
+    """Return what is equal for copies of a member, which share their records on purpose."""
+    return {(each.name, repr(each.payload_type)) for each in team}
+
+
+def _member(team: Sequence[AnyHandler]) -> Dispatcher:
+    group = team[0].options.group
+    for option in _EQUAL:
+        if len(set(map(str, _values(team, option)))) > 1:
+            raise GroupConflictError(
+                f"group {group}: {_names(team)} form one member, and must have the same {option}",
+                metadata={"group": group, "field": option},
+            )
+    member = Dispatcher(team, _shared_options(team))
+    for warning in _warnings(team, member):
+        logger.warning("group %s: %s form one member, %s", group, member.name, warning)
+    return member
+
+
+def _shared_options(team: Sequence[AnyHandler]) -> Options:
+    options = [each.options for each in team]
+    shared: dict[str, Any] = {name: next(iter(_values(team, name)), None) for name in (*_FIRST, *_EQUAL)}
+    shared |= {name: _call_all(_values(team, name)) for name in _HOOKS}
+    excluded = dict.fromkeys(name for each in options for name in each.exclude)
+    return replace(
+        options[0],
+        **shared,
+        topics=tuple(dict.fromkeys(topic for each in options for topic in each.topics)),
+        exclude=tuple(name for name in excluded if not any(each.reads(name) for each in options)),
+        create_dead_letter=all(each.create_dead_letter for each in options),
+        # A handler may rely on its limit, so the lowest one counts.
+        concurrency=min(each.concurrency for each in options),
+        prefetch=max(each.capacity for each in options),
+        prefetch_bytes=min(_values(team, "prefetch_bytes"), default=None),
+        batch=max(_values(team, "batch"), default=None),
+        max_wait=min((each.max_wait for each in options if each.batch), default=0.0),
+        prune_every=min(each.prune_every for each in options),
+        timeout=max(_values(team, "timeout"), default=None),
+        payload=bytes,
+        decode=None,
+        around=None,
+        on_replay=None,
+    )
+
+
+def _warnings(team: Sequence[AnyHandler], member: Dispatcher) -> Iterator[str]:
+    for option in (*_FIRST, "concurrency"):
+        if len(_values(team, option)) > 1:
+            yield f"but differ in {option}; all run with {option}={getattr(member.options, option)!r}"
+    for one, other in combinations([each for each in team if each.takes_none], 2):
+        if _overlap([one], [other]):
+            yield f"so deletions, which have no type, go to {one.name} and not to {other.name}"
+    if member.for_replays and (without := [each for each in team if not each.for_replays]):
+        yield f"and named replays skip the records of {_names(without)}, for lack of on_replay="
+
+
+def _values(team: Sequence[AnyHandler], option: str) -> list[Any]:
+    """Return the different values that handlers have set for an option."""
+    values = [getattr(each.options, option) for each in team]
+    return [value for at, value in enumerate(values) if value is not None and value not in values[:at]]
+
+
+def _call_all(hooks: Sequence[Callable[[Any], Any]]) -> Callable[[Any], Any] | None:
+    if len(hooks) <= 1:
+        return next(iter(hooks), None)
+
+    async def call_all(argument: Any) -> None:
+        errors: list[Exception] = []
+        for hook in hooks:
+            try:
+                is_async = inspect.iscoroutinefunction(hook)
+                returned = hook(argument) if is_async else await asyncio.to_thread(hook, argument)
+                if inspect.isawaitable(returned):
+                    await returned
+            except Exception as error:  # noqa: BLE001  (raised when the other handlers' hooks have run)
+                errors.append(error)
+        if errors:
+            raise errors[0] if len(errors) == 1 else ExceptionGroup("several hooks failed", errors)
+
+    return call_all
+
+
+def _names(team: Sequence[AnyHandler]) -> str:
+    return " + ".join(each.name for each in team)

@@ -1,0 +1,202 @@
+"""Handlers of one group with different payload types."""
+
+from dataclasses import dataclass
+from enum import Enum
+from typing import Literal
+
+import msgspec
+import pydantic
+import pytest
+from typing_extensions import TypeAliasType
+
+import holdfast
+from holdfast import Retry, subscriber
+from holdfast.client.handlers.combining import combine
+from holdfast.client.model.encoding import to_value
+from holdfast.client.model.payloads import decoder_for
+from holdfast.errors import GroupConflictError
+from holdfast.testing import TestBus
+
+
+class Kind(str, Enum):  # noqa: UP042
+    PAID = "paid"
+
+
+class Paid(pydantic.BaseModel):
+    kind: Literal[Kind.PAID] = pydantic.Field(Kind.PAID, alias="type")
+    cents: int = 0
+
+
+@dataclass
+class Cancelled:
+    type: Literal["cancelled"] = "cancelled"
+
+
+class Shipped(msgspec.Struct, tag="shipped"):
+    pass
+
+
+def taking(kind, seen=None, topics="t", **options):
+    async def handle(event):
+        seen.append(event)
+
+    return subscriber(topics, group="g", payload=kind, **options)(handle)
+
+
+@pytest.fixture
+def bus():
+    return holdfast.connect("127.0.0.1:1")
+
+
+@pytest.fixture
+async def test(bus):
+    async with TestBus(bus) as test:
+        test.create_topic("t", 1)
+        yield test
+
+
+async def run(test, handlers, values=()):
+    for key, value in enumerate(values):
+        await test.publish("t", value, key)
+    members = [test.include(handler) for handler in handlers]
+    await test.advance(5)
+    return members
+
+
+async def test_the_rest_gets_unknown_values_but_no_broken_value_of_a_known_type(test):
+    typed, rest = [], []
+    known = [Paid(), Cancelled(), Shipped()]
+    unknown = [b'{"type":[]}', b'{"type":"new"}', b"{}", b"[1]", b"\xff", b""]
+    handlers = [taking(bytes, rest, dead_letter="dead"), *(taking(type(each), typed) for each in known)]
+    await run(test, handlers, [{"type": "paid", "cents": "many"}, *known, *unknown])
+    assert (typed, rest, len(test.dead_letters("dead"))) == (known, unknown, 1)
+
+
+@pytest.mark.parametrize("semantics", ["at_least_once", "exactly_once"])
+async def test_an_unknown_type_is_redriven_to_its_new_handler(test, bus, semantics):
+    seen = []
+    new = [taking(kind, seen, dead_letter="dead", semantics=semantics) for kind in (Paid, Cancelled, Shipped)]
+    members = await run(test, new[:2], [Shipped(), Paid()])
+    assert "no handler takes a value with type='shipped'" in test.dead_letters("dead")[0].errors[-1][1]
+    test.stop(members[1])
+    await run(test, new)
+    await bus.redrive_dead_letters("dead")
+    await test.advance(5)
+    assert seen == [Paid(), Shipped()]
+
+
+@pytest.mark.parametrize("takes_none", [True, False])
+async def test_a_deletion_goes_to_the_handler_that_takes_none_or_is_undecodable(test, takes_none):
+    test.create_topic("c", 1, compact_after_ms=3_600_000)
+    await test.publish("c", b"", "ada")
+    await test.publish("c", Paid(), "ada")
+    seen, kind = [], Cancelled | None if takes_none else Cancelled
+    await run(test, [taking(Paid, seen, "c", dead_letter="dead"), taking(kind, seen, "c")])
+    assert (seen, len(test.dead_letters("dead"))) == (([None, Paid()], 0) if takes_none else ([Paid()], 1))
+
+
+@pytest.mark.parametrize("semantics", ["at_least_once", "exactly_once"])
+async def test_a_named_replay_reaches_only_the_handlers_that_ask_for_it(test, bus, semantics, caplog):
+    seen = []
+    handlers = [
+        taking(Paid, seen, semantics=semantics),
+        taking(Cancelled, seen, semantics=semantics, on_replay="run"),
+    ]
+    await run(test, handlers, [Paid(), Cancelled()])
+    await bus.start_replay("again", "g", start="earliest")
+    await test.advance(10)
+    assert seen == [Paid(), Cancelled(), Cancelled()]
+    assert "named replays skip" in caplog.text
+
+
+async def test_each_handler_has_its_own_batches_and_hooks(test):
+    paid, cancelled, hooks = [], [], []
+    handlers = [
+        taking(Paid, paid, ordering="key", batch=3, prefetch=20, on_assigned=hooks.append),
+        taking(Cancelled, cancelled, ordering="key", batch=2, on_assigned=hooks.extend),
+    ]
+    await run(test, handlers, [Paid(), Cancelled()] * 6)
+    assert (paid, cancelled) == ([[Paid()] * 3] * 2, [[Cancelled()] * 2] * 3)
+    assert hooks == [[("t", 0)], ("t", 0)]
+
+
+async def test_each_handler_has_its_own_timeout_and_fatal_errors(test):
+    async def slow(event):
+        await test.clock.sleep(2)
+        raise KeyError("late")
+
+    shared = {"group": "g", "ordering": "none", "concurrency": 2, "dead_letter": "dead"}
+    patient = subscriber("t", **shared, payload=Paid, fatal=KeyError)(slow)
+    hasty = subscriber("t", **shared, payload=Shipped, timeout=1, retry=Retry(attempts=2, initial=1))(slow)
+    await run(test, [hasty, patient], [Paid(), Shipped()])
+    errors = [letter.errors[-1][1].partition(":")[0] for letter in test.dead_letters("dead")]
+    assert (errors, test.attempts("g")) == (["KeyError", "timeout"], [1, 1, 2])
+
+
+async def test_own_decoders_choose_among_values_that_are_not_json(test):
+    seen, events = [], [Shipped(), Cancelled()]
+    handlers = [
+        taking(kind, seen, decode=msgspec.msgpack.Decoder(kind).decode) for kind in (Cancelled, Shipped)
+    ]
+    await run(test, handlers, map(msgspec.msgpack.encode, events))
+    assert seen == events
+
+
+async def test_a_handler_gets_only_its_own_topics(test):
+    paid, rest = [], []
+    await run(test, [taking(Paid, paid, "t2"), taking(dict, rest, "t*")], [Paid(cents=1)])
+    await test.publish("t2", Paid(cents=2))
+    await test.settle()
+    assert (paid, rest) == ([Paid(cents=2)], [{"type": "paid", "cents": 1}])
+
+
+@pytest.mark.parametrize(
+    ("kinds", "members", "warns"),
+    [
+        ([Paid, Cancelled, dict], 1, False),
+        ([Paid, Cancelled] * 2, 2, False),
+        ([Paid, Paid, Cancelled, Cancelled], 2, False),
+        ([dict, bytes], 2, True),
+        ([Paid, Paid | Cancelled], 2, True),
+        ([Paid, Cancelled, Paid], 2, True),
+    ],
+)
+def test_members_that_take_each_others_records_are_reported(kinds, members, warns, caplog):
+    assert len(combine([taking(kind) for kind in kinds])) == members
+    assert ("take each other's records" in caplog.text) == warns
+
+
+def test_differing_options_are_reported(caplog):
+    combine([taking(Paid, dead_letter="a", concurrency=8), taking(Shipped, dead_letter="b")])
+    assert "all run with dead_letter='a'" in caplog.text
+    assert "all run with concurrency=1" in caplog.text
+    with pytest.raises(GroupConflictError, match="the same ordering"):
+        combine([taking(Paid, ordering="key"), taking(Shipped)])
+
+
+@pytest.mark.parametrize(("kind", "value"), [(Paid | Cancelled, Paid()), (Shipped, Shipped()), (str, "a")])
+def test_an_alias_is_decoded_like_its_type(kind, value):
+    alias = TypeAliasType("alias", kind)
+    assert decoder_for(alias)(to_value(value)) == decoder_for(alias | None)(to_value(value)) == value
+
+
+def test_a_union_of_lookalikes_gets_a_warning(caplog):
+    decoder_for(Paid | Cancelled)
+    assert not caplog.text
+    decoder_for(
+        pydantic.create_model("In", cents=(int, ...)) | pydantic.create_model("Out", cents=(int, ...))
+    )
+    assert "In and Out have the same fields" in caplog.text
+
+
+def test_a_secret_that_becomes_stars_gets_one_warning(caplog):
+    class Reset(pydantic.BaseModel):
+        text: str = "*" * 10
+        codes: list[pydantic.SecretStr]
+
+    to_value(Reset(codes=[]))
+    assert not caplog.text
+    for _ in range(2):
+        to_value({"mail": Reset(codes=["481516"])})
+    assert caplog.text.count("stored as stars") == 1
+    assert "481516" not in caplog.text
