@@ -21,6 +21,7 @@ from holdfast.cluster.routing.rule import GROUP_PREFIX, Rule
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.route_view import find_route
 from holdfast.cluster.state.seek import REDRIVES_SINCE_LEVEL
+from holdfast.cluster.topic_schema import SchemaSource, load_schema
 from holdfast.common.deletions import is_deletion, judge_deletion
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
@@ -71,17 +72,27 @@ class Redrive:
     Args:
         dead: the dead-letter topic.
         to: the topic that all letters go to; empty: each goes back to its group or route.
-        force: refuse only the letters that nobody would read.
+        force: refuse only the letters that nobody would read, or that a schema refuses.
         limits: the broker's limits of keys and records.
         level: the cluster's feature level.
     """
 
-    def __init__(self, dead: TopicRow, to: str, limits: BatchLimits, level: int, *, force: bool) -> None:
+    def __init__(
+        self,
+        dead: TopicRow,
+        to: str,
+        limits: BatchLimits,
+        level: int,
+        *,
+        force: bool,
+        schema_of: SchemaSource = load_schema,
+    ) -> None:
         self._dead = dead
         self._to = to
         self._limits = limits
         self._level = level
         self._force = force
+        self._schema_of = schema_of
         self._groups: dict[str, _Group | None] = {}
         self._routes: dict[str, tuple[Rule, TopicRow]] = {}
 
@@ -106,6 +117,7 @@ class Redrive:
         if not self._force:
             self._check_target(planned)
             self._check_history(found.letter, planned.target.name)
+        self._check_schema(reader, planned, evaluator, quotes=quotes)
         return planned
 
     def operation(self, step: Sequence[Planned]) -> tuple[log_pb2.Op, list[bytes]]:
@@ -194,6 +206,18 @@ class Redrive:
             raise RecordTooLargeError(
                 f"the record has {size} bytes, and topic {target.name!r} takes {limit}; raise the topic's "
                 "limit, or force the redrive",
+                metadata={"target": target.name},
+            )
+
+    def _check_schema(self, reader: Reader, planned: Planned, evaluator: Evaluator, *, quotes: bool) -> None:
+        target, record, death = planned.target, planned.record, planned.found.letter.death
+        if death.group and target.name == death.topic:
+            return  # The topic has accepted this record before, and its group still has to handle it.
+        schema = self._schema_of(reader, target)
+        if schema and (refusal := schema.refusal(record.key, record.value, evaluator.spend)):
+            reason = refusal.message if quotes else f"the record violates the schema of topic {target.name!r}"
+            raise FailedPreconditionError(
+                f"{reason}; change the schema, redrive the dead letter to another topic, or discard it",
                 metadata={"target": target.name},
             )
 

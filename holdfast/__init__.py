@@ -84,6 +84,7 @@ if TYPE_CHECKING:
     from holdfast.client.model.replays import ReplayInfo
     from holdfast.client.model.retry import Retry
     from holdfast.client.model.routes import RecordInRoute, RouteInfo, RouteTrial, RouteVerdict
+    from holdfast.client.model.schemas import SchemaInfo, SchemaProblem, SchemaReport
     from holdfast.client.model.timers import Delayed, ScheduleInfo
     from holdfast.client.model.types import (
         Ack,
@@ -173,6 +174,7 @@ _HOMES = {
     "client.model.replays": ("ReplayInfo",),
     "client.model.erasure": ("Erased",),
     "client.model.routes": ("RecordInRoute", "RouteInfo", "RouteTrial", "RouteVerdict"),
+    "client.model.schemas": ("SchemaInfo", "SchemaProblem", "SchemaReport"),
     "client.blocking.client": ("SyncClient", "SyncSubscription", "connect_sync"),
     "client.blocking.transaction": ("SyncTransaction",),
     "client.publishing.transaction": ("Transaction", "TransactionResult"),
@@ -266,6 +268,9 @@ __all__ = [
     "RouteTrial",
     "RouteVerdict",
     "ScheduleInfo",
+    "SchemaInfo",
+    "SchemaProblem",
+    "SchemaReport",
     "StuckRecord",
     "Subscription",
     "SubscriptionEvent",

@@ -77,6 +77,22 @@ class RecordTooLargeError(InvalidArgumentError):
     reason = "RECORD_TOO_LARGE"
 
 
+class SchemaError(InvalidArgumentError):
+    """A value violates its topic's schema; ``path`` and ``rule`` say where and how."""
+
+    # It keeps its parent's reason, because released clients retry an unknown reason until their deadline.
+
+    @property
+    def path(self) -> str:
+        """Return a JSON Pointer into the value, such as ``/items/0/cents``; empty for the whole value."""
+        return self.metadata.get("path", "")
+
+    @property
+    def rule(self) -> str:
+        """Return the schema's keyword that the value violates, such as ``required``."""
+        return self.metadata.get("rule", "")
+
+
 class ConfigurationError(HoldfastError):
     """A setting is unknown, malformed or contradicts another."""
 
@@ -435,4 +451,6 @@ def from_reason(
 ) -> HoldfastError:
     """Rebuild an error from the wire; an unknown reason becomes ``InternalError``."""
     cls = BY_REASON.get(reason, InternalError)
+    if cls is InvalidArgumentError and metadata and "schema_version" in metadata:
+        cls = SchemaError
     return cls(message, metadata=metadata, retry_after_ms=retry_after_ms)

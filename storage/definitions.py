@@ -17,6 +17,7 @@ class Kind(IntEnum):
     SCHEDULE = 1
     ROUTE = 2
     REPLAY = 3
+    SCHEMA = 4
 
 
 def read(r: Reader, kind: Kind, name: str) -> bytes | None:

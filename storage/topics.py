@@ -20,6 +20,9 @@ _PRIORITY = struct.Struct(">B")
 _COMPACTION = struct.Struct(">qq")
 #: Set in the priority's byte if the settings of compaction follow it. From feature level 4 on.
 _HAS_COMPACTION = 0x80
+#: Set in the same byte if the revision of a schema follows next. From feature level 5 on.
+_HAS_SCHEMA = 0x40
+_REVISION = struct.Struct(">Q")
 _END_OF_NAME = b"\0"
 _NEXT = b"x"
 _IDS = (b"i", b"j")
@@ -43,6 +46,7 @@ class TopicRow(msgspec.Struct, frozen=True, gc=False):
     )
     compact_after_ms: int = 0  # 0: not compacted
     tombstone_ttl_ms: int = 0
+    schema_revision: int = 0  # the log index of the schema's last change; 0: no schema
 
 
 def read(r: Reader, topic_id: int) -> TopicRow | None:
@@ -131,13 +135,16 @@ def remove(w: Writer, topic_id: int) -> bool:
 
 
 def _pack_later(row: TopicRow) -> bytes:
+    flags, optional = row.priority, b""
     if row.compact_after_ms or row.tombstone_ttl_ms:
-        later = _TTL.pack(row.idempotency_ttl_ms) + _PRIORITY.pack(row.priority | _HAS_COMPACTION)
-        compaction = _COMPACTION.pack(row.compact_after_ms, row.tombstone_ttl_ms)
-        return _END_OF_NAME + later + compaction + row.backlog
-    if row.priority or row.backlog:
-        later = _TTL.pack(row.idempotency_ttl_ms) + _PRIORITY.pack(row.priority)
-        return _END_OF_NAME + later + row.backlog
+        flags |= _HAS_COMPACTION
+        optional += _COMPACTION.pack(row.compact_after_ms, row.tombstone_ttl_ms)
+    if row.schema_revision:
+        flags |= _HAS_SCHEMA
+        optional += _REVISION.pack(row.schema_revision)
+    if flags or row.backlog:
+        later = _TTL.pack(row.idempotency_ttl_ms) + _PRIORITY.pack(flags)
+        return _END_OF_NAME + later + optional + row.backlog
     return _END_OF_NAME + _TTL.pack(row.idempotency_ttl_ms) if row.idempotency_ttl_ms else b""
 
 
@@ -147,10 +154,13 @@ def _decode(topic_id: int, value: bytes) -> TopicRow:
     ttl_ms = _TTL.unpack_from(later)[0] if end else 0
     priority = _PRIORITY.unpack_from(later, _TTL.size)[0] if len(later) > _TTL.size else 0
     rest = later[_TTL.size + _PRIORITY.size :]
-    compact_after_ms = tombstone_ttl_ms = 0
+    compact_after_ms = tombstone_ttl_ms = schema_revision = 0
     if priority & _HAS_COMPACTION:
         compact_after_ms, tombstone_ttl_ms = _COMPACTION.unpack_from(rest)
         priority, rest = priority ^ _HAS_COMPACTION, rest[_COMPACTION.size :]
+    if priority & _HAS_SCHEMA:
+        (schema_revision,) = _REVISION.unpack_from(rest)
+        priority, rest = priority ^ _HAS_SCHEMA, rest[_REVISION.size :]
     return TopicRow(
         topic_id,
         name.decode(),
@@ -164,4 +174,5 @@ def _decode(topic_id: int, value: bytes) -> TopicRow:
         rest,
         compact_after_ms,
         tombstone_ttl_ms,
+        schema_revision,
     )

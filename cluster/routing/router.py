@@ -10,6 +10,7 @@ from holdfast.cluster.routing.cursor import Binding, Cursor, Step
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.routing.source import Key, Sources
 from holdfast.cluster.state.route_view import NO_SOURCE, progress_of, scan_routes
+from holdfast.cluster.topic_schema import SchemaSource, load_schema
 from holdfast.conditions.budget import TURN_WORK, Budget
 from holdfast.errors import HoldfastError, InvalidArgumentError, StaleGroupError, UnknownTopicError
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
@@ -62,7 +63,7 @@ class Router:
         self._round_bytes = self._round_work = 0
         self._gather_until = -math.inf
 
-    def load(self, reader: Reader) -> set[Key]:
+    def load(self, reader: Reader, schema_of: SchemaSource = load_schema) -> set[Key]:
         """Read the routes and their topics between two rounds, and return the partitions to ``touch``."""
         cursors: dict[str, Cursor] = {}
         unusable: dict[str, str] = {}
@@ -76,7 +77,8 @@ class Router:
             cursor = self._cursors.get(route.name)
             try:
                 if cursor is None or cursor.binding != binding:
-                    rule = Rule(route.name, route.definition, target, self._limits, binding.sources)
+                    schema = schema_of(reader, target)
+                    rule = Rule(route.name, route.definition, target, self._limits, binding.sources, schema)
                     cursor = Cursor(rule, binding, self._max_step_bytes)
                 cursors[route.name] = cursor
                 if not binding.sources:

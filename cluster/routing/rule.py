@@ -8,6 +8,7 @@ from holdfast import headers as names
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.state.route_view import is_source
+from holdfast.cluster.topic_schema import TopicSchema
 from holdfast.common import redrives
 from holdfast.common.deletions import (
     KEY_ADVICE,
@@ -34,6 +35,7 @@ class Rule:
         target: its limit of a record's size applies; None: only ``limits`` apply.
         limits: the broker's limits of keys and records.
         sources: the topics whose records are judged. Only the compacted ones have deletions.
+        schema: the target's schema, if it has one.
 
     Attributes:
         condition: None: every record matches.
@@ -50,10 +52,12 @@ class Rule:
         target: TopicRow | None = None,
         limits: BatchLimits = DEFAULT_LIMITS,
         sources: Iterable[TopicRow] = (),
+        schema: TopicSchema | None = None,
     ) -> None:
         self.name = name
         self.group = GROUP_PREFIX + name
         self._definition = definition
+        self._schema = schema
         self.condition = Condition(definition.where) if definition.where else None
         self._new_key = KeyExpression(definition.new_key) if definition.new_key else None
         self._max_key_bytes = limits.max_key_bytes
@@ -73,7 +77,7 @@ class Rule:
         """Return the copy of a single record without the route's header, or None if it is not copied.
 
         Raises:
-            EvaluationError: an expression fails, or the copy is too large.
+            EvaluationError: an expression fails, or the copy is too large or invalid.
             UnfinishedError: an expression needs more turns.
         """
         subject = Subject(topic, record.key, record.value, record.headers, record.timestamp_us)
@@ -160,7 +164,7 @@ class Rule:
         That header counts toward no limit, so a target with the source's limits takes every record.
 
         Raises:
-            EvaluationError: the expression for the key fails, or the copy is too large.
+            EvaluationError: the expression for the key fails, or the copy is too large or invalid.
             UnfinishedError: the expression for the key needs more turns.
         """
         key = self._key_of(subject, evaluator)
@@ -186,6 +190,8 @@ class Rule:
             raise EvaluationError(
                 f"the record has {size} bytes, and the target takes {self._max_record_bytes}"
             )
+        if self._schema and (refusal := self._schema.refusal(key, value, evaluator.spend)):
+            raise EvaluationError(refusal.message)
         return copy
 
     def header(self, topic: str, partition: int, offset: int) -> tuple[str, bytes]:

@@ -8,6 +8,7 @@ from holdfast.cluster.delivery.dead_letters.search import Hit, Search
 from holdfast.cluster.delivery.dead_letters.whereabouts import Place, StoredRecord
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.state.route_view import StoredRoute, offsets_of, progress_of
+from holdfast.cluster.topic_schema import load_schema
 from holdfast.conditions import EvaluationError
 from holdfast.conditions.budget import Evaluator
 from holdfast.records import BatchLimits
@@ -46,6 +47,7 @@ class RouteTrail:
         if place.offset >= offsets_of(reader, route.name, place.topic)[place.partition]:
             return
         target, *dead = filter(None, (topics.find(reader, name) for name in route.outputs))
+        self._schema = load_schema(reader, target)
         self._rule, self._place, self._record = (
             Rule(route.name, route.definition, target, limits, [place.topic]),
             place,
@@ -98,6 +100,11 @@ class RouteTrail:
         else:
             self.answer.detail = f"it matches; retention of {target.name} may have removed the copy"
             self._search(target, copy)
+            # The target may have had another schema, or none, when the route judged the record.
+            if self._schema and (refusal := self._schema.refusal(copy.key, copy.value, evaluator.spend)):
+                self.answer.detail = cut(f"it matches, but at present {refusal}")
+            for topic in dead:
+                self._search(topic, stored.record)
 
     def _search(self, topic: TopicRow, expected: Plain | None) -> None:
         """Add searches in the partition that an expected record goes to, or else in all partitions."""

@@ -10,6 +10,7 @@ from heapq import heapify, heappop, heappush, heapreplace
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, column
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.state.route_view import StoredRoute
+from holdfast.cluster.topic_schema import load_schema
 from holdfast.conditions import EvaluationError
 from holdfast.conditions.budget import Budget, Evaluator, UnfinishedError
 from holdfast.records import BatchLimits, DecodedBatch, decode_batch
@@ -53,7 +54,8 @@ class Explanation:
         route, topic, record = waiting[0]
         definition = route.definition
         source, target = topics.find(reader, topic), topics.find(reader, definition.target)
-        rule = Rule(route.name, definition, target, self._limits, filter(None, [source]))
+        schema = None if target is None else load_schema(reader, target)
+        rule = Rule(route.name, definition, target, self._limits, filter(None, [source]), schema)
         verdict = routes_pb2.RouteVerdict(route=route.name, topic=topic, where=definition.where)
         try:
             copy = rule.judge(topic, record, evaluator)

@@ -26,6 +26,7 @@ from holdfast.cluster.state.rewind import rewind_clock
 from holdfast.cluster.state.rewrite import compacted, rewrite
 from holdfast.cluster.state.route_ops import delete_route, route_step, seek_route, set_route
 from holdfast.cluster.state.schedules import delete_schedule, set_schedule
+from holdfast.cluster.state.schemas import delete_schema, set_schema
 from holdfast.cluster.state.seek import seek_group
 from holdfast.cluster.state.settle import settle
 from holdfast.cluster.state.sweep import sweep
@@ -94,6 +95,7 @@ SCHEDULES = Feature(4, "schedules need")
 ROUTES = Feature(4, "routes need")
 COMPACTION = Feature(4, "compaction needs", "limits.compact_after_ms", (0,))
 REPLAYS = Feature(4, "named replays need")
+SCHEMAS = Feature(5, "schemas need")
 
 #: Every operation, by its name in log.proto.
 OPERATIONS: Mapping[str, Operation] = {
@@ -104,6 +106,8 @@ OPERATIONS: Mapping[str, Operation] = {
     "create_topic": Operation(create_topic, touches=Touches.TOPICS | Touches.PARTITIONS),
     "update_topic": Operation(update_topic, touches=Touches.TOPICS | Touches.PARTITIONS),
     "delete_topic": Operation(delete_topic, touches=Touches.TOPICS | Touches.PARTITIONS | Touches.PRODUCERS),
+    "set_schema": Operation(set_schema, SCHEMAS, Touches.TOPICS),
+    "delete_schema": Operation(delete_schema, SCHEMAS, Touches.TOPICS),
     # A trim may be a step of a topic's deletion, which removes its producers.
     "trim": Operation(trim, touches=Touches.PARTITIONS | Touches.PRODUCERS),
     "expire_producers": Operation(expire_producers, touches=Touches.PRODUCERS),

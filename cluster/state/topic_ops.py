@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from google.protobuf.field_mask_pb2 import FieldMask
+from msgspec.structs import replace
 
 from holdfast.cluster.state import backlog_limits, replay_ops, route_ops
 from holdfast.cluster.state.context import EntryContext
@@ -14,7 +15,7 @@ from holdfast.cluster.state.names import AUDIT_TOPIC, HIDDEN_PREFIX, check_name
 from holdfast.cluster.state.results import topic_message
 from holdfast.cluster.state.schedules import check_unscheduled
 from holdfast.errors import InvalidArgumentError, LimitExceededError, TopicExistsError, UnknownTopicError
-from holdfast.storage import delayed, groups, lineage, partitions, topics
+from holdfast.storage import delayed, groups, lineage, partitions, schemas, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, records_pb2, topics_pb2
@@ -104,6 +105,7 @@ def update_topic(context: EntryContext, op: log_pb2.UpdateTopicOp) -> log_pb2.Op
     _check_limits(limits, context.limits)
     _check_compaction(old.name, limits)
     row = _row(old.id, old.name, old.partitions, limits, old.created_at_us)
+    row = replace(row, schema_revision=old.schema_revision)
     topics.write(context.w, row)
     context.catalog.forget(row.id)
     context.emit(TopicUpdated(row.id, row.name))
@@ -125,6 +127,7 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
     replay_ops.release_topic(context.w, row.id)
     topics.remove(context.w, row.id)
     lineage.remove(context.w, row)
+    schemas.remove(context.w, row.id)
     if delayed.totals(context.w, row.id).records:
         context.touched.add(TIMERS_CHANGED)  # The leader's job drops them.
     context.catalog.forget(row.id)

@@ -27,6 +27,7 @@ from holdfast.client.calls.reading import ReadingCalls
 from holdfast.client.calls.receiving import ReceiveCalls
 from holdfast.client.calls.replays import NamedReplayCalls
 from holdfast.client.calls.routes import RouteCalls
+from holdfast.client.calls.schemas import SchemaCalls
 from holdfast.client.calls.timers import TimerCalls
 from holdfast.client.calls.topic_requests import Admin
 from holdfast.client.calls.topics import TopicCalls
@@ -69,6 +70,7 @@ class Client(
     TimerCalls,
     EraseCalls,
     RouteCalls,
+    SchemaCalls,
     NamedReplayCalls,
 ):
     """Connects to a cluster. Create it with ``holdfast.connect``, and open it with ``async with``.

@@ -118,6 +118,10 @@ class Evaluator:
                 next(iter(budget.long_evaluations)).run(budget)
         return True
 
+    def spend(self, work: int) -> None:
+        """Count other work on the same record. It ends the turn at most, and causes no rest."""
+        self._budget.spend(min(work, TURN_WORK))
+
     def evaluate(self, expression: Expression[_T], subject: Subject) -> _T:
         """Return the result of an expression for a record.
 

@@ -72,7 +72,7 @@ PAUSE_REASON_STORAGE: PauseReason
 PAUSE_REASON_BY_CLIENT: PauseReason
 
 class PublishRequest(_message.Message):
-    __slots__ = ("topic", "records", "batches", "producer_id", "producer_epoch", "partition", "base_sequence", "request_id", "idempotency_keys", "priority", "takes_refusals", "traces", "resumes", "reserve_bytes")
+    __slots__ = ("topic", "records", "batches", "producer_id", "producer_epoch", "partition", "base_sequence", "request_id", "idempotency_keys", "priority", "takes_refusals", "traces", "resumes", "reserve_bytes", "takes_invalid_records")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     BATCHES_FIELD_NUMBER: _ClassVar[int]
@@ -87,6 +87,7 @@ class PublishRequest(_message.Message):
     TRACES_FIELD_NUMBER: _ClassVar[int]
     RESUMES_FIELD_NUMBER: _ClassVar[int]
     RESERVE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    TAKES_INVALID_RECORDS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     records: _containers.RepeatedCompositeFieldContainer[_records_pb2.Record]
     batches: _containers.RepeatedCompositeFieldContainer[PartitionBatch]
@@ -101,7 +102,8 @@ class PublishRequest(_message.Message):
     traces: _containers.RepeatedCompositeFieldContainer[RecordTrace]
     resumes: bool
     reserve_bytes: int
-    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., batches: _Optional[_Iterable[_Union[PartitionBatch, _Mapping]]] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., partition: _Optional[int] = ..., base_sequence: _Optional[int] = ..., request_id: _Optional[int] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., takes_refusals: bool = ..., traces: _Optional[_Iterable[_Union[RecordTrace, _Mapping]]] = ..., resumes: bool = ..., reserve_bytes: _Optional[int] = ...) -> None: ...
+    takes_invalid_records: bool
+    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., batches: _Optional[_Iterable[_Union[PartitionBatch, _Mapping]]] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., partition: _Optional[int] = ..., base_sequence: _Optional[int] = ..., request_id: _Optional[int] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., takes_refusals: bool = ..., traces: _Optional[_Iterable[_Union[RecordTrace, _Mapping]]] = ..., resumes: bool = ..., reserve_bytes: _Optional[int] = ..., takes_invalid_records: bool = ...) -> None: ...
 
 class RecordTrace(_message.Message):
     __slots__ = ("traceparent", "tracestate", "partition", "index", "count")
@@ -174,16 +176,28 @@ class PublishStreamResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[PublishResult, _Mapping]]] = ..., reserve_first: bool = ..., reserved_request_id: _Optional[int] = ...) -> None: ...
 
 class PublishResult(_message.Message):
-    __slots__ = ("request_id", "response", "error", "may_resume")
+    __slots__ = ("request_id", "response", "error", "may_resume", "invalid_records")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     RESPONSE_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     MAY_RESUME_FIELD_NUMBER: _ClassVar[int]
+    INVALID_RECORDS_FIELD_NUMBER: _ClassVar[int]
     request_id: int
     response: PublishResponse
     error: _errors_pb2.Error
     may_resume: bool
-    def __init__(self, request_id: _Optional[int] = ..., response: _Optional[_Union[PublishResponse, _Mapping]] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., may_resume: bool = ...) -> None: ...
+    invalid_records: _containers.RepeatedCompositeFieldContainer[InvalidRecord]
+    def __init__(self, request_id: _Optional[int] = ..., response: _Optional[_Union[PublishResponse, _Mapping]] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., may_resume: bool = ..., invalid_records: _Optional[_Iterable[_Union[InvalidRecord, _Mapping]]] = ...) -> None: ...
+
+class InvalidRecord(_message.Message):
+    __slots__ = ("partition", "index", "error")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    index: int
+    error: _errors_pb2.Error
+    def __init__(self, partition: _Optional[int] = ..., index: _Optional[int] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ...) -> None: ...
 
 class Position(_message.Message):
     __slots__ = ("offset", "time_us", "earliest", "latest", "offsets", "cut")

@@ -57,7 +57,7 @@ class Routing(Job):
             return
         await bridge.wait_applied(progress.topics_index, STEP_TIMEOUT_S)
         with self.node.store.read() as reader:
-            keys = self._router.load(reader)
+            keys = self._router.load(reader, self.node.schemas.get)
         if self._watch is not None:
             self._watch.close()
         self._watch = bridge.watch(keys)

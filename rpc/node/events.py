@@ -30,6 +30,14 @@ class TracedLetter(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
+class SchemaViolated:
+    """A record has violated its topic's schema."""
+
+    topic: str
+    outcome: str  # "refused" or "accepted"
+
+
+@dataclass(frozen=True, slots=True)
 class PublishHandled:
     """A Publish, or one request of a PublishStream, has been answered."""
 

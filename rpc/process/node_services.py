@@ -24,6 +24,7 @@ from holdfast.rpc.services.admin.compaction import CompactionService
 from holdfast.rpc.services.admin.erasures import ErasureService
 from holdfast.rpc.services.admin.quotas import QuotaService
 from holdfast.rpc.services.admin.routes import RouteService
+from holdfast.rpc.services.admin.schemas import SchemaService
 from holdfast.rpc.services.admin.timers import TimerService
 from holdfast.rpc.services.admin.topics import TopicsService
 from holdfast.rpc.services.common.node import Node
@@ -71,6 +72,7 @@ SERVICES: tuple[type[Service], ...] = (
     AccessService,
     ErasureService,
     QuotaService,
+    SchemaService,
     RouteService,
     NamedReplayService,
     TimerService,

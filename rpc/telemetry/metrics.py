@@ -139,6 +139,11 @@ def _publishing(meter: Instruments) -> dict[type, Handler]:
         "{reservation}",
         "Reservations of capacity for large publishes, by outcome (used, expired or cancelled)",
     )
+    violations = meter.create_counter(
+        "holdfast.schema.violations",
+        "{record}",
+        "Records that violate their topic's schema, by topic and outcome (refused or accepted)",
+    )
 
     def on_publish(event: rpc.PublishHandled) -> None:
         if event.reason:
@@ -159,6 +164,7 @@ def _publishing(meter: Instruments) -> dict[type, Handler]:
     return {
         TopicKnown: on_topic,
         rpc.PublishHandled: on_publish,
+        rpc.SchemaViolated: lambda e: violations.add(1, {"topic": e.topic, "outcome": e.outcome}),
         rpc.PublishShed: lambda e: shed.add(1, {"priority": e.priority, "cause": e.cause}),
         rpc.ReservationEnded: lambda e: reservations.add(1, {"outcome": e.outcome}),
         rpc.CallRefused: lambda e: rejections.add(1, {"call": "access", "reason": e.reason}),

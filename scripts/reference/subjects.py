@@ -64,6 +64,7 @@ SUBJECTS = (
     Subject("dead-letters", "Dead letters", "dead_letters dead_letter_requests"),
     Subject("timers", "Delays and schedules", "timers"),
     Subject("routes", "Routes and conditions", "routes conditions"),
+    Subject("schemas", "Schemas", "schemas"),
     Subject("databases", "Inbox and outbox", "inbox outbox"),
     Subject("testing", "Testing", "testing"),
     Subject("access", "Access and quotas", "access quotas"),

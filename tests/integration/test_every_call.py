@@ -33,6 +33,7 @@ from holdfast.v1 import (
     quotas_pb2,
     replays_pb2,
     routes_pb2,
+    schemas_pb2,
     timers_pb2,
     topics_pb2,
 )
@@ -158,6 +159,11 @@ CALLS: dict[str, Call] = {
     "Quotas/SetQuota": Call(quotas_pb2.SetQuotaRequest(quota=QUOTA), ADMINISTER),
     "Quotas/RemoveQuota": Call(quotas_pb2.RemoveQuotaRequest(identity="x"), ADMINISTER),
     "Quotas/ListQuotas": Call(quotas_pb2.ListQuotasRequest(), ADMINISTER),
+    "Schemas/SetSchema": Call(
+        schemas_pb2.SetSchemaRequest(topic="out", document="{}", warn_only=True), ("manage out",)
+    ),
+    "Schemas/GetSchema": Call(schemas_pb2.GetSchemaRequest(topic="out"), ("publish out",)),
+    "Schemas/DeleteSchema": Call(schemas_pb2.DeleteSchemaRequest(topic="out"), ("manage out",)),
     "Delays/Transact": Call(DELAY, ("publish out",)),
     "Delays/ListDelayed": Call(timers_pb2.ListDelayedRequest(topic="out"), ("consume out",)),
     "Schedules/SetSchedule": Call(timers_pb2.SetScheduleRequest(schedule=SCHEDULE), ("manage out",)),

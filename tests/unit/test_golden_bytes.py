@@ -29,6 +29,7 @@ NAMES = (
     "errors",
     "records",
     "topics",
+    "schemas",
     "bus",
     "groups",
     "cluster",

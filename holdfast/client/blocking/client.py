@@ -26,7 +26,7 @@ from holdfast.client.model.groups import GroupDefinition
 from holdfast.client.model.health import ClientHealth
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.parameters import like_function, like_method
-from holdfast.client.model.payloads import decoder_for
+from holdfast.client.model.payloads import chosen_decoder
 from holdfast.client.model.times import Duration, Time, seconds_of, to_wait
 from holdfast.client.model.typed_record import records_of
 from holdfast.client.model.types import (
@@ -155,9 +155,16 @@ class SyncClient(BlockingCalls):
     # -- reading -------------------------------------------------------------------
 
     @like_method(Client.replay)
-    def replay(self, topic: str | Sequence[str], *, payload: Any = None, **options: Any) -> Iterator[Record]:
+    def replay(
+        self,
+        topic: str | Sequence[str],
+        *,
+        payload: Any = None,
+        decode: Callable[[bytes], Any] | None = None,
+        **options: Any,
+    ) -> Iterator[Record]:
         """Yield the records of one topic or of several. See ``Client.replay``."""
-        decode = None if payload is None else decoder_for(payload)
+        decode = chosen_decoder(payload, decode)
         for batch in self.replay_batches(topic, **options):
             yield from records_of(batch, decode)
 
@@ -172,9 +179,22 @@ class SyncClient(BlockingCalls):
     @overload
     def table(self, topic: str, *, payload: UnionType, timeout: Duration | None = None) -> SyncTable[Any]: ...
 
-    def table(self, topic: str, *, payload: Any = None, timeout: Duration | None = None) -> SyncTable[Any]:
+    @overload
+    def table(
+        self, topic: str, *, decode: Callable[[bytes], _T], timeout: Duration | None = None
+    ) -> SyncTable[_T]: ...
+
+    def table(
+        self,
+        topic: str,
+        *,
+        payload: Any = None,
+        decode: Callable[[bytes], Any] | None = None,
+        timeout: Duration | None = None,
+    ) -> SyncTable[Any]:
         """Return a mapping of each key of a topic to its latest value. See ``Client.table``."""
-        return SyncTable(self._client.table(topic, payload=payload, timeout=timeout), self._inner)
+        decoder = chosen_decoder(payload, decode) or bytes
+        return SyncTable(self._client.table(topic, decode=decoder, timeout=timeout), self._inner)
 
     @like_method(Client.subscribe)
     def subscribe(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta, tzinfo
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Literal
 
 from typing_extensions import deprecated
 
@@ -37,6 +37,7 @@ from holdfast.client.model.positions import Place, TimeBasis
 from holdfast.client.model.received import Nack, Received
 from holdfast.client.model.replays import ReplayInfo
 from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict
+from holdfast.client.model.schemas import SchemaInfo, SchemaReport
 from holdfast.client.model.timers import Delayed, Missed, ScheduleInfo
 from holdfast.client.model.times import Duration, Milliseconds, Time
 from holdfast.client.model.types import Batch, ClusterInfo, PartitionDigest, TopicInfo
@@ -218,6 +219,35 @@ class BlockingCalls:
             InvalidArgumentError: an action without a resource, or the other way round.
         """
         return self._inner.run(self._client.check_access(identity, action, resource, timeout=timeout))
+
+    def check_schema(
+        self,
+        topic: str,
+        schema: Any = None,
+        *,
+        decode: Callable[[bytes], Any] | None = None,
+        start: Place = "earliest",
+        end: Place | None = None,
+        where: str | None = None,
+        timeout: Duration | None = None,
+    ) -> SchemaReport:
+        """Decode the stored records of a topic as a handler would, and report those that fail.
+
+        ``start``, ``end``, ``where`` and ``timeout`` are those of ``replay``.
+
+        Args:
+            schema: a payload type, or a JSON Schema as a dict. The default is the topic's own schema.
+            decode: a function that decodes a value, in place of ``schema``.
+
+        Raises:
+            FailedPreconditionError: there is nothing to check against.
+            HoldfastError: the errors of ``replay``.
+        """
+        return self._inner.run(
+            self._client.check_schema(
+                topic, schema, decode=decode, start=start, end=end, where=where, timeout=timeout
+            )
+        )
 
     def cluster_health(self, *, readiness: bool = False, timeout: Duration = 2.0) -> ClusterHealth:
         """Ask every broker for its state, and judge the cluster as ``holdfast cluster status`` does.
@@ -419,6 +449,14 @@ class BlockingCalls:
             UnknownScheduleError: the schedule does not exist.
         """
         self._inner.run(self._client.delete_schedule(name, timeout=timeout))
+
+    def delete_schema(self, topic: str, *, timeout: Duration | None = None) -> None:
+        """Delete all versions of a topic's schema, if it has one. The topic then takes any value.
+
+        Raises:
+            UnknownTopicError: there is no such topic.
+        """
+        self._inner.run(self._client.delete_schema(topic, timeout=timeout))
 
     def delete_topic(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a topic, its records, and the offsets groups hold in it.
@@ -1014,6 +1052,16 @@ class BlockingCalls:
         """List the schedules whose topics the caller has any grant on, by name."""
         return self._inner.run(self._client.schedules(timeout=timeout))
 
+    def schema(
+        self, topic: str, version: int | None = None, *, timeout: Duration | None = None
+    ) -> SchemaInfo | None:
+        """Return a version of a topic's schema, by default the latest, or None if there is none.
+
+        Raises:
+            UnknownTopicError: there is no such topic.
+        """
+        return self._inner.run(self._client.schema(topic, version, timeout=timeout))
+
     def seek_group(
         self,
         name: str,
@@ -1177,6 +1225,31 @@ class BlockingCalls:
                 missed=missed,
                 timeout=timeout,
             )
+        )
+
+    def set_schema(
+        self,
+        topic: str,
+        schema: Any,
+        *,
+        mode: Literal["enforce", "warn"] = "enforce",
+        force: bool = False,
+        timeout: Duration | None = None,
+    ) -> SchemaInfo:
+        """Make the brokers check each new value of a topic. An unchanged schema makes no new version.
+
+        Args:
+            schema: a payload type such as ``Placed | Cancelled``, or a JSON Schema as a dict.
+            mode: "enforce" refuses an invalid record with ``SchemaError``; "warn" stores and counts it.
+            force: accept a schema that may refuse values of earlier versions, or the record of a schedule.
+
+        Raises:
+            InvalidArgumentError: the schema is invalid, too large, recursive or too costly.
+            FailedPreconditionError: the change needs ``force``, another caller has just changed the schema,
+                or the cluster is below feature level 5.
+        """
+        return self._inner.run(
+            self._client.set_schema(topic, schema, mode=mode, force=force, timeout=timeout)
         )
 
     def settle(

@@ -19,7 +19,7 @@ from holdfast.client.model.bookmark import Bookmark
 from holdfast.client.model.cut import Cut, from_cut
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.groups import Start
-from holdfast.client.model.payloads import decoder_for
+from holdfast.client.model.payloads import chosen_decoder
 from holdfast.client.model.positions import Place, TimeBasis
 from holdfast.client.model.times import Duration, to_seconds, to_wait
 from holdfast.client.model.typed_record import records_of
@@ -63,6 +63,7 @@ class ReadingCalls(Calls):
         topic: str | Sequence[str],
         *,
         payload: Any = None,
+        decode: Callable[[bytes], Any] | None = None,
         start: Place = "earliest",
         end: Place | None = None,
         where: str | Condition | None = None,
@@ -83,6 +84,7 @@ class ReadingCalls(Calls):
             topic: a name gives records in order within each partition. A list, or a pattern with ``*`` or
                 ``?``, gives them in the order of the log, and does not support offsets or ``partitions``.
             payload: a type as handlers take it; ``record.payload`` then decodes the value.
+            decode: a function that makes ``record.payload`` from the value's bytes, in place of a type.
             start: the first position: "earliest", "latest", a cut, a datetime with a time zone, a time ago
                 ("-15m" or a timedelta), an offset, or offsets by partition. Partitions without an offset
                 start at the earliest. If retention has removed records from a time on, a warning is logged.
@@ -110,7 +112,7 @@ class ReadingCalls(Calls):
             InvalidArgumentError: a position or the condition is invalid, or a cut is from another history.
             HoldfastError: no broker could be read from for ``timeout`` seconds.
         """
-        decode = None if payload is None else decoder_for(payload)
+        decode = chosen_decoder(payload, decode)
         async with aclosing(
             self.replay_batches(
                 topic,
@@ -232,7 +234,19 @@ class ReadingCalls(Calls):
     @overload
     def table(self, topic: str, *, payload: UnionType, timeout: Duration | None = None) -> Table[Any]: ...
 
-    def table(self, topic: str, *, payload: Any = None, timeout: Duration | None = None) -> Table[Any]:
+    @overload
+    def table(
+        self, topic: str, *, decode: Callable[[bytes], _T], timeout: Duration | None = None
+    ) -> Table[_T]: ...
+
+    def table(
+        self,
+        topic: str,
+        *,
+        payload: Any = None,
+        decode: Callable[[bytes], Any] | None = None,
+        timeout: Duration | None = None,
+    ) -> Table[Any]:
         """Return a mapping of each key of a topic to its latest value; it is caught up on entry.
 
         ::
@@ -243,6 +257,7 @@ class ReadingCalls(Calls):
 
         Args:
             payload: the type of the values, as handlers take it. With None, bytes.
+            decode: a function that makes a value from its bytes, in place of a type.
             timeout: seconds to retry the entry without hearing from any broker, and seconds for ``put`` and
                 ``delete``. The default is ``delivery_timeout``. An open table retries forever.
 
@@ -251,9 +266,7 @@ class ReadingCalls(Calls):
             NoLeaderError: no leader confirms that the table is caught up.
         """
         timeout = to_seconds(timeout, self.options.delivery_timeout)
-        return Table(
-            cast(TableClient, self), topic, decoder_for(bytes if payload is None else payload), timeout
-        )
+        return Table(cast(TableClient, self), topic, chosen_decoder(payload, decode) or bytes, timeout)
 
     def subscribe(
         self,

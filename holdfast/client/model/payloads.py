@@ -53,6 +53,15 @@ def decoder_for(kind: Any) -> Decoder:
     return decode
 
 
+def chosen_decoder(payload: Any, decode: Callable[[bytes], Any] | None) -> Decoder | None:
+    """Return the decoder for a reader's arguments, or None without both. As in handlers, ``decode`` wins."""
+    if decode is None:
+        return None if payload is None else decoder_for(payload)
+    if not callable(decode):
+        raise InvalidArgumentError("decode must be a function that takes bytes", metadata={"field": "decode"})
+    return guarded(decode)
+
+
 def allows_none(kind: Any) -> bool:
     """Tell whether a type is a union with None."""
     bare = bare_type(without_alias(kind))

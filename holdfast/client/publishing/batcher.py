@@ -458,6 +458,7 @@ class Batcher(Settlement):
                 producer_epoch=request.batches[0].epoch,
                 request_id=request.number,
                 takes_refusals=True,
+                takes_invalid_records=True,
                 priority=priority,
                 traces=[trace for batch in request.batches for trace in batch.traces],
                 resumes=self.resumes,

@@ -7,14 +7,14 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import repeat
+from itertools import pairwise, repeat
 from operator import itemgetter
 
 from holdfast.client.model.types import Ack, BatchAck
 from holdfast.client.telemetry.record_traces import traces_of
 from holdfast.common.wire_format import varint
-from holdfast.errors import HoldfastError
-from holdfast.records import Compression, Headers, decode_batch, encode_parts
+from holdfast.errors import HoldfastError, SchemaError
+from holdfast.records import Compression, DecodedBatch, Headers, decode_batch, encode_parts
 from holdfast.v1 import bus_pb2
 
 #: What a waiting record costs beside its key and value, roughly.
@@ -30,10 +30,11 @@ class Delivery:
     """The records of one call of ``publish_many``, in whatever batches they travel.
 
     ``future`` resolves when all are settled: to their acknowledgements, ordered by the first
-    record of each, or to the first error there was.
+    record of each, or to the first error there was. A ``SchemaError`` yields to any other error,
+    because it tells the caller that all valid records are stored.
     """
 
-    __slots__ = ("_acks", "_error", "future", "left")
+    __slots__ = ("_acks", "_error", "_failed", "future", "left")
 
     def __init__(self, count: int, future: asyncio.Future[list[BatchAck]]) -> None:
         self.future = future
@@ -41,6 +42,7 @@ class Delivery:
         self.left = count
         self._acks: list[tuple[int, BatchAck]] = []
         self._error: HoldfastError | None = None
+        self._failed = 0
 
     def acknowledge(self, at: int, ack: BatchAck) -> None:
         """These records, the first of which was the call's ``at``-th, are stored."""
@@ -51,7 +53,11 @@ class Delivery:
 
     def fail(self, count: int, error: HoldfastError) -> None:
         """So many records are not stored, or nobody knows."""
-        self._error = self._error or error
+        if self._error is None or (
+            isinstance(self._error, SchemaError) and not isinstance(error, SchemaError)
+        ):
+            self._error = error
+        self._failed += count
         self.left -= count
         if not self.left:
             self._finish()
@@ -59,7 +65,12 @@ class Delivery:
     def _finish(self) -> None:
         if self.future.done():
             return
-        if self._error is not None:
+        if isinstance(self._error, SchemaError):
+            stored = sum(ack.count for _, ack in self._acks)
+            text = f"{self._error}; records of this call: {self._failed} invalid, {stored} stored"
+            counts = {"invalid": str(self._failed), "stored": str(stored)}
+            self.future.set_exception(SchemaError(text, metadata=self._error.metadata | counts))
+        elif self._error is not None:
             self.future.set_exception(self._error)
         else:
             self._acks.sort(key=_PLACE)
@@ -229,28 +240,53 @@ class PublishBatch:
         columns = decode_batch(b"".join(self.data))
         middle = self.count // 2
         halves: list[PublishBatch] = []
-        for cut in (slice(0, middle), slice(middle, self.count)):
-            half = PublishBatch(self.queue, self.opened, self.timeout)
-            half.data = encode_parts(
-                columns.values[cut],
-                columns.keys[cut],
-                columns.timestamps_us[cut],
-                columns.headers[cut],
-                compression,
-            )
-            half.count = len(columns.values[cut])
-            half.size = sum(map(len, columns.values[cut])) + half.count * RECORD_OVERHEAD
+        for cut in (range(middle), range(middle, self.count)):
+            half = self._part(columns, [cut], compression)
             half.alone = True
             half.uncertain = self.uncertain
             half.epoch = self.epoch
-            half.base_sequence = self.base_sequence + cut.start
-            if self.futures is not None:
-                half.futures = self.futures[cut]
-            half.shares = _cut_shares(self.shares, cut.start, cut.stop)
+            if self.base_sequence >= 0:
+                half.base_sequence = self.base_sequence + cut.start
             halves.append(half)
         halves[1].watchers = self.watchers
         self.settled = True
         return halves
+
+    def separate(self, indexes: Sequence[int], compression: Compression) -> list[PublishBatch]:
+        """Return a batch for each record at these ascending indexes, then one for all others, if any.
+
+        The new batches have no sequences, and take over who waits for this one.
+        """
+        columns = decode_batch(b"".join(self.data))
+        parts = [self._part(columns, [range(index, index + 1)], Compression.NONE) for index in indexes]
+        between = (range(before + 1, after) for before, after in pairwise([-1, *indexes, self.count]))
+        if others := [run for run in between if run]:
+            parts.append(self._part(columns, others, compression))
+        parts[-1].watchers = self.watchers
+        self.settled = True
+        return parts
+
+    def _part(self, columns: DecodedBatch, runs: Sequence[range], compression: Compression) -> PublishBatch:
+        """Return a batch of some runs of these records, with their futures and shares."""
+        part = PublishBatch(self.queue, self.opened, self.timeout)
+        chosen: list[int] = []
+        for run in runs:
+            for delivery, first, records, at in _cut_shares(self.shares, run.start, run.stop):
+                part.shares.append((delivery, len(chosen) + first, records, at))
+            chosen += run
+        values = [columns.values[index] for index in chosen]
+        part.data = encode_parts(
+            values,
+            [columns.keys[index] for index in chosen],
+            [columns.timestamps_us[index] for index in chosen],
+            [columns.headers[index] for index in chosen],
+            compression,
+        )
+        part.count = len(chosen)
+        part.size = sum(map(len, values)) + part.count * RECORD_OVERHEAD
+        if self.futures is not None:
+            part.futures = [self.futures[index] for index in chosen]
+        return part
 
 
 class PartitionQueue:
@@ -340,6 +376,8 @@ class Request:
     error: HoldfastError | None = None
     #: It was refused early, and the broker goes on with its stream.
     may_resume: bool = False
+    #: The records for which the topic's schema has refused it.
+    invalid_records: Sequence[bus_pb2.InvalidRecord] = ()
 
 
 class TopicQueue:

@@ -39,6 +39,7 @@ from holdfast.errors import (
     NoLeaderError,
     OverloadedError,
     PermissionDeniedError,
+    SchemaError,
     StorageFullError,
     UnauthenticatedError,
     UnavailableError,
@@ -504,7 +505,7 @@ class Producer:
                 if isinstance(error, OverloadedError):
                     # It leads still: the others need not be asked.
                     await asyncio.sleep(max(_AGAIN_SECONDS, self._note_refusal(error.copy(), backoff)))
-                else:
+                elif not isinstance(error, SchemaError):  # The valid records need not wait.
                     endpoint = None
                     await asyncio.sleep(backoff.after(error))
 

@@ -20,6 +20,8 @@ partition an epoch and a sequence.
    is uncertain.
 7. A restored cluster refuses a sequence that its backup had not reached. That proves that it lacks the batch,
    so a new epoch begins also for an uncertain one.
+8. Records that violate a schema are taken out of their batch, and a new epoch numbers the rest. An uncertain
+   batch must keep its sequences, so it is halved instead, and rule 3 applies to its invalid record.
 """
 
 from __future__ import annotations
@@ -97,6 +99,7 @@ class Settlement:
         if result.HasField("error"):
             request.error = from_result(result.error)
             request.may_resume = result.may_resume
+            request.invalid_records = result.invalid_records
         else:
             request.error = _incomplete(request, places)
         if request.error is not None:
@@ -157,6 +160,12 @@ class Settlement:
             return
         if isinstance(error, SequenceGapError) and any(map(_follows, live)):
             return  # it only has to follow an earlier batch that was refused
+        if request.invalid_records:
+            for batch in live:
+                own = (each for each in request.invalid_records if each.partition == batch.queue.number)
+                if errors := {each.index: from_result(each.error) for each in own}:
+                    self._fail_invalid(batch, errors)
+            return
         if len(request.batches) > 1:
             for batch in live:
                 batch.alone = True
@@ -170,6 +179,24 @@ class Settlement:
                 self._give_up(batch, error)
         if isinstance(error, UnknownPartitionError):
             self.forget(request.topic, error)
+
+    def _fail_invalid(self, batch: PublishBatch, errors: Mapping[int, HoldfastError]) -> None:
+        """Fail the records that violate a schema, by their indexes, and keep the others in their order."""
+        if batch.uncertain:
+            if batch.count > 1:
+                self._split(batch)
+            else:
+                self._give_up(batch, OutcomeUnknownError(f"an earlier try may be stored: {errors[0]}"))
+            return
+        queue = batch.queue
+        parts = batch.separate(list(errors), self._compression)
+        self.buffer.used += sum(part.size for part in parts) - batch.size
+        queue.new_epoch(queue.behind(batch))
+        if len(parts) > len(errors):
+            queue.waiting.insert(queue.waiting.index(batch), parts.pop())
+        queue.drop(batch)
+        for part, error in zip(parts, errors.values(), strict=True):
+            self._fail(part, error)
 
     def _restart(self, batch: PublishBatch, error: HoldfastError) -> None:
         """The broker does not know what came before this batch, though it was acknowledged.

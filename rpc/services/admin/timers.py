@@ -17,6 +17,7 @@ from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.publish.delay_request import refuse_audit_topic
 from holdfast.rpc.services.publish.publish_request import PublishEncoder
+from holdfast.rpc.services.publish.schema_check import check_record
 from holdfast.storage import definitions, delayed
 from holdfast.storage.definitions import Kind
 from holdfast.v1 import log_pb2, records_pb2, timers_pb2
@@ -95,6 +96,7 @@ class TimerService(Service):
         asked.record.headers.extend([*headers, records_pb2.Header(name=SCHEDULE, value=name.encode())])
         schedule.record.CopyFrom(self._encoder.for_later(asked.record, topic, MAX_SCHEDULED_BYTES))
         del schedule.record.headers[-1]  # It counted for the limits; the leader adds it to each tick.
+        await check_record(self._node, topic, schedule.record, timeout)
         op = log_pb2.SetScheduleOp(schedule=schedule, topic_id=topic.id, defined_by=CALLER.get().identity)
         op.next_us = timetable.next_tick(schedule, self._encoder.clock.wall_us())
         with self._store.read() as reader:

@@ -23,6 +23,7 @@ from holdfast.rpc.forwarding.leader_call import LeaderCall
 from holdfast.rpc.node.bridge import EngineBridge, Outcome
 from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.node.leader_waits import LeaderWaits
+from holdfast.rpc.node.schema_cache import SchemaCache
 from holdfast.rpc.node.topic_cache import TopicCache
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.overload.admission import Admission
@@ -105,6 +106,7 @@ class Node:
         self.default_timeout = timeout = limits.default_deadline_ms / 1000
 
         self.topics = TopicCache(store, bridge)
+        self.schemas = SchemaCache(clock, events)
         self.level = FeatureLevel(
             store, lambda: engine.status().level, lambda: bridge.barrier(timeout), bridge.report_needed
         )

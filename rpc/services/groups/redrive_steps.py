@@ -94,7 +94,14 @@ class RedriveSteps:
 
     def _new_redrive(self) -> Redrive:
         node, request = self._node, self._request
-        return Redrive(self._dead, request.to, node.copy_limits, node.level.present, force=request.force)
+        return Redrive(
+            self._dead,
+            request.to,
+            node.copy_limits,
+            node.level.present,
+            force=request.force,
+            schema_of=node.schemas.get,
+        )
 
     def _plan(self, found: Found, evaluator: Evaluator) -> Planned | HoldfastError:
         with self._node.store.read() as reader:

@@ -39,6 +39,7 @@ from holdfast.rpc.services.publish.publish_request import (
 )
 from holdfast.rpc.services.publish.publish_stream import Flow, Incoming, InFlight
 from holdfast.rpc.services.publish.publish_traces import traced, traced_by_call
+from holdfast.rpc.services.publish.schema_check import MAX_INVALID_RECORDS, SchemaCheck, stream_error
 from holdfast.v1 import bus_pb2
 
 Context = grpc.aio.ServicerContext[bytes, bytes]
@@ -102,6 +103,8 @@ class PublishService(Service):
             )
             try:
                 prepared = self._encoder.prepare(request, ticket.topics[0])
+                if ticket.topics[0].schema_revision:
+                    await SchemaCheck(self._node, ticket.topics[0], request, timeout).require_valid()
                 if prepared.keyed is not None:
                     response = await self._publish_keyed(prepared.keyed, ticket, timeout, seen)
                 else:
@@ -298,15 +301,24 @@ class PublishService(Service):
         incoming.urgent = ticket.priority is Priority.CRITICAL
         entry.pause_ms = ticket.pause_ms
         try:
-            entry.future = await self._propose(request, ticket, entry)
+            entry.future = await self._propose(request, ticket, entry, stream)
         except BaseException:
             ticket.release()
             raise
         # Not when the answer is taken: a caller that reads none would hold the room.
         entry.future.add_done_callback(ticket.release)
 
-    async def _propose(self, request: Parsed, ticket: Ticket, entry: InFlight) -> asyncio.Future[Completed]:
+    async def _propose(
+        self, request: Parsed, ticket: Ticket, entry: InFlight, stream: Flow
+    ) -> asyncio.Future[Completed]:
         prepared: Prepared = self._encoder.prepare(request, ticket.topics[0], streamed=True)
+        if ticket.topics[0].schema_revision:
+            check = SchemaCheck(self._node, ticket.topics[0], request, self._default_timeout, stream.drain)
+            if found := await check.invalid_records(
+                MAX_INVALID_RECORDS if request.message.takes_invalid_records else 1
+            ):
+                entry.invalid_records = [record.to_wire() for record in found]
+                raise stream_error(found[0], request.message, prepared.records)
         entry.spread = prepared.spread
         deadline = asyncio.get_running_loop().time() + self._default_timeout
         while True:
@@ -365,6 +377,7 @@ def _fill(result: bus_pb2.PublishResult, entry: InFlight) -> None:
             error = refused
     result.error.CopyFrom(to_wire(error or invalid("request", "not answered")))
     result.may_resume = entry.may_resume
+    result.invalid_records.extend(entry.invalid_records)
 
 
 def _handled_entry(entry: InFlight, result: bus_pb2.PublishResult) -> PublishHandled:

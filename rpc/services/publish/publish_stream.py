@@ -46,6 +46,7 @@ class InFlight:
     pause_ms: int = 0  # what its producer is asked for
     may_resume: bool = False  # refused early: its stream can be used again
     reserved: bool = False  # an admitted reservation, which has no result
+    invalid_records: Iterable[bus_pb2.InvalidRecord] = ()
 
     @property
     def ready(self) -> bool:
@@ -142,6 +143,11 @@ class Flow:
         while self._entries and (len(self._entries) >= self._max_requests or self._bytes + size > most):
             self._room = asyncio.get_running_loop().create_future()
             await self._room
+
+    async def drain(self) -> None:
+        """Wait until the log has decided all requests in flight, whether or not the client reads results."""
+        if futures := [entry.future for entry in self._entries if entry.future is not None]:
+            await asyncio.wait(futures)
 
     def add(self, entry: InFlight) -> None:
         self._entries.append(entry)

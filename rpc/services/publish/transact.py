@@ -25,6 +25,7 @@ from holdfast.errors import (
     LeaseExpiredError,
     NotDeliveredError,
     OutcomeUnknownError,
+    SchemaError,
 )
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free
@@ -38,9 +39,10 @@ from holdfast.rpc.services.common.intake import Ticket
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.publish.delay_request import name_outcomes
-from holdfast.rpc.services.publish.publish_request import PublishEncoder
+from holdfast.rpc.services.publish.publish_request import Parsed, PublishEncoder
 from holdfast.rpc.services.publish.publish_traces import traced_by_headers
-from holdfast.rpc.services.publish.transact_request import Transaction, check_request, too_large
+from holdfast.rpc.services.publish.schema_check import SchemaCheck, check_record
+from holdfast.rpc.services.publish.transact_request import Transaction, as_publish, check_request, too_large
 from holdfast.storage import flows, groups, marks
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -152,6 +154,10 @@ class TransactService(Service):
                 with self._at_work(request.transaction_id):
                     ticket = await self._admit(request, deadline)
                 transaction = Transaction(request, rows, consume, self._encoder, self._state)
+                if any(topic.schema_revision for topic in ticket.topics):
+                    await self._check_schemas(
+                        request, {topic.name: topic for topic in ticket.topics}, deadline
+                    )
             except HoldfastError as refused:
                 if isinstance(refused, _TAKEN):
                     await self._decide(request, deadline)
@@ -192,6 +198,28 @@ class TransactService(Service):
             [*parts, *delayed.items()], _until(deadline) / 2, consumers=consumers, delayed=len(delayed)
         )
 
+    async def _check_schemas(
+        self, request: bus_pb2.TransactRequest, rows: Mapping[str, TopicRow], deadline: float
+    ) -> None:
+        """Raise ``SchemaError`` for the first invalid record, unless an earlier call may still store it."""
+        try:
+            with self._at_work(request.transaction_id):
+                for item in request.appends:
+                    check = SchemaCheck(
+                        self._node, rows[item.topic], Parsed(as_publish(item)), _until(deadline)
+                    )
+                    await check.require_valid()
+                for change in request.delays:
+                    if not change.cancel:
+                        await check_record(self._node, rows[change.topic], change.record, _until(deadline))
+        except SchemaError:
+            self._require_no_earlier_call(request)
+            raise
+
+    def _require_no_earlier_call(self, request: bus_pb2.TransactRequest) -> None:
+        if request.transaction_id in self._under_way:
+            raise OutcomeUnknownError("an earlier call of this transaction is not decided yet; retry")
+
     @contextmanager
     def _at_work(self, transaction_id: bytes) -> Iterator[None]:
         self._under_way[transaction_id] += 1
@@ -226,8 +254,7 @@ class TransactService(Service):
         Raises:
             OutcomeUnknownError: an earlier call is still at it.
         """
-        if request.transaction_id in self._under_way:
-            raise OutcomeUnknownError("an earlier call of this transaction is not decided yet; retry")
+        self._require_no_earlier_call(request)
         fence = log_pb2.Op(settle=log_pb2.SettleOp(group=request.consume[0].group))
         done = await self._bridge.propose(encode_op(fence), _until(deadline))
         if done.error is not None:

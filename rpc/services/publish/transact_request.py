@@ -91,13 +91,7 @@ class Transaction:
         #: Of each topic, whether the caller is told the place of each record.
         self._placed: list[bool] = []
         for item, topic in zip(request.appends, self._topics, strict=True):
-            records = bus_pb2.PublishRequest(
-                topic=item.topic,
-                records=item.records,
-                batches=item.batches,
-                idempotency_keys=item.idempotency_keys,
-            )
-            self._keyed.append(encoder.keyed(records, topic, keyless=keyless))
+            self._keyed.append(encoder.keyed(as_publish(item), topic, keyless=keyless))
             self._placed.append(bool(item.records) or any(batch.idempotency_keys for batch in item.batches))
         parts = [part for keyed in self._keyed for part in keyed.parts]
         if len(parts) > limits.max_batches_per_append:
@@ -193,6 +187,13 @@ class Transaction:
 
     def _waiting(self) -> list[KeyedPublish]:
         return [keyed for keyed in self._keyed if keyed.left]
+
+
+def as_publish(item: bus_pb2.TopicRecords) -> bus_pb2.PublishRequest:
+    """Return a transaction's records for one topic in the form of a publish."""
+    return bus_pb2.PublishRequest(
+        topic=item.topic, records=item.records, batches=item.batches, idempotency_keys=item.idempotency_keys
+    )
 
 
 def too_large(what: str, size: int, limit: int) -> HoldfastError:

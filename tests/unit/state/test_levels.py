@@ -14,7 +14,7 @@ from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.operations import OPERATIONS
 from holdfast.errors import StorageError
-from holdfast.storage import flows, groups, partitions
+from holdfast.storage import flows, groups, partitions, schemas
 from holdfast.storage.digests import recompute_digest
 from holdfast.v1 import bus_pb2, log_pb2
 
@@ -110,3 +110,15 @@ def test_failures_changes_and_discards_of_a_group_are_stored_from_level_5_on() -
         about, row = stored(groups.read(replica.w, "g")), flows.read(replica.w, "g", 1, 0)
         found = about.filter_errors.count, about.filter_changed_at > 0, row.discarded_first
         assert found == ((1, True, 3) if level == 5 else (0, False, 0))
+
+
+def test_a_schema_needs_level_5_and_its_rows_go_with_its_topic() -> None:
+    replica = Replica(level=4)
+    replica.topic("t")
+    op = encode_op(log_pb2.Op(set_schema=log_pb2.SetSchemaOp(topic_id=1, document="no rule parses this")))
+    assert replica.refused(op)[0] == "INVALID_ARGUMENT"
+    replica.follow(5)
+    replica.do(op)
+    assert schemas.latest(replica.w, 1) is not None
+    replica.do(encode_op(log_pb2.Op(delete_topic=log_pb2.DeleteTopicOp(name="t"))))
+    assert schemas.latest(replica.w, 1) is None

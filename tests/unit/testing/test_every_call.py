@@ -145,6 +145,10 @@ async def access_and_quotas(test, bus):
     await bus.set_quota("ada", requests_per_second=5)
     assert len(await bus.quotas()) == 1
     await bus.remove_quota("ada")
+    await bus.create_topic("typed")
+    assert await bus.set_schema("typed", list[int]) == await bus.schema("typed")
+    assert (await bus.check_schema("typed")).ok
+    await bus.delete_schema("typed")
 
 
 async def cluster(test, bus):

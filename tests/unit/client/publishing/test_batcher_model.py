@@ -24,8 +24,9 @@ from holdfast.errors import (
     OutcomeUnknownError,
     OverloadedError,
     RecordTooLargeError,
+    SchemaError,
 )
-from holdfast.records import Compression
+from holdfast.records import Compression, decode_batch
 from holdfast.v1 import bus_pb2
 
 from ..model_broker import POISON, ModelBroker, to_result
@@ -186,7 +187,7 @@ class World:
             if error is None:
                 ack = future.result()
                 assert place[value] == (ack.partition, ack.offset)
-            elif isinstance(error, RecordTooLargeError):
+            elif isinstance(error, RecordTooLargeError | SchemaError):
                 assert POISON in value
                 assert value not in place
             elif isinstance(error, OverloadedError):
@@ -212,7 +213,9 @@ class World:
         poisoned = any(POISON in value for value in values)
         if error is not None:
             expected = (OutcomeUnknownError, DeadlineExceededError, OverloadedError)
-            assert isinstance(error, expected + (RecordTooLargeError,) * poisoned), error
+            assert isinstance(error, expected + (RecordTooLargeError, SchemaError) * poisoned), error
+            if isinstance(error, SchemaError):
+                assert all((value in place) != (POISON in value) for value in values)
             return
         assert not poisoned
         acknowledged = [
@@ -223,6 +226,20 @@ class World:
         if all(ack.partition == call.result()[0].partition for ack in call.result()):
             assert acknowledged == values, "acknowledgements out of order"
         assert sorted(acknowledged) == sorted(values)
+
+
+class WorldWithSchema(World):
+    """Its broker refuses the poisoned records as invalid, and names them."""
+
+    def _answer(self, request: bus_pb2.PublishRequest, fault: str) -> bus_pb2.PublishResult:
+        result = super()._answer(request, fault)
+        if result.error.reason == RecordTooLargeError.reason:
+            result = to_result(request.request_id, None, SchemaError("no", metadata={"schema_version": "1"}))
+            for part in request.batches:
+                for index, value in enumerate(decode_batch(part.batch).values):
+                    if POISON in value:
+                        result.invalid_records.add(partition=part.partition, index=index, error=result.error)
+        return result
 
 
 FAULTS = st.sampled_from(["", "", "", "overloaded", "unknown, stored", "unknown, not stored"])
@@ -274,6 +291,7 @@ def play(world: World, actions: list[tuple[Any, ...]]) -> None:
     in_flight=st.integers(1, 8),
     batch_bytes=st.sampled_from([1, 1, 200, 1 << 16]),
     partitions=st.sampled_from([1, 3]),
+    kind=st.sampled_from([World, WorldWithSchema]),
 )
 def test_exactly_what_was_published_once_and_in_order(
     loop: asyncio.AbstractEventLoop,
@@ -281,8 +299,9 @@ def test_exactly_what_was_published_once_and_in_order(
     in_flight: int,
     batch_bytes: int,
     partitions: int,
+    kind: type[World],
 ) -> None:
-    world = World(loop, in_flight, batch_bytes, partitions)
+    world = kind(loop, in_flight, batch_bytes, partitions)
     play(world, actions)
     world.cut()
     world.run_down()
@@ -558,3 +577,14 @@ def test_a_full_batch_of_a_call_does_not_wait_for_linger(loop: asyncio.AbstractE
     assert world.full == [world.topic]
     world.run_down()
     world.check()
+
+
+def test_an_invalid_record_that_may_be_stored_is_not_called_refused(loop: asyncio.AbstractEventLoop) -> None:
+    world = WorldWithSchema(loop, 1, 1 << 16, 1)
+    world.publish(1)
+    world.publish(1, poison=True)
+    world.pump(True)
+    world.cut()
+    world.run_down()
+    world.check()
+    assert [type(future.exception()) for _, future in world.published] == [type(None), OutcomeUnknownError]

@@ -1,0 +1,203 @@
+"""Manages the schemas of topics, and checks stored records against a type."""
+
+# The validator's library takes 15 MB, so only the calls that need it import it.
+# ruff: noqa: PLC0415
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable
+from contextlib import aclosing
+from itertools import islice
+from typing import Any, Literal, cast
+
+from holdfast.client.calls.base import Calls
+from holdfast.client.calls.reading import ReadingCalls
+from holdfast.client.model.handler_errors import PayloadError
+from holdfast.client.model.inputs import to_whole
+from holdfast.client.model.payloads import Decoder, chosen_decoder
+from holdfast.client.model.positions import Place
+from holdfast.client.model.schemas import SchemaInfo, SchemaProblem, SchemaReport, from_schema_info
+from holdfast.client.model.times import Duration
+from holdfast.client.transport.endpoint import GET_TOPIC, Method
+from holdfast.common.deletions import is_deletion
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError
+from holdfast.schemas.documents import to_text
+from holdfast.schemas.python_types import document_of
+from holdfast.v1 import schemas_pb2 as pb
+from holdfast.v1 import topics_pb2
+
+logger = logging.getLogger("holdfast.client.schemas")
+
+_SET: Method[pb.SetSchemaRequest, pb.SchemaInfo] = Method("Schemas", "SetSchema", pb.SchemaInfo)
+_GET: Method[pb.GetSchemaRequest, pb.SchemaInfo] = Method("Schemas", "GetSchema", pb.SchemaInfo)
+_DELETE: Method[pb.DeleteSchemaRequest, pb.DeleteSchemaResponse] = Method(
+    "Schemas", "DeleteSchema", pb.DeleteSchemaResponse
+)
+_MAX_PROBLEMS = 100
+_NEW_READERS_FIRST = "readers of version {} may fail on new records; deploy consumers before producers"
+
+
+class SchemaCalls(Calls):
+    """The part of ``Client`` that says which values a topic takes."""
+
+    async def set_schema(
+        self,
+        topic: str,
+        schema: Any,
+        *,
+        mode: Literal["enforce", "warn"] = "enforce",
+        force: bool = False,
+        timeout: Duration | None = None,
+    ) -> SchemaInfo:
+        """Make the brokers check each new value of a topic. An unchanged schema makes no new version.
+
+        Args:
+            schema: a payload type such as ``Placed | Cancelled``, or a JSON Schema as a dict.
+            mode: "enforce" refuses an invalid record with ``SchemaError``; "warn" stores and counts it.
+            force: accept a schema that may refuse values of earlier versions, or the record of a schedule.
+
+        Raises:
+            InvalidArgumentError: the schema is invalid, too large, recursive or too costly.
+            FailedPreconditionError: the change needs ``force``, another caller has just changed the schema,
+                or the cluster is below feature level 5.
+        """
+        from holdfast.schemas.compatibility import can_read
+        from holdfast.schemas.validator import validator_of
+
+        if mode not in ("enforce", "warn"):
+            raise InvalidArgumentError(
+                f"mode is 'enforce' or 'warn', not {mode!r}", metadata={"field": "mode"}
+            )
+        text = to_text(schema if isinstance(schema, dict | bool) else document_of(schema))
+        validator_of(text)  # This refuses a schema that would be too costly to compare.
+        present = await self._connected.call(_GET, pb.GetSchemaRequest(topic=topic), timeout)
+        request = pb.SetSchemaRequest(
+            topic=topic,
+            document=text,
+            warn_only=mode == "warn",
+            expected_revision=present.revision,
+            force=force,
+        )
+        warnings = []
+        if present.revision and present.schema.document != text:
+            if reason := await self._breaking_change(topic, text, present.schema, timeout):
+                if not force:
+                    raise FailedPreconditionError(
+                        f"{reason}; keep the change compatible, or check the stored records and force it",
+                        metadata={"field": "schema", "topic": topic},
+                    )
+                request.breaking = True
+                warnings.append(reason)
+            if not can_read(present.schema.document, text):
+                warnings.append(_NEW_READERS_FIRST.format(present.schema.version))
+        info = await self._connected.call(_SET, request, timeout)
+        if not info.HasField("schema"):
+            raise FailedPreconditionError(f"another caller has just deleted the schema of topic {topic!r}")
+        info.warnings.extend(warnings)
+        for warning in info.warnings:
+            logger.warning("schema of topic %s: %s", topic, warning)
+        return from_schema_info(topic, info)
+
+    async def schema(
+        self, topic: str, version: int | None = None, *, timeout: Duration | None = None
+    ) -> SchemaInfo | None:
+        """Return a version of a topic's schema, by default the latest, or None if there is none.
+
+        Raises:
+            UnknownTopicError: there is no such topic.
+        """
+        request = pb.GetSchemaRequest(topic=topic, version=to_whole(version or 0, "version"))
+        info = await self._connected.call(_GET, request, timeout)
+        return from_schema_info(topic, info) if info.HasField("schema") else None
+
+    async def delete_schema(self, topic: str, *, timeout: Duration | None = None) -> None:
+        """Delete all versions of a topic's schema, if it has one. The topic then takes any value.
+
+        Raises:
+            UnknownTopicError: there is no such topic.
+        """
+        await self._connected.call(_DELETE, pb.DeleteSchemaRequest(topic=topic), timeout)
+
+    async def check_schema(
+        self,
+        topic: str,
+        schema: Any = None,
+        *,
+        decode: Callable[[bytes], Any] | None = None,
+        start: Place = "earliest",
+        end: Place | None = None,
+        where: str | None = None,
+        timeout: Duration | None = None,
+    ) -> SchemaReport:
+        """Decode the stored records of a topic as a handler would, and report those that fail.
+
+        ``start``, ``end``, ``where`` and ``timeout`` are those of ``replay``.
+
+        Args:
+            schema: a payload type, or a JSON Schema as a dict. The default is the topic's own schema.
+            decode: a function that decodes a value, in place of ``schema``.
+
+        Raises:
+            FailedPreconditionError: there is nothing to check against.
+            HoldfastError: the errors of ``replay``.
+        """
+        if schema is None and decode is None and (info := await self.schema(topic, timeout=timeout)):
+            schema = info.document
+        if decode is None and isinstance(schema, dict | bool):
+            decode = _validating(schema)
+        if (decoder := chosen_decoder(schema, decode)) is None:
+            raise FailedPreconditionError(f"topic {topic!r} has no schema; name a type to check against")
+        found = await self._connected.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=topic), timeout)
+        compacted = bool(found.limits.compact_after_ms)
+        checked = failed = deletions = 0
+        counts, places = Counter[str](), dict[str, tuple[int, int]]()
+        replay = cast(ReadingCalls, self).replay(
+            topic, start=start, end=end, where=where, linearizable=True, timeout=timeout
+        )
+        async with aclosing(replay) as records:
+            async for record in records:
+                if is_deletion(record.key, record.value, compacted=compacted):
+                    deletions += 1
+                    continue
+                checked += 1
+                try:
+                    decoder(record.value)
+                except PayloadError as error:
+                    failed += 1
+                    if (text := str(error)) in counts or len(counts) < _MAX_PROBLEMS:
+                        counts[text] += 1
+                        places.setdefault(text, (record.partition, record.offset))
+        problems = tuple(SchemaProblem(text, count, *places[text]) for text, count in counts.most_common())
+        return SchemaReport(topic, checked, failed, deletions, problems)
+
+    async def _breaking_change(
+        self, topic: str, text: str, old: pb.SchemaVersion, timeout: Duration | None
+    ) -> str:
+        """Compare a schema with each version back to the last forced one, and describe the first conflict."""
+        from holdfast.schemas.compatibility import can_read, differences
+
+        while old.version:
+            if not can_read(text, old.document):
+                changes = ", ".join(islice(differences(old.document, text), 5))
+                reason = f"the new schema may refuse records of version {old.version}"
+                return f"{reason} ({changes})" if changes else reason
+            if old.breaking or old.version == 1:
+                break
+            request = pb.GetSchemaRequest(topic=topic, version=old.version - 1)
+            old = (await self._connected.call(_GET, request, timeout)).schema
+        return ""
+
+
+def _validating(document: Any) -> Decoder:
+    """Return a decoder that fails on the values that a broker would refuse."""
+    from holdfast.schemas.validator import validator_of
+
+    validator = validator_of(to_text(document))
+
+    def check(value: bytes) -> None:
+        if (violation := validator.check(value)) is not None:
+            raise PayloadError(str(violation))
+
+    return check

@@ -1,0 +1,1 @@
+"""Makes, compares and applies the JSON Schemas of topics. See DESIGN.md."""

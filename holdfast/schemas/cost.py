@@ -1,0 +1,119 @@
+"""Estimates the work of checking a value, and refuses schemas for which it cannot.
+
+The validator holds the GIL and cannot be interrupted, so the work has to be known beforehand. One step takes
+roughly 20 nanoseconds.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+from holdfast.schemas.documents import DEFINITIONS, IN_PLACE, REPEATED, children, refused, resolve, subschemas
+
+#: These limits count a definition again for each reference to it.
+MAX_SUBSCHEMAS = 5_000
+MAX_DEPTH = 64
+MAX_PATTERNS = 100
+
+_DRAFTS = ("draft/2020-12", "draft/2019-09", "draft-07")
+_METASCHEMAS = {
+    f"{scheme}://json-schema.org/{draft}/schema" for draft in _DRAFTS for scheme in ("http", "https")
+}
+_READS_TEXT = frozenset(
+    {"pattern", "format", "minLength", "maxLength", "contentMediaType", "contentEncoding"}
+)
+#: The steps of calling the validator, of parsing one element, and of the two slowest keywords.
+_CALL, _PARSE, _FORMAT, _UNIQUE = 50, 6, 30, 10
+_BYTES_PER_STEP = 8
+
+#: Names a place in a value. None stands for any item or field.
+_Place = tuple[str | int | None, ...]
+
+
+class Cost:
+    """Adds up the rules that a schema applies to each place in a value.
+
+    Attributes:
+        has_unions: to explain a failure, the validator would collect all errors of each alternative.
+
+    Raises:
+        InvalidArgumentError: the schema is recursive or too large, or refers to another document.
+    """
+
+    def __init__(self, document: Any) -> None:
+        self.has_unions = False
+        self._document = document
+        self._subschemas = 0
+        self._patterns: set[str] = set()
+        self._steps = Counter[_Place]()
+        self._text_passes = Counter[_Place]()
+        for schema in subschemas(document):
+            self._check_scope(schema)
+        self._visit(document, (), (), 1)
+        if len(self._patterns) > MAX_PATTERNS:
+            raise refused(f"has {len(self._patterns)} different patterns, and the limit is {MAX_PATTERNS}")
+        self._per_value = _CALL + self._steps.total()
+        self._per_element = _PARSE + max((n for place, n in self._steps.items() if None in place), default=0)
+        self._passes = 1 + max(self._text_passes.values(), default=0)
+
+    def steps(self, data: bytes, values: int = 1) -> int:
+        """Return the steps for so many values, whose JSON texts are joined in ``data``."""
+        text = len(data) * self._passes // _BYTES_PER_STEP
+        return values * self._per_value + count_elements(data) * self._per_element + text
+
+    def _check_scope(self, schema: dict[str, Any]) -> None:
+        """Refuse the keywords that change what references and other keywords mean."""
+        if "$schema" in schema and str(schema["$schema"]).rstrip("#") not in _METASCHEMAS:
+            raise refused(f"has the $schema {schema['$schema']!r:.200}; use draft 2020-12, 2019-09 or 7")
+        if "$dynamicRef" in schema or "$recursiveRef" in schema:
+            raise refused("has a dynamic reference; use references like '#/$defs/Name'")
+        if "$id" in schema and schema is not self._document:
+            raise refused("has an $id below its root; remove it, and use references like '#/$defs/Name'")
+
+    def _visit(self, schema: Any, place: _Place, parents: tuple[int, ...], times: int) -> None:
+        self._subschemas += times
+        self._steps[place] += times
+        if self._subschemas > MAX_SUBSCHEMAS:
+            raise refused(f"is too costly: its references expand to more than {MAX_SUBSCHEMAS} subschemas")
+        if not isinstance(schema, dict):
+            return
+        if id(schema) in parents:
+            raise refused("is recursive; declare the recursive field as a plain dict or list")
+        if len(parents) >= MAX_DEPTH:
+            raise refused(f"is nested more than {MAX_DEPTH} levels deep")
+        self._check_scope(schema)
+        self._count_keywords(schema, place, times)
+        parents = (*parents, id(schema))
+        if "unevaluatedProperties" in schema or "unevaluatedItems" in schema:
+            times *= 3  # The validator applies the other subschemas again, to learn what they cover.
+        if "$ref" in schema:
+            self._visit(resolve(self._document, schema["$ref"]), place, parents, times)
+        for keyword, name, child in children(schema):
+            if keyword == "patternProperties":
+                self._patterns.add(str(name))
+                self._text_passes[place] += times
+            if keyword in IN_PLACE:
+                self.has_unions |= keyword in ("anyOf", "oneOf")
+                self._visit(child, place, parents, times)
+            elif keyword not in DEFINITIONS:
+                self._visit(child, (*place, None if keyword in REPEATED else name), parents, times)
+
+    def _count_keywords(self, schema: dict[str, Any], place: _Place, times: int) -> None:
+        if not _READS_TEXT.isdisjoint(schema):
+            self._text_passes[place] += times
+        if "pattern" in schema:
+            self._patterns.add(str(schema["pattern"]))
+        if "format" in schema:
+            self._steps[place] += times * _FORMAT
+        if isinstance(schema.get("enum"), list):
+            self._steps[place] += times * len(schema["enum"]) // 4
+        if "properties" in schema:
+            self._steps[*place, None] += times
+        if schema.get("uniqueItems"):
+            self._steps[*place, None] += times * _UNIQUE
+
+
+def count_elements(data: bytes) -> int:
+    """Return an upper bound of the number of items and fields in a JSON text."""
+    return len(data) - len(data.translate(None, b",[{"))

@@ -1,0 +1,157 @@
+"""Checks values against a JSON Schema, and explains a failure without quoting the value."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from datetime import datetime, time
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+import jsonschema_rs
+import msgspec
+
+from holdfast.common.collector import CollectorPause
+from holdfast.schemas.cost import Cost, count_elements
+from holdfast.schemas.documents import parse, refused
+
+#: A value that would take more steps counts as invalid, because checking it would stall the broker.
+MAX_STEPS = 2_000_000
+#: With a union in the schema, only a value up to both sizes gets the exact place of its error.
+_MAX_EXPLAINED_ELEMENTS, _MAX_EXPLAINED_STEPS = 2_000, 50_000
+_MAX_TEXT = 200
+_UNREADABLE = (msgspec.DecodeError, ValueError, RecursionError)
+_DURATION = re.compile(r"[-+]?P(?=.)(?:\d++[YMWD]){0,4}(?:T(?:\d++(?:\.\d++)?[HMS]){1,3})?")
+_decode = msgspec.json.Decoder().decode
+
+
+def _parses(parser: Callable[[str], object]) -> Callable[[str], bool]:
+    def check(text: str) -> bool:
+        try:
+            parser(text.upper())
+        except ValueError:
+            return False
+        return ":" in text
+
+    return check
+
+
+#: The strict formats refuse what Python programs publish: times without a zone, and fractional durations.
+_FORMATS: dict[str, Any] = {
+    "date-time": _parses(datetime.fromisoformat),
+    "time": _parses(time.fromisoformat),
+    "duration": lambda text: _DURATION.fullmatch(text) is not None,
+}
+#: Without these options, the library fetches URLs, reads files, and backtracks in patterns.
+OPTIONS: dict[str, Any] = {
+    "offline": True,
+    "pattern_options": jsonschema_rs.RegexOptions(size_limit=1 << 20),
+    "validate_formats": True,
+}
+
+
+class Violation(NamedTuple):
+    """Says why a value is invalid.
+
+    Attributes:
+        path: a JSON Pointer into the value; empty for the whole value.
+        rule: the schema's keyword, or "json" or "cost" if the value could not be checked.
+    """
+
+    path: str
+    rule: str
+    message: str
+
+    def __str__(self) -> str:
+        place = f"at {self.path!r}, " if self.path else ""
+        return f"{place}{self.message} (rule: {self.rule})"
+
+
+class Validator:
+    """Holds a compiled schema.
+
+    Raises:
+        InvalidArgumentError: the text is no valid schema, or is too large, recursive or costly.
+    """
+
+    def __init__(self, text: str) -> None:
+        document = parse(text)
+        self.cost = Cost(document)
+        try:
+            self._compiled = jsonschema_rs.validator_for(
+                document, formats=_FORMATS, mask="the value", **OPTIONS
+            )
+        except (ValueError, jsonschema_rs.ReferencingError) as error:
+            reason = str(error).partition("\n")[0][:_MAX_TEXT]
+            if "regex" in reason:
+                reason += "; a pattern must be small, and have no lookaround or backreference"
+            place = _pointer(getattr(error, "instance_path", ()))
+            raise refused(f"is not valid at {place or '/'!r}: {reason}") from None
+
+    def accepts_all(self, values: Iterable[bytes]) -> bool:
+        """Tell quickly whether all values are valid. The caller bounds their cost."""
+        try:
+            return all(map(self._compiled.is_valid, map(_decode, values)))
+        except _UNREADABLE:
+            return False
+
+    def check(self, value: bytes) -> Violation | None:
+        """Return why a value is invalid, or None if it is valid."""
+        if (steps := self.cost.steps(value)) > MAX_STEPS:
+            text = f"checking the value takes {steps} steps, and the limit is {MAX_STEPS}; split the record"
+            return Violation("", "cost", text)
+        with CollectorPause():  # Collections would take most of the time of decoding a large value.
+            try:
+                return self._check_json(value, steps)
+            except jsonschema_rs.ValidationError as error:
+                cause = _cause(error)
+                return Violation(_pointer(cause.instance_path), cause.kind.name, _printable(cause.message))
+            except RecursionError:
+                return Violation("", "json", "the value is nested too deeply")
+            except _UNREADABLE:
+                return Violation("", "json", f"the value is {'not JSON in UTF-8' if value else 'empty'}")
+
+    def _check_json(self, value: bytes, steps: int) -> Violation | None:
+        decoded = _decode(value)
+        if self._compiled.is_valid(decoded):
+            return None
+        is_large = steps > _MAX_EXPLAINED_STEPS or count_elements(value) > _MAX_EXPLAINED_ELEMENTS
+        if steps <= MAX_STEPS // 4 and not (self.cost.has_unions and is_large):
+            self._compiled.validate(decoded)
+        return Violation("", "schema", "the value is invalid, and too large to search for the place")
+
+
+@lru_cache(256)
+def validator_of(text: str) -> Validator:
+    """Return the validator of a schema, and compile it only if it was not used recently."""
+    return Validator(text)
+
+
+def _cause(error: jsonschema_rs.ValidationError) -> jsonschema_rs.ValidationError:
+    """Return the error of the union's member that the value was meant to be, if the value shows which."""
+    members: list[list[jsonschema_rs.ValidationError]] = getattr(error.kind, "context", [])
+    if not members or not all(members):
+        return error
+    depth = len(error.instance_path)
+
+    def distance(errors: list[jsonschema_rs.ValidationError]) -> tuple[bool, int]:
+        found = [(each.kind.name, len(each.instance_path) - depth) for each in errors]
+        return ("type", 0) in found, 2 * found.count(("const", 1)) + found.count(("enum", 1))
+
+    ranked = sorted(members, key=distance)
+    if len(ranked) == 1 or distance(ranked[0]) < distance(ranked[1]):
+        return _cause(ranked[0][0])
+    shared = [each for each in ranked[0] if each.kind.name == "required"]
+    for errors in ranked[1:]:
+        shared = [each for each in shared if any(each.message == other.message for other in errors)]
+    return shared[0] if shared else error
+
+
+def _pointer(path: Iterable[str | int]) -> str:
+    return _printable("".join("/" + str(step).replace("~", "~0").replace("/", "~1") for step in path))
+
+
+def _printable(text: str) -> str:
+    """Shorten a text that holds names of a publisher's fields, so that it fits into gRPC's metadata."""
+    short = text.encode()[:_MAX_TEXT].decode(errors="ignore")
+    return short if short.isprintable() else "".join(each if each.isprintable() else "?" for each in short)

@@ -1,0 +1,153 @@
+"""Schemas accept what their types publish, refuse what is unsafe, and tell breaking changes from others."""
+
+import enum
+import uuid
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Literal
+
+import msgspec
+import pydantic
+import pytest
+
+from holdfast.client.model.encoding import to_value
+from holdfast.errors import InvalidArgumentError
+from holdfast.schemas.compatibility import can_read
+from holdfast.schemas.documents import to_text
+from holdfast.schemas.python_types import document_of
+from holdfast.schemas.validator import Validator
+
+
+def struct(name, fields, tag=None):
+    specs = [(key, *spec) if isinstance(spec, tuple) else (key, spec) for key, spec in fields.items()]
+    return msgspec.defstruct(name, specs, tag=tag)
+
+
+def model(name, fields, tag=None):
+    return pydantic.create_model(name, **fields, **({"type": (Literal[tag], tag)} if tag else {}))
+
+
+def text_of(kind):
+    return to_text(document_of(kind))
+
+
+both = pytest.mark.parametrize("make", [struct, model])
+Colour = enum.Enum("Colour", "RED GREEN")
+
+
+@both
+def test_a_schema_accepts_what_its_type_publishes(make):
+    values = [
+        datetime(2026, 1, 2), datetime(2026, 1, 2, tzinfo=UTC), date(2026, 1, 2), time(1, 2), Colour.RED,
+        timedelta(days=400, seconds=1.5), timedelta(seconds=-1), timedelta(0), uuid.UUID(int=7), b"ab",
+        Decimal("1.50"), Decimal("1E+3"), 1 << 70, 1.0, "é", {1}, (1, "a"), {"a": None},
+    ]  # fmt: skip
+    for kind, value in [*((type(each), each) for each in values), (dict[int, str], {1: "a"})]:
+        event = make("Event", {"field": kind})
+        assert Validator(text_of(event)).check(to_value(event(field=value))) is None, value
+
+
+@both
+@pytest.mark.parametrize(
+    ("value", "path", "rule"),
+    [
+        (b'{"type": "b", "cents": [1, "secret"]}', "/cents/1", "type"),
+        (b'{"type": "a", "at": "secret"}', "/at", "format"),
+        (b'{"type": "b"}', "", "required"),
+        (b'{"cents": []}', "", "required"),
+        (b'{"type": "secret"}', "", "anyOf"),
+        (b"secret\xff", "", "json"),
+        (b"", "", "json"),
+        pytest.param(b"[" * 100_000, "", "json", id="deep"),
+        pytest.param(b"[" + b"1," * 500_000 + b"1]", "", "cost", id="costly"),
+    ],
+)
+def test_a_violation_names_its_place_in_the_tagged_member_and_not_the_value(make, value, path, rule):
+    kind = make("A", {"at": datetime}, "a") | make("B", {"cents": list[int]}, "b")
+    violation = Validator(text_of(kind)).check(value)
+    assert violation[:2] == (path, rule)
+    assert "secret" not in str(violation)
+
+
+DOUBLING = {str(level): {"allOf": [{"$ref": f"#/$defs/{level + 1}"}] * 2} for level in range(24)} | {"24": {}}
+
+
+@pytest.mark.parametrize(
+    ("document", "reason"),
+    [
+        ({"items": {"$ref": "#"}}, "recursive"),
+        ({"$ref": "#/$defs/0", "$defs": DOUBLING}, "too costly"),
+        ({"description": "x" * 200_000}, "bytes, and the limit"),
+        ({"anyOf": [{"pattern": str(number)} for number in range(101)]}, "101 different patterns"),
+        ({"pattern": "(?=a)"}, "lookaround"),
+        ({"type": "text"}, "not valid"),
+        ({"properties": 3, "enum": 4, "allOf": "x"}, "not valid"),
+        ({"$ref": "#/nothing"}, "does not define"),
+        ({"$dynamicRef": "#a"}, "dynamic"),
+        ({"items": {"$id": "other"}}, "below its root"),
+        ([], "JSON object"),
+    ],
+)
+def test_an_unusable_schema_is_refused_with_the_reason(document, reason):
+    with pytest.raises(InvalidArgumentError, match=reason):
+        Validator(to_text(document))
+
+
+def test_no_schema_reads_a_file(tmp_path):
+    other = tmp_path / "other.json"
+    other.write_text("{}")
+    for document in (
+        {"$ref": other.as_uri()},
+        {"$schema": other.as_uri()},
+        {"$defs": {"a": {"$ref": other.as_uri()}}},
+    ):
+        with pytest.raises(InvalidArgumentError):
+            Validator(to_text(document))
+
+
+def test_types_that_readers_cannot_use_are_refused():
+    for kind in (model("Paid", {"id": int}) | model("Refunded", {"id": int}), bytes, str, "{}", Validator):
+        with pytest.raises(InvalidArgumentError, match="the schema"):
+            document_of(kind)
+
+
+@dataclass
+class Line:
+    cents: int
+
+
+@dataclass
+class LineWithNote:
+    cents: int
+    note: str = ""
+
+
+@both
+@pytest.mark.parametrize(
+    ("old", "new", "readable"),
+    [
+        ({"a": int}, {"a": int, "b": (str, "")}, True),
+        ({"a": int}, {"a": int, "b": str}, False),
+        ({"a": int, "b": str}, {"a": int}, True),
+        ({"a": int}, {"a": float}, True),
+        ({"a": float}, {"a": int}, False),
+        ({"a": int}, {"a": int | None}, True),
+        ({"a": int | None}, {"a": int}, False),
+        ({"a": Literal["x", "y"]}, {"a": Literal["x", "y", "z"]}, True),
+        ({"a": Literal["x", "y", "z"]}, {"a": Literal["x", "y"]}, False),
+        ({"a": list[Line] | None}, {"a": list[LineWithNote] | None}, True),
+        ({"a": dict[str, Line]}, {"a": dict[str, LineWithNote]}, True),
+        ({"a": datetime, "b": Decimal}, {"a": datetime, "b": Decimal, "c": (int, 0)}, True),
+        ({"a": str}, {"a": datetime}, False),
+    ],
+)
+def test_which_changes_can_read_old_records(make, old, new, readable):
+    assert can_read(text_of(make("New", new)), text_of(make("Old", old))) == readable
+    other = make("Other", {}, "other")
+    assert can_read(text_of(make("A", new, "a") | other), text_of(make("A", old, "a") | other)) == readable
+
+
+def test_a_schema_in_several_parts_does_not_let_every_change_pass():
+    parts = [{"type": "object", "properties": {name: {}}, "required": [name]} for name in "ab"]
+    assert not can_read(to_text({"required": ["c"]}), to_text({"allOf": parts}))
