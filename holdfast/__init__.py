@@ -299,6 +299,8 @@ def __getattr__(name: str) -> Any:
     if name in _MODULES:
         return import_module(f"holdfast.{name}")
     home = _HOME_OF.get(name)
+    if home is None and name.endswith("Error") and hasattr(import_module("holdfast.errors"), name):
+        home = "errors"
     if home is None:
         raise AttributeError(f"module 'holdfast' has no attribute {name!r}")
     value = getattr(import_module(f"holdfast.{home}"), name)

@@ -73,10 +73,15 @@ def scan(r: Reader) -> Iterator[TopicRow]:
         yield _decode(_ID.unpack(key)[1], value)
 
 
+def scan_names(r: Reader) -> Iterator[str]:
+    """Yield the names of all topics in order, without reading their rows."""
+    return (key[1:].decode() for key in r.scan_keys(Table.TOPICS, *_NAMES))
+
+
 def scan_by_name(r: Reader) -> Iterator[TopicRow]:
     """Yield all topics, by name."""
-    for key in r.scan_keys(Table.TOPICS, *_NAMES):
-        row = find(r, key[1:].decode())
+    for name in scan_names(r):
+        row = find(r, name)
         if row is not None:
             yield row
 

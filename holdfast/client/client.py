@@ -38,7 +38,7 @@ from holdfast.client.handlers.starting import Starter
 from holdfast.client.model.clock import Clock
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.health import ClientHealth
-from holdfast.client.model.inputs import HeadersInput, Key
+from holdfast.client.model.inputs import HeadersInput, Key, not_a_topic
 from holdfast.client.model.times import Duration, Milliseconds, Time, seconds_of, to_seconds
 from holdfast.client.model.types import Ack, PublishSummary
 from holdfast.client.options import ClientOptions
@@ -52,6 +52,9 @@ from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.survey import Survey
 from holdfast.common.target import FileName, Target, find
 from holdfast.errors import ClosedError
+
+#: Protobuf also takes the name of a topic as bytes.
+_NAME_TYPES = (str, bytes)
 
 
 class Client(
@@ -183,7 +186,7 @@ class Client(
                 pydantic object is encoded as JSON.
             key: records of one key keep their order. Text is encoded as UTF-8; an integer or a UUID is the
                 same key as its text.
-            headers: names and values; text is encoded as UTF-8. You can pass the headers of a consumed
+            headers: names and values, which are encoded like keys. You can pass the headers of a consumed
                 record, and the client removes those that mark it as redriven.
             timestamp: the event time, as a datetime with a time zone or as microseconds since the Unix epoch.
                 The default is now.
@@ -212,6 +215,8 @@ class Client(
         session = self._session
         if session is None or session.loop is not _get_running_loop():
             session = self._open_session()
+        if not isinstance(topic, _NAME_TYPES):
+            raise not_a_topic(topic)
         if timeout is not None:
             timeout = seconds_of(timeout, "timeout")
         if idempotency_key is not None:
@@ -243,6 +248,8 @@ class Client(
         session = self._session
         if session is None or session.loop is not _get_running_loop():
             session = self._open_session()
+        if not isinstance(topic, _NAME_TYPES):
+            raise not_a_topic(topic)
         session.producers.of(topic, priority).send(topic, value, key, headers, timestamp)
 
     async def publish_many(
@@ -265,6 +272,8 @@ class Client(
         Raises:
             HoldfastError: the first failure, as ``publish``.
         """
+        if not isinstance(topic, _NAME_TYPES):
+            raise not_a_topic(topic)
         producer = self._open_session().producers.of(topic, priority)
         return await producer.publish_many(
             topic, values, keys, timestamps, headers, seconds_of(timeout, "timeout")

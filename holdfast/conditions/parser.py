@@ -195,7 +195,13 @@ class _Parser:
 
     def _timestamp(self) -> Any:
         self._expect("(")
-        time = parse_timestamp(unquote(self._next)) if self._next.kind == "string" else None
+        if self._next.kind != "string":
+            raise MistakeError(
+                "timestamp() takes only a literal; compare a field in UTC as text, "
+                "such as json.due < '2026-01-31T12:00:00Z'",
+                self._next.at,
+            )
+        time = parse_timestamp(unquote(self._next))
         if time is None:
             raise MistakeError("expected a time with its zone, such as '2026-01-31T12:00:00Z'", self._next.at)
         self._take()

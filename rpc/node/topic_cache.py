@@ -6,19 +6,30 @@ dictionary look-up.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from holdfast.cluster.state.names import MAX_NAME, check_name
 from holdfast.errors import UnknownTopicError
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.status import invalid
 from holdfast.storage import topics
-from holdfast.storage.port import Store
+from holdfast.storage.port import Reader, Store
 from holdfast.storage.topics import TopicRow
+from holdfast.text.typos import is_typo_of
+
+#: Very short names resemble each other by chance, and very long ones take long to compare.
+_SUGGESTED_LENGTHS = range(4, 65)
 
 
 class TopicCache:
-    """Reads topics from ``store``; event loop only."""
+    """Reads topics from ``store``; event loop only.
 
-    def __init__(self, store: Store, bridge: EngineBridge) -> None:
+    Args:
+        may_see: tells whether the current caller may know that a topic exists.
+    """
+
+    def __init__(self, store: Store, bridge: EngineBridge, may_see: Callable[[str], bool]) -> None:
+        self._may_see = may_see
         self._store = store
         self._bridge = bridge
         self._rows: dict[str, TopicRow] = {}
@@ -58,8 +69,17 @@ class TopicCache:
             self._seen = -1
             row = self.cached(name)
         if row is None:
-            raise unknown_topic(name)
+            with self._store.read() as reader:
+                raise self.unknown(reader, name)
         return row
+
+    def unknown(self, reader: Reader, name: str) -> UnknownTopicError:
+        """Return the error for a missing topic, with a similar name if the caller may see one."""
+        error = unknown_topic(name)
+        for other in topics.scan_names(reader) if len(name) in _SUGGESTED_LENGTHS else ():
+            if other != name and is_typo_of(name, other) and self._may_see(other):
+                return UnknownTopicError(f"{error}, or did you mean {other!r}?", metadata=error.metadata)
+        return error
 
 
 def unknown_topic(name: str) -> UnknownTopicError:

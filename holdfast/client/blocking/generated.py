@@ -362,7 +362,8 @@ class BlockingCalls:
                 old. Records without a key stay. 0 means no compaction.
             tombstone_ttl_ms: how long a tombstone, which is a key with an empty value, stays after the older
                 records of its key were removed. 0 means a day.
-            if_not_exists: accept an existing topic with the same number of partitions.
+            if_not_exists: accept an existing topic with the same number of partitions. The topic keeps its
+                settings. A warning is logged if they differ from an argument that is not at its default.
 
         Raises:
             TopicExistsError: the topic exists already.

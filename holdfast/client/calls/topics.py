@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from typing_extensions import deprecated
@@ -77,12 +77,14 @@ class TopicCalls:
                 old. Records without a key stay. 0 means no compaction.
             tombstone_ttl_ms: how long a tombstone, which is a key with an empty value, stays after the older
                 records of its key were removed. 0 means a day.
-            if_not_exists: accept an existing topic with the same number of partitions.
+            if_not_exists: accept an existing topic with the same number of partitions. The topic keeps its
+                settings. A warning is logged if they differ from an argument that is not at its default.
 
         Raises:
             TopicExistsError: the topic exists already.
             InvalidArgumentError: name, partitions or limits are invalid.
         """
+        backlog = tuple(backlog) if isinstance(backlog, Iterator) else backlog
         limits = _limits(
             max_record_bytes, retention_ms, retention_bytes, idempotency_ttl_ms, backlog, priority
         )
@@ -90,6 +92,10 @@ class TopicCalls:
         number = to_whole(partitions, "partitions")
         created = await self._administrator.create_topic(name, number, limits, if_not_exists, timeout)
         self._forget(name)
+        if if_not_exists:
+            asked = {field.name: value for field, value in limits.ListFields()}
+            asked |= {"backlog": tuple(backlog), "priority": priority}
+            warn_of_kept_settings(name, created, asked)
         return created
 
     async def topic(self, name: str, *, timeout: Duration | None = None) -> TopicInfo:
@@ -249,6 +255,23 @@ class TopicCalls:
             DeadlineExceededError: the index was not reached in time.
         """
         return await self._administrator.digest(topic, min_applied_index, timeout)
+
+
+def warn_of_kept_settings(name: str, topic: object, asked: dict[str, Any]) -> None:
+    """Log the settings that ``create_topic`` was given, and that the existing topic does not have."""
+    differences = []
+    for setting, wanted in asked.items():
+        has = getattr(topic, setting)
+        same = set(has) == set(wanted) if setting == "backlog" else has == wanted
+        if not same and wanted != _DEFAULTS.get(setting, 0):
+            differences.append(f"{setting} is {has!r}, not {wanted!r}")
+    if differences:
+        logger.warning(
+            "topic %s exists and keeps its settings: %s. To change them, use change_topic or "
+            "`holdfast topic update`",
+            name,
+            "; ".join(differences),
+        )
 
 
 def _set_compaction(

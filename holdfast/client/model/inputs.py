@@ -17,7 +17,7 @@ from holdfast.records import Headers
 logger = logging.getLogger(__name__)
 
 Key: TypeAlias = bytes | str | int | UUID
-HeaderValue: TypeAlias = bytes | str
+HeaderValue: TypeAlias = Key
 HeadersInput: TypeAlias = Mapping[str, HeaderValue] | Sequence[tuple[str, HeaderValue]] | None
 
 #: Records a consumer may have in flight, as brokers see it.
@@ -43,6 +43,14 @@ def check_name(name: object, field: str, *, pattern: bool = False) -> None:
             f"{field} must be 1 to 249 letters, digits, '.', '_' or '-'{wildcards}, not {name!r}",
             metadata={"field": field},
         )
+
+
+def not_a_topic(given: object) -> InvalidArgumentError:
+    """Return the error for a publish whose first argument is no name. Other libraries put the value first."""
+    return InvalidArgumentError(
+        f"topic must be a name, not {type(given).__name__}; the topic comes first, and then the value",
+        metadata={"field": "topic"},
+    )
 
 
 def check_count(value: object, field: str, most: int) -> None:
@@ -154,9 +162,7 @@ def to_headers(headers: HeadersInput, extra: Headers | None = None) -> Headers |
         _utf8(name, "headers")
         if name.startswith(REDRIVE) or name == ROUTE:
             continue
-        found.append(
-            (name, _utf8(value, "headers") if isinstance(value, str) else to_bytes(value, "headers"))
-        )
+        found.append((name, to_key(value, "headers")))
     if extra:
         names = {name for name, _ in found}
         found += [pair for pair in extra if pair[0] not in names]

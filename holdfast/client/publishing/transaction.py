@@ -10,7 +10,14 @@ from types import TracebackType
 from typing import Protocol, TypeGuard
 
 from holdfast.client.model.encoding import Value, to_value
-from holdfast.client.model.inputs import HeadersInput, Key, to_headers, to_idempotency_key, to_key
+from holdfast.client.model.inputs import (
+    HeadersInput,
+    Key,
+    not_a_topic,
+    to_headers,
+    to_idempotency_key,
+    to_key,
+)
 from holdfast.client.model.timers import Delayed, delayed_of, to_record, to_text
 from holdfast.client.model.times import Duration, Time, duration_us, to_us
 from holdfast.client.model.types import Ack, Record
@@ -179,7 +186,9 @@ class Transaction:
             FailedPreconditionError: the transaction is over.
         """
         self._check_open()
-        if not isinstance(topic, str) or not topic:
+        if not isinstance(topic, str):
+            raise not_a_topic(topic)
+        if not topic:
             raise InvalidArgumentError("topic must be a name", metadata={"field": "topic"})
         record_key = b"" if key is None else to_key(key)
         content = to_value(value)

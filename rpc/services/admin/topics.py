@@ -17,7 +17,6 @@ from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, on_topic
 from holdfast.rpc.node.status import invalid
-from holdfast.rpc.node.topic_cache import unknown_topic
 from holdfast.rpc.overload.backlog_view import describe_backlogs
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
@@ -78,7 +77,7 @@ class TopicsService(Service):
         with self._store.read() as reader:
             row = topics.find(reader, request.name)
             if row is None:
-                raise unknown_topic(request.name)
+                raise self._topics.unknown(reader, request.name)
             topic = _describe(reader, row)
             if row.backlog and not request.to_publish:
                 topic.backlogs.extend(describe_backlogs(reader, row, self._bridge.stamp_us()))

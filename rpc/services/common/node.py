@@ -16,7 +16,7 @@ from holdfast.conditions.pacer import Pacer
 from holdfast.errors import NoLeaderError
 from holdfast.records import BatchLimits
 from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
-from holdfast.rpc.access.policy import Policy
+from holdfast.rpc.access.policy import Need, Policy
 from holdfast.rpc.access.refusals import Refusals
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel
 from holdfast.rpc.forwarding.leader_call import LeaderCall
@@ -105,7 +105,6 @@ class Node:
         #: The seconds that a call may take when its caller sets no deadline.
         self.default_timeout = timeout = limits.default_deadline_ms / 1000
 
-        self.topics = TopicCache(store, bridge)
         self.schemas = SchemaCache(clock, events)
         self.level = FeatureLevel(
             store, lambda: engine.status().level, lambda: bridge.barrier(timeout), bridge.report_needed
@@ -115,6 +114,7 @@ class Node:
         self.groups = Coordinator(bridge, topology, self._make_host)
 
         self.policy = Policy(store, bridge, settings.auth, Refusals(clock, events))
+        self.topics = TopicCache(store, bridge, lambda name: self.policy.may(Need(None, "topic", name)))
         is_secure = bool(settings.tls.cert) or self.policy.required
         self.auditor = Auditor(
             bridge, Trail(store, clock, settings.node_id, self.level) if is_secure else None

@@ -226,7 +226,7 @@ async def test_many_records_make_whole_batches(size: int, count: int, full: int)
         (("t", b"x", 0.5), {}),
         (("t", b"x", "\ud800"), {}),
         (("t", b"x"), {"headers": {1: b"x"}}),
-        (("t", b"x"), {"headers": {"a": 1}}),
+        (("t", b"x"), {"headers": {"a": 1.5}}),
         (("t", b"x"), {"headers": "ab"}),
         (("t", b"x"), {"timestamp": "now"}),
         (("t", b"x"), {"timestamp": 1 << 64}),

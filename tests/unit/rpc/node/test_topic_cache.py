@@ -29,7 +29,7 @@ class _Store:
 
 def _cache(engine: FakeEngine) -> tuple[TopicCache, _Store]:
     store = _Store(engine.store)
-    return TopicCache(store, engine.bridge), store  # type: ignore[arg-type]
+    return TopicCache(store, engine.bridge, lambda name: name != "secret"), store  # type: ignore[arg-type]
 
 
 async def _create(engine: FakeEngine, name: str, partitions: int) -> None:
@@ -84,3 +84,13 @@ async def test_what_is_read_before_a_change_is_visible_is_not_kept() -> None:
     assert cache.cached("t") is not None
     assert store.reads == 3
     await asyncio.sleep(0)
+
+
+async def test_only_a_topic_that_the_caller_may_see_is_suggested() -> None:
+    engine = make_engine()
+    await _create(engine, "secret", 1)
+    await _create(engine, "public", 1)
+    cache, _ = _cache(engine)
+    with engine.store.read() as reader:
+        assert "did you mean 'public'" in str(cache.unknown(reader, "publik"))
+        assert "secret" not in str(cache.unknown(reader, "sekret"))

@@ -1,0 +1,64 @@
+"""The mistakes of a new user get a message that names the cause."""
+
+import pytest
+
+import holdfast
+from holdfast import BacklogLimit, Condition
+from holdfast.errors import InvalidArgumentError, UnknownTopicError
+from holdfast.testing import TestBus
+
+
+@pytest.fixture
+async def bus():
+    client = holdfast.connect("127.0.0.1:1")
+    async with TestBus(client), client:
+        await client.create_topic("billing.events")
+        yield client
+
+
+async def test_settings_that_an_existing_topic_lacks_are_named(bus, caplog):
+    backlog = [BacklogLimit("b", max_records=5), BacklogLimit("a", max_lag_ms="1m")]
+    settings = {"retention_ms": "1d", "priority": "bulk", "compact_after_ms": 5, "backlog": backlog}
+    for same in (settings, settings | {"backlog": reversed(backlog)}, {}):
+        await bus.create_topic("t", if_not_exists=True, **same)
+    assert caplog.messages == []
+    await bus.create_topic("billing.events", if_not_exists=True, **settings)
+    (message,) = caplog.messages
+    assert "retention_ms is 0, not 86400000" in message
+    assert all(name in message for name in settings)
+
+
+async def test_a_value_in_place_of_the_topic_is_explained(bus):
+    with pytest.raises(InvalidArgumentError, match="the topic comes first"):
+        await bus.publish_many([{"id": 1}], "billing.events")
+    for call in (bus.publish, bus.send, bus.transaction().publish):
+        with pytest.raises(InvalidArgumentError, match="not dict; the topic comes first"):
+            call({"id": 1}, "billing.events")
+
+
+async def test_an_integer_header_is_stored_as_its_text(bus):
+    await bus.publish("billing.events", "v", headers={"v": 2})
+    assert [dict(record.headers)["v"] async for record in bus.replay("billing.events")] == [b"2"]
+    with pytest.raises(InvalidArgumentError, match="bytes, text, an integer or a UUID, not float"):
+        bus.publish("billing.events", "v", headers={"v": 2.5})
+
+
+async def test_a_mistyped_topic_gets_a_suggestion(bus):
+    for typed in ("billing.event", "billing.eventss", "Billing_Events", "billin.gevents", "illing.events"):
+        with pytest.raises(UnknownTopicError, match=r"did you mean 'billing\.events'"):
+            await bus.publish(typed, "v")
+        with pytest.raises(UnknownTopicError, match=r"did you mean 'billing\.events'"):
+            await anext(bus.replay(typed))
+    with pytest.raises(UnknownTopicError, match=r"create it first$"):
+        await bus.topic("billing.orders")
+
+
+def test_errors_can_be_caught_by_their_short_names():
+    assert holdfast.InvalidArgumentError is InvalidArgumentError
+    assert not hasattr(holdfast, "NoSuchError")
+
+
+def test_a_condition_says_that_timestamp_takes_no_field():
+    with pytest.raises(InvalidArgumentError, match="takes only a literal"):
+        Condition("timestamp(json.due) < timestamp")
+    Condition("json.due < '2026-01-31T12:00:00Z'")
