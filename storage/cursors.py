@@ -6,6 +6,7 @@ These rows are replicated, so that all replicas continue from the same position.
 from __future__ import annotations
 
 import struct
+from typing import NamedTuple
 
 from holdfast.storage.port import Reader, Table, Writer
 
@@ -15,6 +16,18 @@ _GIVEN = b"given"
 _TAKEN = b"taken"
 _OF_TOPIC = struct.Struct(">5sI")
 _U64 = struct.Struct(">Q")
+_NEXT_MOVE = b"moves"
+_MOVE = struct.Struct(">5sH")
+#: The latest moves of groups are kept in a ring of this many rows.
+KEPT_MOVES = 1_024
+
+
+class Deletion(NamedTuple):
+    """Describes a deleted topic whose missed records are counted for the groups up to ``after``."""
+
+    topic: str
+    at_us: int
+    after: str
 
 
 def sweep_at(r: Reader) -> bytes:
@@ -80,3 +93,46 @@ def measured_below(r: Reader) -> int:
 def set_measured_below(w: Writer, index: int) -> None:
     """Store the log index at which the measuring of old entries goes on."""
     w.put(Table.CURSORS, _MEASURED, _U64.pack(index))
+
+
+def deletion(r: Reader, topic_id: int) -> Deletion | None:
+    """Return the progress of the count for a deleted topic; None if no count is running."""
+    value = r.get(Table.CURSORS, _OF_TOPIC.pack(b"count", topic_id))
+    if value is None:
+        return None
+    topic, _, after = value[_U64.size :].decode().partition("\0")
+    return Deletion(topic, _U64.unpack_from(value)[0], after)
+
+
+def set_deletion(w: Writer, topic_id: int, progress: Deletion | None) -> None:
+    """Store the progress of the count for a deleted topic; None ends the count."""
+    key = _OF_TOPIC.pack(b"count", topic_id)
+    if progress is None:
+        w.delete(Table.CURSORS, key)
+    else:
+        w.put(Table.CURSORS, key, _U64.pack(progress.at_us) + f"{progress.topic}\0{progress.after}".encode())
+
+
+def next_move(r: Reader) -> int:
+    """Return the number that the next move of a group gets. The numbers begin at 1."""
+    value = r.get(Table.CURSORS, _NEXT_MOVE)
+    return 1 if value is None else _U64.unpack(value)[0]
+
+
+def add_move(w: Writer, group: str) -> None:
+    """Remember that a group was defined or got a new position."""
+    number = next_move(w)
+    w.put(Table.CURSORS, _move_key(number), group.encode())
+    w.put(Table.CURSORS, _NEXT_MOVE, _U64.pack(number + 1))
+
+
+def moves_from(r: Reader, first: int) -> list[str] | None:
+    """Return the groups of the moves from a number on; None if some of these moves are forgotten."""
+    numbers = range(first, next_move(r))
+    if len(numbers) > KEPT_MOVES:
+        return None
+    return [name.decode() for number in numbers if (name := r.get(Table.CURSORS, _move_key(number)))]
+
+
+def _move_key(number: int) -> bytes:
+    return _MOVE.pack(b"moved", number % KEPT_MOVES)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from itertools import islice, takewhile
 from typing import Literal
 
 import google_crc32c
@@ -394,6 +395,16 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
     return data
 
 
+def batches_below(
+    r: Reader, topic_id: int, partition: int, start: int, end: int, limit: int
+) -> list[IndexRow]:
+    """Return up to ``limit`` batches from ``start`` on that end at or before ``end``."""
+    if limit <= 0 or end <= start:
+        return []
+    rows = islice(index_scan(r, topic_id, partition, start), limit)
+    return list(takewhile(lambda row: row.next_offset <= end, rows))
+
+
 def trim(
     w: Writer,
     topic_id: int,
@@ -416,14 +427,7 @@ def trim(
     state = read_state(w, topic_id, partition)
     if state is None:
         raise StorageError(f"there is no partition {partition} of topic {topic_id} to trim")
-    dropped: list[IndexRow] = []
-    if limit > 0 and before_offset > state.start_offset:
-        for row in index_scan(w, topic_id, partition, state.start_offset):
-            if row.next_offset > before_offset:
-                break
-            dropped.append(row)
-            if len(dropped) == limit:
-                break
+    dropped = batches_below(w, topic_id, partition, state.start_offset, before_offset, limit)
     if not dropped:
         return state
     times = (

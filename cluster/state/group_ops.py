@@ -15,6 +15,7 @@ from holdfast.cluster.state.group_view import (
     stored,
     unknown_group,
 )
+from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.names import check_group_name
 from holdfast.cluster.state.replay_ops import check_deletable, follow_definition
 from holdfast.cluster.state.route_circles import check_group_closes_no_circle
@@ -69,6 +70,7 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
     generation = max(row.generation + 1, context.index)
     groups.write(w, name, GroupRow(row.held, generation, about.SerializeToString(deterministic=True)))
     context.groups_changed.add(name)
+    note_move(context, name)
     follow_definition(context, about)
     return _result(context, name)
 

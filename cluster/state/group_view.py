@@ -45,6 +45,8 @@ def group_message(
         found.definition.CopyFrom(about.definition)
     if about.HasField("filter_errors"):
         found.filter_errors.CopyFrom(about.filter_errors)
+    if about.HasField("missed_records"):
+        found.missed_records.CopyFrom(about.missed_records)
     if members:
         _add_members(reader, found)
     if partitions:

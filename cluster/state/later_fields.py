@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 
 from holdfast.cluster.cuts import CUTS
 from holdfast.cluster.levels import LATEST, Feature
+from holdfast.cluster.state.missed import MISSED
 from holdfast.cluster.state.operations import COMPACTION, DELAYS, ERASE, OPERATIONS
 from holdfast.cluster.state.tallies import TALLIES
 from holdfast.v1 import log_pb2
@@ -45,6 +46,8 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.GroupDefinition.dead_letter_filter_errors": Feature(
         5, "dead letters of filters need", "on_filter_error", (False,)
     ),
+    "holdfast.v1.TrimOp.groups_behind": MISSED,
+    "holdfast.v1.TrimOp.next_move": MISSED,
     "holdfast.v1.FlowSettle.tallies": TALLIES,
     "holdfast.v1.SettleOp.filter_failure": TALLIES,
     "holdfast.v1.GroupDefinition.exclude": Feature(4, "topics that a pattern leaves out need", "exclude"),

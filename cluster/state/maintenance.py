@@ -13,6 +13,7 @@ from holdfast.cluster.cuts import CUTS
 from holdfast.cluster.state.catalog import check_partition, partition_state
 from holdfast.cluster.state.context import WINDOWS, EntryContext
 from holdfast.cluster.state.events import PartitionTrimmed, ProducersExpired
+from holdfast.cluster.state.missed import count_deletion, count_trim
 from holdfast.errors import UnknownTopicError
 from holdfast.storage import cursors, groups, partitions, producers
 from holdfast.storage.port import Writer
@@ -34,12 +35,14 @@ def trim(context: EntryContext, op: log_pb2.TrimOp) -> log_pb2.OpResult:
     except UnknownTopicError:
         if partitions.read_state(w, op.topic_id, op.partition) is None:
             raise
-        _purge_partition(w, op.topic_id, op.partition, step)
+        if count_deletion(context, op.topic_id):
+            _purge_partition(w, op.topic_id, op.partition, step)
         return log_pb2.OpResult()
     check_partition(topic, op.partition)
     state = partition_state(w, topic, op.partition)
     before = min(op.before_offset, state.next_offset)
     if before > state.start_offset:
+        count_trim(context, op, topic, state.start_offset)
         after = partitions.trim(
             w,
             topic.id,

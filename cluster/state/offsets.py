@@ -7,6 +7,7 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import GroupCreated
 from holdfast.cluster.state.flow_checks import check_within
 from holdfast.cluster.state.flow_rules import FlowEdit, check_room
+from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.names import check_name
 from holdfast.errors import FencedError, InvalidArgumentError, LimitExceededError
 from holdfast.storage import groups
@@ -49,6 +50,8 @@ def commit_offsets(context: EntryContext, op: log_pb2.CommitOffsetsOp) -> log_pb
                 metadata={"limit": str(limits.max_groups)},
             )
         context.emit(GroupCreated(group))
+    if any(edit.new_offsets for edit in edits.values()):
+        note_move(context, group)
     for edit in edits.values():
         edit.write()
     return log_pb2.OpResult()

@@ -110,7 +110,7 @@ def open_records(r: Reader, hidden_group: str, window: log_pb2.ReplayWindow) -> 
         if floor >= end or state is None:
             continue
         flow = flows.read(r, hidden_group, *key)
-        gone = _unsettled(r, hidden_group, key, floor, min(state.start_offset, end))
+        gone = unsettled_between(r, hidden_group, key, floor, min(state.start_offset, end))
         removed += gone
         waiting += max(end - floor - flow.settled_above - gone, 0)
         retrying += flow.retrying
@@ -121,7 +121,7 @@ def count_missed(r: Reader, replay: ReplayId, key: tuple[int, int], floor: int, 
     """Count the unsettled records of a replay's window from its floor up to an offset."""
     found = find_replay(r, replay.name)
     ends = () if found is None else (w.ends[key[1]] for w in found.row.windows if w.topic_id == key[0])
-    return sum(_unsettled(r, replay.hidden_group, key, floor, min(removed_below, end)) for end in ends)
+    return sum(unsettled_between(r, replay.hidden_group, key, floor, min(removed_below, end)) for end in ends)
 
 
 def unknown_replay(name: str) -> UnknownReplayError:
@@ -132,7 +132,8 @@ def unknown_replay(name: str) -> UnknownReplayError:
     )
 
 
-def _unsettled(r: Reader, group: str, key: tuple[int, int], first: int, end: int) -> int:
+def unsettled_between(r: Reader, group: str, key: tuple[int, int], first: int, end: int) -> int:
+    """Count the offsets that a group has not settled, in a range that begins at or above its floor."""
     if first >= end:
         return 0
     chunks = acks.scan(

@@ -8,6 +8,7 @@ from holdfast.cluster.group_definition import Ordering, check
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_flow_room, check_places, check_position, too_many
 from holdfast.cluster.state.group_view import group_message, stored, unknown_group
+from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.names import check_group_name, check_member_id, replay_of
 from holdfast.cluster.state.seek import note_restart, notes_first_position
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, StaleGroupError
@@ -57,6 +58,8 @@ def reshape(context: EntryContext, op: log_pb2.ReshapeOp) -> log_pb2.OpResult:
         after = replace(flow, fence=generation, owner=change.member)
         flows.write(w, name, change.topic_id, change.partition, after)
     groups.commit_offsets(w, name, opened)
+    if opened:
+        note_move(context, name)
     if notes_first_position(context.level, about.definition.dead_letter_topic):
         _note_restarts(context, name, opened)
     _see(context, about, op)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_flow_room, check_places, check_position
 from holdfast.cluster.state.group_view import group_message, unknown_group
+from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.names import check_group_name
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import acks, bits, flow_keys, flows, groups, retries
@@ -62,6 +63,7 @@ def seek_group(context: EntryContext, op: log_pb2.SeekGroupOp) -> log_pb2.OpResu
     groups.commit_offsets(w, name, [CommittedOffset(g.topic_id, g.partition, g.offset) for g in done])
     groups.set_generation(w, name, generation)
     context.groups_changed.add(name)
+    note_move(context, name)
     result = log_pb2.OpResult(
         group=group_message(w, name, members=False, partitions=False), more=len(done) < len(goals)
     )

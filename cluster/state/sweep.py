@@ -86,7 +86,9 @@ def _place(table: Table, key: bytes) -> bytes:
 
 def _is_gone(r: Reader, group: str, prefix: bytes) -> bool:
     topic_id = int.from_bytes(prefix[-4:])
-    return topics.read(r, topic_id) is None or not groups.exists(r, group)
+    # The rows of a deleted topic stay until the missed records are counted from them.
+    is_deleted = topics.read(r, topic_id) is None and cursors.deletion(r, topic_id) is None
+    return is_deleted or not groups.exists(r, group)
 
 
 def _drop(w: Writer, table: Table, group: str, prefix: bytes, limit: int) -> int:

@@ -16,7 +16,7 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.delays import check_delays, store_delays
 from holdfast.cluster.state.events import GroupCreated
 from holdfast.cluster.state.flow_rules import FlowEdit, open_flow, ranges_of
-from holdfast.cluster.state.group_view import unknown_group
+from holdfast.cluster.state.group_view import stored, unknown_group
 from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.marks import RepeatedKeysError
 from holdfast.cluster.state.names import HIDDEN_PREFIX, check_group_name, check_name, replay_of
@@ -237,7 +237,7 @@ def _store(
 
 def _is_defined(context: EntryContext, group: str) -> bool:
     row = groups.read(context.w, group)
-    return row is not None and bool(row.definition)
+    return row is not None and stored(row).HasField("definition")
 
 
 def _invalid(field: str, what: str) -> InvalidArgumentError:

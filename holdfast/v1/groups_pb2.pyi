@@ -34,6 +34,7 @@ class RecordCaveat(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RECORD_CAVEAT_DISCARDED: _ClassVar[RecordCaveat]
     RECORD_CAVEAT_AT_MOST_ONCE: _ClassVar[RecordCaveat]
     RECORD_CAVEAT_DELETION: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_MISSED: _ClassVar[RecordCaveat]
 
 class RecordStage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -76,6 +77,7 @@ RECORD_CAVEAT_MOVED: RecordCaveat
 RECORD_CAVEAT_DISCARDED: RecordCaveat
 RECORD_CAVEAT_AT_MOST_ONCE: RecordCaveat
 RECORD_CAVEAT_DELETION: RecordCaveat
+RECORD_CAVEAT_MISSED: RecordCaveat
 RECORD_STAGE_UNSPECIFIED: RecordStage
 RECORD_STAGE_NOT_DELIVERED: RecordStage
 RECORD_STAGE_DELIVERED: RecordStage
@@ -95,7 +97,7 @@ BOTTLENECK_RESTING: Bottleneck
 BOTTLENECK_DELIVERY: Bottleneck
 
 class Group(_message.Message):
-    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed")
+    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -105,6 +107,7 @@ class Group(_message.Message):
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     FILTER_ERRORS_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
+    MISSED_RECORDS_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: _bus_pb2.GroupDefinition
     generation: int
@@ -114,7 +117,18 @@ class Group(_message.Message):
     partitions: _containers.RepeatedCompositeFieldContainer[GroupPartition]
     filter_errors: FilterErrors
     missed: int
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., filter_errors: _Optional[_Union[FilterErrors, _Mapping]] = ..., missed: _Optional[int] = ...) -> None: ...
+    missed_records: MissedRecords
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., filter_errors: _Optional[_Union[FilterErrors, _Mapping]] = ..., missed: _Optional[int] = ..., missed_records: _Optional[_Union[MissedRecords, _Mapping]] = ...) -> None: ...
+
+class MissedRecords(_message.Message):
+    __slots__ = ("count", "last_topic", "last_at_us")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    LAST_TOPIC_FIELD_NUMBER: _ClassVar[int]
+    LAST_AT_US_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    last_topic: str
+    last_at_us: int
+    def __init__(self, count: _Optional[int] = ..., last_topic: _Optional[str] = ..., last_at_us: _Optional[int] = ...) -> None: ...
 
 class FilterErrors(_message.Message):
     __slots__ = ("count", "last_error", "last_error_at_us")

@@ -263,14 +263,18 @@ class GroupOffset(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., fence: _Optional[int] = ...) -> None: ...
 
 class TrimOp(_message.Message):
-    __slots__ = ("topic_id", "partition", "before_offset")
+    __slots__ = ("topic_id", "partition", "before_offset", "groups_behind", "next_move")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     BEFORE_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_BEHIND_FIELD_NUMBER: _ClassVar[int]
+    NEXT_MOVE_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     before_offset: int
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., before_offset: _Optional[int] = ...) -> None: ...
+    groups_behind: _containers.RepeatedScalarFieldContainer[str]
+    next_move: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., before_offset: _Optional[int] = ..., groups_behind: _Optional[_Iterable[str]] = ..., next_move: _Optional[int] = ...) -> None: ...
 
 class RewriteOp(_message.Message):
     __slots__ = ("partitions", "on_full_disk", "compaction")
@@ -371,7 +375,7 @@ class OpResult(_message.Message):
     def __init__(self, error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., append: _Optional[_Union[_bus_pb2.PublishResponse, _Mapping]] = ..., topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_groups_pb2.Group, _Mapping]] = ..., settle: _Optional[_Union[SettleResult, _Mapping]] = ..., transact: _Optional[_Union[TransactResult, _Mapping]] = ..., marked: _Optional[_Iterable[_Union[MarkedRecord, _Mapping]]] = ..., more: bool = ..., next_rewind: _Optional[_Union[RewindClockOp, _Mapping]] = ...) -> None: ...
 
 class GroupRow(_message.Message):
-    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead")
+    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records")
     class MissedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -390,6 +394,7 @@ class GroupRow(_message.Message):
     DEAD_LETTER_CHANGED_AT_FIELD_NUMBER: _ClassVar[int]
     HANDLED_FIELD_NUMBER: _ClassVar[int]
     DEAD_FIELD_NUMBER: _ClassVar[int]
+    MISSED_RECORDS_FIELD_NUMBER: _ClassVar[int]
     definition: _bus_pb2.GroupDefinition
     implicit: bool
     created_at_us: int
@@ -401,7 +406,8 @@ class GroupRow(_message.Message):
     dead_letter_changed_at: int
     handled: int
     dead: int
-    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ...) -> None: ...
+    missed_records: _groups_pb2.MissedRecords
+    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ...) -> None: ...
 
 class PutGroupOp(_message.Message):
     __slots__ = ("group", "definition", "create_only", "implicit")

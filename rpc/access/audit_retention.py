@@ -45,7 +45,8 @@ def frame_trim(r: Reader, op: log_pb2.Op) -> bytes | None:
     if len(staying) == len(rows) and all(_must_stay(r, row) for row in expired):
         return None
     last = staying[0] if staying else rows[-1]
-    cut = log_pb2.Op(trim=log_pb2.TrimOp(topic_id=topic.id, before_offset=last.next_offset))
+    cut = log_pb2.Op(trim=trim)
+    cut.trim.before_offset = last.next_offset
     if not staying:
         return encode_op(cut)
     record = bytes(partitions.read_batch(r, last))

@@ -12,8 +12,10 @@ import math
 from functools import partial
 
 from holdfast.cluster.commands import encode_op
+from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.delivery.log.retention_losses import AtRisk, at_risk, losses
 from holdfast.cluster.results import Role
+from holdfast.cluster.state.missed import MISSED
 from holdfast.cluster.state.retention import plan_expiry, plan_mark_expiry, plan_trims
 from holdfast.cluster.state.sweep import plan_sweep
 from holdfast.errors import StorageError
@@ -22,6 +24,7 @@ from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.jobs.retention_clock import RetentionClock, Times
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Pace
+from holdfast.storage import cursors
 from holdfast.v1 import log_pb2
 
 logger = logging.getLogger("holdfast.rpc.leader_jobs")
@@ -79,7 +82,7 @@ class Retention(Job):
     async def _trim(self, ops: list[log_pb2.Op]) -> int:
         """Propose trims, report the records that they take from groups, and return how many were proposed."""
         proposed = 0
-        risks = await asyncio.to_thread(self._at_risk, ops)
+        risks = await asyncio.to_thread(self._name_groups_behind, ops)
         try:
             for op in ops:
                 # One that fails is not to hold up those behind it.
@@ -99,11 +102,18 @@ class Retention(Job):
         with self._store.read() as reader:
             return frame_trim(reader, op)
 
-    def _at_risk(self, ops: list[log_pb2.Op]) -> list[AtRisk]:
-        trims = {(op.trim.topic_id, op.trim.partition): op.trim.before_offset for op in ops}
+    def _name_groups_behind(self, ops: list[log_pb2.Op]) -> list[AtRisk]:
+        """Add to each trim the groups that it would take records from, and return what they would lose."""
+        trims = {(op.trim.topic_id, op.trim.partition): op.trim for op in ops}
         try:
             with self._store.read() as reader:
-                return at_risk(reader, trims)
+                risks = at_risk(reader, {key: trim.before_offset for key, trim in trims.items()})
+                if applied_level(reader) >= MISSED.level:
+                    for trim in trims.values():
+                        trim.next_move = cursors.next_move(reader)
+                    for risk in risks:
+                        trims[risk.key].groups_behind.append(risk.group)
+                return risks
         except StorageError as error:
             # A damaged row of one group must not stop retention, or the disk fills up.
             logger.warning("retention cannot tell whether it removes records that a group needs: %s", error)

@@ -227,7 +227,7 @@ async def test_a_dead_letter_is_found_after_retention_removed_its_record(bus):
             pass
     assert (await stage(bus, "deathly")).stage == "dead"
     assert (await stage(bus, "other")).caveat == "record removed"
-    assert (await stage(bus, "absent")).stage == "not delivered"
+    assert (await stage(bus, "absent")).caveat == "record removed"
 
 
 async def test_a_search_that_runs_out_of_time_says_so(bus, monkeypatch):

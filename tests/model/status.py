@@ -45,6 +45,8 @@ async def check_group(bus, model, group):
     info = await bus.group(group.name)
     assert info.filter_errors == group.filter_errors, "the count of filter errors"
     assert bool(info.last_filter_error) == bool(group.filter_errors), "the last filter error"
+    assert info.missed >= group.counts["needed"], "what a group missed"
+    assert info.missed <= group.counts["missed"] + group.counts["gaps"], "a group counts too much as missed"
 
 
 async def check_replay(bus, replay):
@@ -91,6 +93,8 @@ async def check_where(bus, model, record):
         problem = f"where says {word!r} of a record that is {state} in {group.name}"
         if record.removed:
             assert word != "done" or state == "handled", problem
+            assert word != "missed" or state != "handled", problem
+            assert word != "not delivered" or record.removed != "expired", problem
             continue
         assert (answer.stage in ("done", "dead")) == (state not in WAITING), problem
         if state == "dead" and group.name in died_in:

@@ -65,6 +65,10 @@ class Whereabouts(NamedTuple):
     filter_error: str = ""
 
 
+_REMOVED = Whereabouts(settled=True, caveats=(groups_pb2.RECORD_CAVEAT_RECORD_REMOVED,))
+_MISSED = Whereabouts(settled=True, caveats=(groups_pb2.RECORD_CAVEAT_MISSED, *_REMOVED.caveats))
+
+
 def read_record(reader: Reader, place: Place) -> StoredRecord | None:
     """Read a record; None: retention, compaction or an erase has removed it.
 
@@ -100,10 +104,15 @@ def find(
     definition = definition_of(row) or Definition()
     floor = groups.committed(reader, group, place.topic.id, place.partition)
     if floor is None:
-        return Whereabouts(settled=False) if definition.reads(place.topic.name) else None
+        if not definition.reads(place.topic.name):
+            return None
+        # The record may have been removed before the group was created, so the group may not have missed it.
+        return _REMOVED if _is_expired(reader, place) else Whereabouts(settled=False)
     flow = flow_keys.flow_key(group, place.topic.id, place.partition)
     chunk, bit = divmod(place.offset, CHUNK_BITS)
     if place.offset >= floor and not acks.read(reader, flow, chunk) >> bit & 1:
+        if _is_expired(reader, place):
+            return _MISSED
         return Whereabouts(settled=False, retry=retries.read(reader, flow, place.offset))
     dead = topics.find(reader, definition.dead_letter_topic) if definition.dead_letter_topic else None
     about = stored(row)
@@ -128,6 +137,12 @@ def find(
     if definition.semantics == Semantics.AT_MOST_ONCE:
         caveats.append(groups_pb2.RECORD_CAVEAT_AT_MOST_ONCE)
     return found._replace(caveats=tuple(caveats), filter_error=error)
+
+
+def _is_expired(reader: Reader, place: Place) -> bool:
+    """Tell whether retention has removed a record."""
+    state = partitions.read_state(reader, place.topic.id, place.partition)
+    return state is not None and place.offset < state.start_offset
 
 
 def _caveats_before_filter(

@@ -114,11 +114,15 @@ class Admission:
                 self.lose(earlier, now)
             else:
                 self.take_back(earlier, now)
+        with state.context.read() as reader:
+            missed = self._progress.warn_of_missed(reader)
         session.welcomed = session.assignment_due = True
         session.tell(welcome=messages.welcome(session, state.definition, kept))
         # A group finds its start before it welcomes its first member.
         if state.notice is not None and state.notice.reason == "START_REMOVED":
             session.tell(notice=state.notice)
+        if missed is not None:
+            session.tell(notice=missed)
 
     def _end_gathering(self, now: float) -> None:
         """Start delivery once no member is missing that may hold records from an earlier leader."""

@@ -125,6 +125,8 @@ class Loading:
             state.missing = missing
             state.reassign()
         self._take_flows(topics, rows, now)
+        with state.context.read() as reader:
+            self._progress.warn_of_missed(reader)
         self._dead_lettering.look_for_room()
         state.partitions.stir()
         self._admission.seat(opened=True, now=now)

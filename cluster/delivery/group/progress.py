@@ -14,11 +14,17 @@ from holdfast.cluster.delivery.partition.flow_events import Trimmed
 from holdfast.cluster.delivery.partition.outcomes import Charged
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import Settling
+from holdfast.cluster.state.group_view import stored
+from holdfast.common.missed import recent_loss_in_words
 from holdfast.errors import HoldfastError, LimitExceededError
-from holdfast.storage import partitions
+from holdfast.storage import groups, partitions
+from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import State
-from holdfast.v1 import log_pb2
+from holdfast.v1 import bus_pb2, log_pb2
+
+#: A group that keeps losing records warns its members at most once in this time.
+_WARN_EVERY_US = 60_000_000
 
 
 class Progress:
@@ -101,13 +107,31 @@ class Progress:
         flow, before = partition.flow, partition.flow.window.floor
         state = partitions.read_state(reader, *partition.key)
         if state is not None and flow.raise_floor(min(state.start_offset, flow.stop)):
-            self.trimmed(Trimmed(flow, before, flow.window.floor), now)
+            self.trimmed(reader, Trimmed(flow, before, flow.window.floor), now)
 
-    def trimmed(self, trimmed: Trimmed, now: float) -> None:
+    def trimmed(self, reader: Reader, trimmed: Trimmed, now: float) -> None:
         """Queue a floor that retention has moved for the log, and emit an event."""
         flow, before, floor = trimmed
         self._settling.floor(flow.key, flow.window.floor, now)
         self._state.context.tell(OffsetsTrimmed(self._state.name, flow.topic, flow.key[1], before, floor))
+        self.warn_of_missed(reader)
+
+    def warn_of_missed(self, reader: Reader) -> bus_pb2.Notice | None:
+        """Warn the members of a new loss of records, and return the warning while the loss is recent."""
+        state = self._state
+        try:
+            missed = stored(groups.read(reader, state.name) or groups.GroupRow()).missed_records
+        except DamagedRowError as damage:
+            state.context.damaged(damage)
+            return None
+        text = recent_loss_in_words(missed, state.context.stamp_us())
+        if not text:
+            return None
+        notice = bus_pb2.Notice(reason="RECORDS_MISSED", text=text)
+        if missed.last_at_us >= state.warns_of_loss_from_us:
+            state.warns_of_loss_from_us = missed.last_at_us + _WARN_EVERY_US
+            state.warn_members(notice)
+        return notice
 
     # -- due times ----------------------------------------------------------
 

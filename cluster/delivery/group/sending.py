@@ -144,7 +144,7 @@ class Sending:
         finally:
             session.holder.credits += withheld
             self._state.partitions.rest()
-            self._take_flow_events(now)
+            self._take_flow_events(reader, now)
         if fetched is not None and replay is not None:
             replay.sent(fetched.records)
         self._end_turn(session, fetched)
@@ -260,7 +260,7 @@ class Sending:
                 partition.owed += n
                 state.rebalance_due |= partition.key in state.rebalance.draining and not partition.held
 
-    def _take_flow_events(self, now: float) -> None:
+    def _take_flow_events(self, reader: Reader, now: float) -> None:
         events, self._flow_events = self._flow_events, []
         for event in events:
             flow = event.flow
@@ -268,7 +268,7 @@ class Sending:
             if partition is None or partition.flow is not flow:
                 continue
             if isinstance(event, Trimmed):
-                self._progress.trimmed(event, now)
+                self._progress.trimmed(reader, event, now)
             elif isinstance(event, PauseChanged):
                 self._notifications.report_pause(partition)
             elif isinstance(event, Exhausted):

@@ -12,6 +12,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.group_definition import Definition, to_message
+from holdfast.cluster.state.group_positions import indexed_start
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.errors import LimitExceededError, UnknownTopicError
 from holdfast.storage import acks, flows, groups, members, partitions, retries, topics
@@ -140,20 +141,11 @@ def no_topic(name: str) -> UnknownTopicError:
 
 
 def start_of(reader: Reader, definition: Definition, topic: TopicRow, partition: int, *, late: bool) -> int:
-    """Return the offset at which a group starts in a partition where it has no position.
-
-    Args:
-        late: the group met the topic after its beginning: it reads it from the first record.
-    """
-    state = partitions.read_state(reader, topic.id, partition)
+    """Return a group's start as ``indexed_start`` does, but find a start time within its batch."""
+    by_time = definition.start_us is not None and not late
+    state = partitions.read_state(reader, topic.id, partition) if by_time else None
     if state is None:
-        return 0
-    if definition.start_cut is not None and not late:
-        return partitions.offset_after(reader, topic.id, partition, state, definition.start_cut[1])
-    if late or not (definition.start_latest or definition.start_us is not None):
-        return state.start_offset
-    if definition.start_us is None:
-        return state.next_offset
+        return indexed_start(reader, definition, topic, partition, late=late)
     ref = PartitionRef(topic.name, topic.id, partition)
     return Window(bus_pb2.Position(time_us=definition.start_us)).position(reader, ref, state)
 

@@ -7,15 +7,14 @@ later. Partitions that the group has not started count from where it will start.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import lru_cache
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.log.group_rows import start_of
 from holdfast.cluster.group_definition import Definition
-from holdfast.cluster.state.group_view import definition_of, stored, unknown_group
+from holdfast.cluster.state.group_positions import reading_rules
+from holdfast.cluster.state.group_view import unknown_group
 from holdfast.cluster.state.names import HIDDEN_PREFIX
 from holdfast.storage import acks, bits, flow_keys, flows, groups, partitions, retries, topics
-from holdfast.storage.groups import GroupRow
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import State
@@ -177,17 +176,6 @@ class LagReader:
         if found is None:
             raise partitions.missing_batch(self._reader, *key, open_at)
         return partitions.appended_by(self._reader, state, found)
-
-
-@lru_cache(maxsize=4_096)
-def reading_rules(stored_definition: bytes) -> tuple[Definition | None, bool]:
-    """Return a group's explicit definition or None, and whether it reads new topics from their start.
-
-    Metrics ask for the lag of many groups again and again, whose definitions hardly ever change.
-    """
-    row = GroupRow(definition=stored_definition)
-    about = stored(row)
-    return None if about.implicit else definition_of(row), bool(about.topics_seen)
 
 
 def _count(reader: Reader, flow: bytes, first: int, end: int) -> tuple[int, int]:

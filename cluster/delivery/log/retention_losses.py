@@ -12,8 +12,8 @@ from typing import NamedTuple
 from holdfast.cluster.delivery.events import RecordsLost
 from holdfast.cluster.delivery.log.group_rows import start_of
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.lag import reading_rules
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
+from holdfast.cluster.state.group_positions import floors_of, reading_rules
 from holdfast.cluster.state.names import HIDDEN_PREFIX, is_hidden
 from holdfast.storage import acks, bits, flow_keys, groups, partitions, topics
 from holdfast.storage.port import Reader
@@ -78,18 +78,12 @@ def _floors(
         row = None if is_hidden(name) else groups.read(reader, name)
         if row is None:
             continue
-        definition, late = reading_rules(row.definition)
+        definition, _ = reading_rules(row.definition)
         if definition is not None:
             of_groups.add(definition.dead_letter_topic)
         for topic in rows:
-            if definition is not None and not definition.reads(topic.name):
-                continue
-            for partition in trimmed[topic.id]:
-                floor = groups.committed(reader, name, topic.id, partition)
-                if floor is None and definition is not None:
-                    floor = start_of(reader, definition, topic, partition, late=late)
-                if floor is not None:
-                    yield name, topic, partition, floor
+            for partition, floor in floors_of(reader, name, row, topic, trimmed[topic.id], start_of):
+                yield name, topic, partition, floor
     destinations = set(dead_letter_topics(reader, of_groups))
     for topic in rows:
         name = HIDDEN_PREFIX + topic.name

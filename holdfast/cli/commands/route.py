@@ -330,6 +330,7 @@ def _show(route: holdfast.RouteInfo, as_json: bool) -> None:
         "state": f"{route.state}: {route.reason}" if route.reason else route.state,
         "records": f"{_counts(route)}, lag {route.lag:,}",
         "last error": route.last_error,
+        "error time": _time(route.last_error_at) if route.last_error_at else "",
     }
     for label, text in facts.items():
         if text:

@@ -28,6 +28,10 @@ def as_dict(group: GroupInfo) -> dict[str, Any]:
         found["filter_errors"] = group.filter_errors
         found["last_filter_error"] = group.last_filter_error
         found["last_filter_error_at"] = _time(group.last_filter_error_at)
+    if group.last_missed_at is not None:
+        found["missed"] = group.missed
+        found["last_missed_topic"] = group.last_missed_topic
+        found["last_missed_at"] = _time(group.last_missed_at)
     if group.members:
         found["members"] = [
             {
@@ -79,6 +83,8 @@ def show(group: GroupInfo, as_json: bool, diagnosis: GroupDiagnosis | None = Non
     say(f"{group.name}: {_summary(group)}")
     if group.last_filter_error_at is not None:
         say(f"{plain(group.filter_errors_in_words)} ({_time(group.last_filter_error_at)})")
+    if group.missed:
+        say(f"the group has {group.missed_in_words}")
     if diagnosis is not None:
         say(diagnosis.in_words(group.definition))
     if group.members:

@@ -307,6 +307,7 @@ class MemberStream(GroupStream):
             "FILTER_FAILS",
             "DELETION_SKIPPED",
             "START_REMOVED",
+            "RECORDS_MISSED",
         ):
             logger.warning("group %s: %s", self._hello.group, response.notice.text)
         elif kind == "replay":

@@ -20,6 +20,7 @@ from holdfast.client.model.retry import Retry
 from holdfast.client.model.routes import RecordInRoute, from_record_in_route
 from holdfast.client.model.tenants import TenantRate, add_tenants, tenant_rate_of
 from holdfast.client.model.times import Duration, moment, seconds_of
+from holdfast.common.missed import group_missed_in_words
 from holdfast.conditions import Condition
 from holdfast.conditions.failures import Failures
 from holdfast.errors import InvalidArgumentError
@@ -176,6 +177,9 @@ class GroupInfo:
         members, partitions: filled by ``group`` and ``seek_group``.
         filter_errors: the records on which the present filter has failed.
         last_filter_error: the place of the last such record, the cause, and what to do.
+        missed: the records that retention or the deletion of a topic removed before the group had settled
+            them. Brokers count them from feature level 5 on.
+        last_missed_topic, last_missed_at: the topic and the time of the last such removal.
     """
 
     name: str
@@ -188,6 +192,16 @@ class GroupInfo:
     filter_errors: int = 0
     last_filter_error: str = ""
     last_filter_error_at: datetime | None = None
+    missed: int = 0
+    last_missed_topic: str = ""
+    last_missed_at: datetime | None = None
+
+    @property
+    def missed_in_words(self) -> str:
+        """Return what the group has missed, and when; empty if it has missed nothing."""
+        if self.last_missed_at is None:
+            return ""
+        return group_missed_in_words(self.missed, self.last_missed_topic, self.last_missed_at)
 
     @property
     def filter_errors_in_words(self) -> str:
@@ -230,9 +244,16 @@ Caveat: TypeAlias = Literal[
     "discarded",
     "at most once",
     "deletion",
+    "missed",
 ]
-_CERTAIN_OUTCOMES = {"filtered": "filtered", "for another group": "filtered", "filter failed": "failed"}
+_CERTAIN_OUTCOMES = {
+    "filtered": "filtered",
+    "for another group": "filtered",
+    "filter failed": "failed",
+    "missed": "missed",
+}
 _CAVEAT_WORDS = {
+    "missed": "retention removed it before the group had settled it",
     "filtered": "it does not match the group's filter",
     "filter failed": "it was not delivered, because the filter failed",
     "filter changed": "it was handled or skipped: the group's filter has changed since it was published",
@@ -274,7 +295,7 @@ class RecordInGroup:
 
     @property
     def outcome(self) -> str:
-        """Return the stage, or "filtered", "failed" or "unknown" for a record that is done with a caveat."""
+        """Return the stage, or "filtered", "failed", "missed" or "unknown" if it is "done" with a caveat."""
         if self.stage != "done" or self.caveat is None:
             return self.stage
         return _CERTAIN_OUTCOMES.get(self.caveat, "unknown")
@@ -413,7 +434,7 @@ def from_definition(message: bus_pb2.GroupDefinition) -> GroupDefinition:
 
 def from_group(group: groups_pb2.Group) -> GroupInfo:
     """A group as the wire has it."""
-    errors = group.filter_errors
+    errors, missed = group.filter_errors, group.missed_records
     return GroupInfo(
         name=group.name,
         definition=from_definition(group.definition) if group.HasField("definition") else None,
@@ -423,6 +444,9 @@ def from_group(group: groups_pb2.Group) -> GroupInfo:
         filter_errors=errors.count,
         last_filter_error=errors.last_error,
         last_filter_error_at=moment(errors.last_error_at_us) if errors.count else None,
+        missed=missed.count,
+        last_missed_topic=missed.last_topic,
+        last_missed_at=moment(missed.last_at_us) if missed.count else None,
         members=tuple(
             [
                 GroupMember(each.id, each.name, each.fixed, each.grace_ms / 1000, moment(each.joined_at_us))
@@ -483,6 +507,7 @@ _CAVEATS: dict[int, Caveat] = {
     groups_pb2.RECORD_CAVEAT_DISCARDED: "discarded",
     groups_pb2.RECORD_CAVEAT_AT_MOST_ONCE: "at most once",
     groups_pb2.RECORD_CAVEAT_DELETION: "deletion",
+    groups_pb2.RECORD_CAVEAT_MISSED: "missed",
 }
 
 

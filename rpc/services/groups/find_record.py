@@ -130,7 +130,10 @@ class FindRecordService(Service):
             return read_record(reader, place)
 
     def _fill(self, each: groups_pb2.RecordInGroup, place: Place, found: Whereabouts) -> None:
-        if found.settled:
+        # A member may still work on a record that retention has removed.
+        if not found.settled or groups_pb2.RECORD_CAVEAT_MISSED in found.caveats:
+            each.member = self._member(each.group, place)
+        if found.settled and not each.member:
             each.stage = groups_pb2.RECORD_STAGE_DONE
             # Clients of release 0.4 take a caveat that they do not know for none.
             known = (caveat for caveat in found.caveats if caveat <= groups_pb2.RECORD_CAVEAT_FILTERED)
@@ -140,7 +143,6 @@ class FindRecordService(Service):
             if each.newer_caveat == groups_pb2.RECORD_CAVEAT_FILTER_FAILED:
                 each.filter_error = found.filter_error
             return
-        each.member = self._member(each.group, place)
         each.stage = groups_pb2.RECORD_STAGE_NOT_DELIVERED
         if found.retry is not None:
             fill_retry(each.retry, place.topic.name, (place.topic.id, *place[1:]), found.retry)

@@ -122,3 +122,20 @@ def test_a_schema_needs_level_5_and_its_rows_go_with_its_topic() -> None:
     assert schemas.latest(replica.w, 1) is not None
     replica.do(encode_op(log_pb2.Op(delete_topic=log_pb2.DeleteTopicOp(name="t"))))
     assert schemas.latest(replica.w, 1) is None
+
+
+@pytest.mark.parametrize(("level", "missed"), [(4, [0, 0, 0]), (5, [9, 9, 19])])
+def test_missed_records_are_counted_once_from_level_5_on(level, missed) -> None:
+    replica = Replica(level=level)
+    replica.topic("t")
+    for _ in range(2):
+        replica.do(grow(1, 0, 10))
+    wanted = bus_pb2.GroupDefinition(topics=["t"])
+    replica.do(encode_op(log_pb2.Op(put_group=log_pb2.PutGroupOp(group="g", definition=wanted))))
+    replica.do(settle("g", flow(offsets=[3])))
+    trim = log_pb2.Op(trim=log_pb2.TrimOp(topic_id=1, before_offset=10, groups_behind=["g", "deleted"]))
+    counts = []
+    for op in (trim, trim, log_pb2.Op(delete_topic=log_pb2.DeleteTopicOp(name="t"))):
+        replica.do(encode_op(op))
+        counts.append(stored(groups.read(replica.w, "g")).missed_records.count)
+    assert counts == missed

@@ -76,7 +76,7 @@ def test_rows_of_a_topic_that_is_gone_go() -> None:
 
 
 def test_it_goes_in_steps_whose_place_is_state() -> None:
-    replica = make(StateLimits(step_rows=3, scan_rows=2))
+    replica = make(StateLimits(step_rows=3, scan_rows=7))
     replica.do(delete("t1"))
     replica.do(delete("t3"))
     for _ in range(100):

@@ -134,7 +134,7 @@ def test_a_large_topic_is_deleted_in_steps() -> None:
     assert replica.w.count(Table.INDEX) == 1
     assert replica.w.count(Table.OFFSETS) == 40
     assert producers.count(replica.w) == 0
-    assert replica.w.count(Table.CURSORS) == 0  # nor where it stopped
+    assert all(key.startswith(b"move") for key in replica.w.scan_keys(Table.CURSORS)), "a cursor is left"
     # The journal rows of its batches are gone too; what came since is still the log's.
     since = journal.read_meta(replica.w).last_index - last
     assert replica.w.count(Table.JOURNAL) == rows - 200 + since

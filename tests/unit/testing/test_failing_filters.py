@@ -211,9 +211,11 @@ async def test_where_says_why_a_route_skips_a_matching_record(bus, test):
     assert "redriven copy" not in small.detail
 
 
-async def test_a_route_with_an_error_can_be_printed_as_json(bus, test):
+async def test_a_route_with_an_error_is_printed_with_its_time(bus, test, capsys):
     await bus.set_route("copy", "payments", to="dead", where=WRONG, start="earliest")
     await test.advance(1)
     printed = json.loads(json.dumps(route_command._as_dict(await bus.route("copy"))))
     assert printed["last_error_at"].endswith("Z")
     assert "double()" in printed["last_error"]
+    route_command._show(await bus.route("copy"), as_json=False)
+    assert f"error time   {printed['last_error_at']}" in capsys.readouterr().out

@@ -443,3 +443,18 @@ async def test_a_start_time_that_retention_removed_shows_in_the_api_and_before_a
     events = await get(shop, "/v1/topics/orders/records", start=start, end="latest", follow=True)
     assert "event: missed" in events
     assert "Retention has already removed 1 record" in await get(shop, "/groups/billing/move", to=start)
+
+
+async def test_a_groups_page_shows_its_missed_records(shop):
+    await shop.bus.publish("orders", "gone")
+    await shop.bus.delete_topic("orders")
+    assert "has missed 1 record, last in orders at 2020-01-01" in await get(shop, "/groups/billing")
+
+
+async def test_dead_letters_name_their_route_as_its_owner_does(shop):
+    await shop.bus.set_route("big", "orders", to="large", where="json.amount > 1", dead_letter="dead")
+    await shop.bus.publish("orders", {"amount": "2"})
+    await shop.test.advance(1)
+    page = words(await get(shop, "/dead-letters/dead", group="_route/big"))
+    assert "of route big" in page
+    assert "Given up by route big" in page

@@ -1,0 +1,69 @@
+"""Finds a group's position in a partition, also where the group has not started yet."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache
+
+from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.state.group_view import definition_of, stored
+from holdfast.storage import groups, partitions
+from holdfast.storage.groups import GroupRow
+from holdfast.storage.port import Reader
+from holdfast.storage.topics import TopicRow
+
+
+def floors_of(
+    reader: Reader,
+    group: str,
+    row: GroupRow,
+    topic: TopicRow,
+    numbers: Iterable[int],
+    start_of: Callable[..., int],
+) -> Iterator[tuple[int, int]]:
+    """Yield those of a topic's partitions that a group reads, each with the group's floor or its start."""
+    definition, late = reading_rules(row.definition)
+    if definition is None:
+        reads = next(groups.offsets(reader, group, topic.id), None) is not None
+    else:
+        reads = definition.reads(topic.name)
+    for partition in numbers if reads else ():
+        floor = groups.committed(reader, group, topic.id, partition)
+        if floor is None and definition is not None:
+            floor = start_of(reader, definition, topic, partition, late=late)
+        if floor is not None:
+            yield partition, floor
+
+
+def indexed_start(
+    reader: Reader, definition: Definition, topic: TopicRow, partition: int, *, late: bool
+) -> int:
+    """Return the offset at which a group starts in a partition where it has no position.
+
+    For a time, this is the start of a batch, because the state machine must not decode stored records.
+
+    Args:
+        late: the group met the topic after its beginning: it reads it from the first record.
+    """
+    state = partitions.read_state(reader, topic.id, partition)
+    if state is None:
+        return 0
+    if definition.start_cut is not None and not late:
+        return partitions.offset_after(reader, topic.id, partition, state, definition.start_cut[1])
+    if late or not (definition.start_latest or definition.start_us is not None):
+        return state.start_offset
+    if definition.start_us is None:
+        return state.next_offset
+    found = partitions.offset_at_time(reader, topic.id, partition, definition.start_us, "record")
+    return min(max(found, state.start_offset), state.next_offset)
+
+
+@lru_cache(maxsize=4_096)
+def reading_rules(stored_definition: bytes) -> tuple[Definition | None, bool]:
+    """Return a group's explicit definition or None, and whether it reads new topics from their start.
+
+    Metrics ask for the lag of many groups again and again, whose definitions hardly ever change.
+    """
+    row = GroupRow(definition=stored_definition)
+    about = stored(row)
+    return None if about.implicit else definition_of(row), bool(about.topics_seen)

@@ -1,0 +1,115 @@
+"""Counts the records that retention or the deletion of a topic removes before a group has settled them.
+
+Neither reads all groups in one entry. A trim names the groups that were behind when it was planned, and
+``note_move`` remembers those that got a position since. A deleted topic keeps its rows until bounded steps
+have counted for every group.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+
+from msgspec.structs import replace
+
+from holdfast.cluster.levels import Feature
+from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.group_positions import floors_of, indexed_start
+from holdfast.cluster.state.group_view import stored
+from holdfast.cluster.state.names import is_hidden
+from holdfast.cluster.state.replay_view import unsettled_between
+from holdfast.errors import FencedError
+from holdfast.storage import cursors, groups, partitions
+from holdfast.storage.cursors import Deletion
+from holdfast.storage.groups import GroupRow
+from holdfast.storage.port import Reader, Writer
+from holdfast.storage.topics import TopicRow
+from holdfast.v1 import log_pb2
+
+MISSED = Feature(5, "counts of missed records need")
+
+
+def note_move(context: EntryContext, group: str) -> None:
+    """Remember that a group may now need records that it did not need before."""
+    if context.level >= MISSED.level:
+        cursors.add_move(context.w, group)
+
+
+def count_trim(context: EntryContext, op: log_pb2.TrimOp, topic: TopicRow, start: int) -> None:
+    """Count for the batches that a trim is about to drop from a partition that begins at ``start``.
+
+    Raises:
+        FencedError: too many groups have moved since the plan; nothing was written.
+    """
+    w = context.w
+    moved = cursors.moves_from(w, op.next_move) if op.next_move else []
+    if moved is None:
+        raise FencedError("too many groups were created or moved since this trim was planned")
+    names = sorted({*op.groups_behind, *moved})
+    batches = (
+        partitions.batches_below(w, topic.id, op.partition, start, op.before_offset, context.limits.step_rows)
+        if names
+        else []
+    )
+    if not batches:
+        return
+    end = batches[-1].next_offset
+
+    @cache
+    def records_from(first: int) -> int:
+        """Count the dropped records from an offset on, without those that were compacted or erased."""
+        skips = ((each, max(first - each.base_offset, 0)) for each in batches if not each.is_hole)
+        return sum(max(each.count - skip, 0) - (each.removed >> skip).bit_count() for each, skip in skips)
+
+    for name in names:
+        if (row := _visible_group(w, name)) is not None:
+            for number, floor in floors_of(w, name, row, topic, [op.partition], indexed_start):
+                first = max(floor, start)
+                count = min(unsettled_between(w, name, (topic.id, number), first, end), records_from(first))
+                _add(w, name, row, count, topic.name, context.time_us)
+
+
+def note_deletion(context: EntryContext, topic: TopicRow) -> None:
+    """Begin the count for a topic that is being deleted."""
+    if context.level >= MISSED.level:
+        cursors.set_deletion(context.w, topic.id, Deletion(topic.name, context.time_us, after=""))
+
+
+def count_deletion(context: EntryContext, topic_id: int) -> bool:
+    """Count for the next groups of a deleted topic, and tell whether all groups have been counted."""
+    w, budget = context.w, context.limits.scan_rows
+    deletion = cursors.deletion(w, topic_id)
+    if deletion is None:
+        return True
+    states = {number: state for _, number, state in partitions.scan_states(w, topic_id)}
+    # The topic's own row is gone, and positions depend only on its id and its name.
+    topic = TopicRow(topic_id, deletion.topic, len(states), 0, 0, 0, 0)
+    kept = {n: state.next_offset - state.start_offset - state.rewrites.removed for n, state in states.items()}
+    filled = [number for number, records in kept.items() if records]
+    for name in groups.list_groups(w, deletion.after, budget) if filled else ():
+        row = _visible_group(w, name)
+        if row is not None and stored(row).created_at_us <= deletion.at_us:
+            count = 0
+            for number, floor in floors_of(w, name, row, topic, filled, indexed_start):
+                first, end = max(floor, states[number].start_offset), states[number].next_offset
+                count += min(unsettled_between(w, name, (topic_id, number), first, end), kept[number])
+                budget -= 1
+            _add(w, name, row, count, topic.name, deletion.at_us)
+        budget -= 1
+        if budget <= 0:
+            cursors.set_deletion(w, topic_id, deletion._replace(after=name))
+            return False
+    cursors.set_deletion(w, topic_id, None)
+    return True
+
+
+def _visible_group(r: Reader, name: str) -> GroupRow | None:
+    return None if is_hidden(name) else groups.read(r, name)
+
+
+def _add(w: Writer, group: str, row: GroupRow, count: int, topic: str, at_us: int) -> None:
+    if count:
+        about = stored(row)
+        about.missed_records.count += count
+        about.missed_records.last_topic = topic
+        about.missed_records.last_at_us = at_us
+        groups.write(w, group, replace(row, definition=about.SerializeToString(deterministic=True)))
