@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from holdfast.errors import StorageError, UnknownPartitionError, UnknownTopicError
+from holdfast.errors import OffsetOutOfRangeError, StorageError, UnknownPartitionError, UnknownTopicError
 from holdfast.storage import partitions, producers, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
@@ -93,3 +93,19 @@ def partition_state(r: Reader, topic: TopicRow, partition: int) -> PartitionStat
     if state is None:
         raise StorageError(f"partition {partition} of topic {topic.name!r} has no state")
     return state
+
+
+def range_error(
+    message: str, topic: str, partition: int, start: int, end: int, *, offset: int | None = None
+) -> OffsetOutOfRangeError:
+    """Build the error for a position outside a partition, with the metadata that clients read."""
+    facts = {
+        "topic": topic,
+        "partition": partition,
+        "offset": offset,
+        "start_offset": start,
+        "end_offset": end,
+    }
+    return OffsetOutOfRangeError(
+        message, metadata={name: str(fact) for name, fact in facts.items() if fact is not None}
+    )

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Protocol
 
-from holdfast.cluster.state.catalog import check_partition, partition_state
+from holdfast.cluster.state.catalog import check_partition, partition_state, range_error
 from holdfast.cluster.state.context import EntryContext
-from holdfast.errors import InvalidArgumentError, LimitExceededError, OffsetOutOfRangeError
+from holdfast.errors import InvalidArgumentError, LimitExceededError
 from holdfast.storage import flows
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.topics import TopicRow
@@ -51,15 +51,13 @@ def check_position(context: EntryContext, topic: TopicRow, start: log_pb2.FlowSt
     """
     state = partition_state(context.w, topic, start.partition)
     if not 0 <= start.offset <= state.next_offset:
-        raise OffsetOutOfRangeError(
+        raise range_error(
             f"offset {start.offset} is not within {topic.name!r} partition {start.partition}, "
             f"which goes from {state.start_offset} to {state.next_offset}",
-            metadata={
-                "topic": topic.name,
-                "partition": str(start.partition),
-                "start_offset": str(state.start_offset),
-                "end_offset": str(state.next_offset),
-            },
+            topic.name,
+            start.partition,
+            state.start_offset,
+            state.next_offset,
         )
     return max(start.offset, state.start_offset)
 
@@ -71,15 +69,13 @@ def check_within(topic: TopicRow, partition: int, state: PartitionState, offset:
         OffsetOutOfRangeError: the offset is past the end of the partition.
     """
     if offset > state.next_offset:
-        raise OffsetOutOfRangeError(
+        raise range_error(
             f"offset {offset} is past the end of {topic.name!r} partition {partition}, "
             f"which is {state.next_offset}",
-            metadata={
-                "topic": topic.name,
-                "partition": str(partition),
-                "start_offset": str(state.start_offset),
-                "end_offset": str(state.next_offset),
-            },
+            topic.name,
+            partition,
+            state.start_offset,
+            state.next_offset,
         )
 
 

@@ -6,6 +6,7 @@ from holdfast.cluster.delivery.log.group_rows import read_topics
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window, invalid
 from holdfast.cluster.group_definition import Definition, fits_pattern
+from holdfast.cluster.state.catalog import range_error
 from holdfast.errors import OffsetOutOfRangeError
 from holdfast.storage import partitions
 from holdfast.storage.partitions import PartitionState
@@ -67,13 +68,11 @@ def window_of(reader: Reader, asked: ReplayDefinition, topic: TopicRow, now_us: 
 
 
 def _start_removed(ref: PartitionRef, state: PartitionState) -> OffsetOutOfRangeError:
-    return OffsetOutOfRangeError(
+    return range_error(
         f"retention has removed records of topic {ref.topic!r} partition {ref.partition} from the start time "
         'on; choose a later start, or "earliest"',
-        metadata={
-            "topic": ref.topic,
-            "partition": str(ref.partition),
-            "start_offset": str(state.start_offset),
-            "end_offset": str(state.next_offset),
-        },
+        ref.topic,
+        ref.partition,
+        state.start_offset,
+        state.next_offset,
     )

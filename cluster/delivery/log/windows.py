@@ -10,6 +10,7 @@ from itertools import islice
 
 from holdfast.cluster.cuts import check_cut
 from holdfast.cluster.delivery.log.reading import PartitionRef
+from holdfast.cluster.state.catalog import range_error
 from holdfast.common.time_window import Bounded, TimeBasis, TimeWindow, time_window
 from holdfast.errors import HoldfastError, InvalidArgumentError, OffsetOutOfRangeError
 from holdfast.records import decode_batch
@@ -189,28 +190,24 @@ def invalid(field: str, message: str) -> InvalidArgumentError:
 
 
 def out_of_range(ref: PartitionRef, offset: int, start: int, end: int) -> OffsetOutOfRangeError:
-    return OffsetOutOfRangeError(
+    return range_error(
         f"offset {offset} of topic {ref.topic!r} partition {ref.partition} is out of range;"
         f" valid are {start} to {end}",
-        metadata={
-            "topic": ref.topic,
-            "partition": str(ref.partition),
-            "offset": str(offset),
-            "start_offset": str(start),
-            "end_offset": str(end),
-        },
+        ref.topic,
+        ref.partition,
+        start,
+        end,
+        offset=offset,
     )
 
 
 def _cut_removed(ref: PartitionRef, state: PartitionState) -> OffsetOutOfRangeError:
-    return OffsetOutOfRangeError(
+    return range_error(
         f"retention has removed records of topic {ref.topic!r} partition {ref.partition} that were appended "
         f'after the cut; start at "earliest" to read what is left, from offset {state.start_offset} on',
-        metadata={
-            "topic": ref.topic,
-            "partition": str(ref.partition),
-            "offset": str(state.start_offset - 1),
-            "start_offset": str(state.start_offset),
-            "end_offset": str(state.next_offset),
-        },
+        ref.topic,
+        ref.partition,
+        state.start_offset,
+        state.next_offset,
+        offset=state.start_offset - 1,
     )
