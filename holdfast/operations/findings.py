@@ -150,11 +150,15 @@ def of_vacuum(health: ClusterHealth) -> Iterator[Finding]:
 def of_groups(
     behind: Summary, failing: Summary, stuck: dict[str, StuckRecord], now: datetime, limit: int
 ) -> Iterator[Finding]:
-    """Yield the findings about stuck keys, failing filters, groups that are behind, and dead letters.
+    """Yield the findings about missed records, stuck keys, failing filters, late groups and dead letters.
 
     Args:
         stuck: the record that has been stuck longest, for the groups that were examined.
     """
+    for name, loss in sorted(failing.recent_losses.items()):
+        title = f"Group {name} has missed records"
+        advice = f"It has {loss}. Unless you meant that, increase the retention or add workers."
+        yield Finding("warn", title, advice, ("groups", name), command("group describe", name))
     for name, record in stuck.items():
         what = "A record" if record.key is None else f"Key {preview(record.key, 60)}"
         title = (

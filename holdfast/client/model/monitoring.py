@@ -103,6 +103,8 @@ class Summary:
         route_rates: copies a second, by the name of the route.
         failing_filters: with ``failures_only``, the groups whose filter has failed in the last hour. Each has
             a sentence with the count and the last error.
+        recent_losses: with ``failures_only``, the groups that have missed records in the last day. Each has
+            the text of ``GroupInfo.missed_in_words``.
     """
 
     as_of: datetime
@@ -112,6 +114,7 @@ class Summary:
     group_count: int
     route_rates: Mapping[str, float]
     failing_filters: Mapping[str, str] = field(default_factory=dict)
+    recent_losses: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,6 +206,7 @@ def from_summary(answer: pb.GetSummaryResponse) -> Summary:
         *counts,
         dict(answer.route_rates),
         dict(answer.failing_filters),
+        dict(answer.recent_losses),
     )
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from datetime import datetime
 
 from holdfast.cluster.results import Progress
+from holdfast.common.missed import recent_loss_in_words
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.errors import HoldfastError
 from holdfast.rpc.access.policy import Need
@@ -152,6 +153,7 @@ class ActivityService(Service):
             )
         if request.failures_only:
             self._add_failing_filters(answer, page)
+            self._add_recent_losses(answer, page)
 
     def _add_failing_filters(self, answer: pb.GetSummaryResponse, page: slice) -> None:
         since_us = self._group_scan.as_of_us - FAILING_FOR.total_seconds() * 1_000_000
@@ -162,6 +164,15 @@ class ActivityService(Service):
         ]
         for name, errors in failing[page]:
             answer.failing_filters[name] = Failures(errors.count, errors.last_error).in_words("The filter")
+
+    def _add_recent_losses(self, answer: pb.GetSummaryResponse, page: slice) -> None:
+        losses = [
+            (name, text)
+            for name, missed in self._group_scan.scan.missed.items()
+            if (text := recent_loss_in_words(missed, self._group_scan.as_of_us))
+            and self._policy.may(Need(None, "group", name))
+        ]
+        answer.recent_losses.update(dict(losses[page]))
 
     def _shows_topic(self, name: str) -> bool:
         return self._policy.may(Need(None, "topic", name))

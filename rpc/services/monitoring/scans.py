@@ -57,7 +57,7 @@ class Scan(Generic[_T]):
     Attributes:
         totals: the counter of each name, from which its rate follows.
         dead_letters: records that wait, by dead-letter topic; only a scan of groups fills it.
-        filter_errors: of the groups that have any; only a scan of groups fills it.
+        filter_errors, missed: of the groups that have any; only a scan of groups fills them.
         rows: how many rows the scan has read.
     """
 
@@ -65,6 +65,7 @@ class Scan(Generic[_T]):
     totals: dict[str, int] = field(default_factory=dict)
     dead_letters: dict[str, int] = field(default_factory=dict)
     filter_errors: dict[str, groups_pb2.FilterErrors] = field(default_factory=dict)
+    missed: dict[str, groups_pb2.MissedRecords] = field(default_factory=dict)
     rows: int = 0
 
 
@@ -167,6 +168,8 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
                     dead.add(about.definition.dead_letter_topic)
                     if about.HasField("filter_errors"):
                         scan.filter_errors[name] = about.filter_errors
+                    if about.HasField("missed_records"):
+                        scan.missed[name] = about.missed_records
                     _count_group(scan, lags, name, seats[name], about.definition.dead_letter_topic)
         if len(names) < _STEP:
             break

@@ -445,10 +445,14 @@ async def test_a_start_time_that_retention_removed_shows_in_the_api_and_before_a
     assert "Retention has already removed 1 record" in await get(shop, "/groups/billing/move", to=start)
 
 
-async def test_a_groups_page_shows_its_missed_records(shop):
+async def test_missed_records_show_on_the_groups_page_and_for_a_day_in_the_overview(shop):
     await shop.bus.publish("orders", "gone")
     await shop.bus.delete_topic("orders")
     assert "has missed 1 record, last in orders at 2020-01-01" in await get(shop, "/groups/billing")
+    await shop.test.advance(60)
+    assert "Group billing has missed records" in words(await get(shop, "/"))
+    await shop.test.advance(25 * 3600)
+    assert not (await shop.bus.summary(failures_only=True)).recent_losses
 
 
 async def test_dead_letters_name_their_route_as_its_owner_does(shop):
