@@ -48,6 +48,7 @@ SINCE: Mapping[str, Feature] = {
     ),
     "holdfast.v1.TrimOp.groups_behind": MISSED,
     "holdfast.v1.TrimOp.next_move": MISSED,
+    "holdfast.v1.TrimOp.count_only": MISSED,
     "holdfast.v1.FlowSettle.tallies": TALLIES,
     "holdfast.v1.SettleOp.filter_failure": TALLIES,
     "holdfast.v1.GroupDefinition.exclude": Feature(4, "topics that a pattern leaves out need", "exclude"),

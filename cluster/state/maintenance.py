@@ -43,6 +43,8 @@ def trim(context: EntryContext, op: log_pb2.TrimOp) -> log_pb2.OpResult:
     before = min(op.before_offset, state.next_offset)
     if before > state.start_offset:
         count_trim(context, op, topic, state.start_offset)
+        if op.count_only:
+            return log_pb2.OpResult()
         after = partitions.trim(
             w,
             topic.id,

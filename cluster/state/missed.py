@@ -15,6 +15,7 @@ from holdfast.cluster.levels import Feature
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.group_positions import floors_of, indexed_start
 from holdfast.cluster.state.group_view import stored
+from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.names import is_hidden
 from holdfast.cluster.state.replay_view import unsettled_between
 from holdfast.errors import FencedError
@@ -32,6 +33,22 @@ def note_move(context: EntryContext, group: str) -> None:
     """Remember that a group may now need records that it did not need before."""
     if context.level >= MISSED.level:
         cursors.add_move(context.w, group)
+
+
+def split_trim(trim: log_pb2.TrimOp, max_groups: int = StateLimits().scan_rows) -> list[log_pb2.Op]:
+    """Split a trim into operations that name at most ``max_groups`` each. Only the last one drops batches.
+
+    If the last operation fails, the next plan counts for the groups of the others again. The count is then
+    too high, but no loss is hidden.
+    """
+    ops = []
+    for at in range(0, max(len(trim.groups_behind), 1), max_groups):
+        op = log_pb2.Op(trim=trim)
+        op.trim.groups_behind[:] = trim.groups_behind[at : at + max_groups]
+        ops.append(op)
+    for op in ops[:-1]:
+        op.trim.count_only, op.trim.next_move = True, 0
+    return ops
 
 
 def count_trim(context: EntryContext, op: log_pb2.TrimOp, topic: TopicRow, start: int) -> None:

@@ -263,18 +263,20 @@ class GroupOffset(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., fence: _Optional[int] = ...) -> None: ...
 
 class TrimOp(_message.Message):
-    __slots__ = ("topic_id", "partition", "before_offset", "groups_behind", "next_move")
+    __slots__ = ("topic_id", "partition", "before_offset", "groups_behind", "next_move", "count_only")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     BEFORE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     GROUPS_BEHIND_FIELD_NUMBER: _ClassVar[int]
     NEXT_MOVE_FIELD_NUMBER: _ClassVar[int]
+    COUNT_ONLY_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     before_offset: int
     groups_behind: _containers.RepeatedScalarFieldContainer[str]
     next_move: int
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., before_offset: _Optional[int] = ..., groups_behind: _Optional[_Iterable[str]] = ..., next_move: _Optional[int] = ...) -> None: ...
+    count_only: bool
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., before_offset: _Optional[int] = ..., groups_behind: _Optional[_Iterable[str]] = ..., next_move: _Optional[int] = ..., count_only: bool = ...) -> None: ...
 
 class RewriteOp(_message.Message):
     __slots__ = ("partitions", "on_full_disk", "compaction")

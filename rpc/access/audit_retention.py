@@ -11,6 +11,7 @@ from holdfast.cluster.commands import encode_audited, encode_op
 from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.cluster.state.missed import split_trim
 from holdfast.cluster.state.operations import AUDIT
 from holdfast.records import decode_batch
 from holdfast.storage import partitions, topics
@@ -22,8 +23,8 @@ from holdfast.v1 import log_pb2
 _OWN_KEY = f"topic:{AUDIT_TOPIC}".encode()
 
 
-def frame_trim(r: Reader, op: log_pb2.Op) -> bytes | None:
-    """Frame a planned trim for the log; return None if the trim must not be proposed.
+def frame_trim(r: Reader, op: log_pb2.Op) -> list[bytes]:
+    """Frame the operations of a planned trim for the log; there are none if the trim must not be proposed.
 
     A trim of the audit topic ends behind the first record that must stay, and the same log entry appends
     that record again. A trim that would remove only such records is dropped, so that they do not circle.
@@ -34,23 +35,28 @@ def frame_trim(r: Reader, op: log_pb2.Op) -> bytes | None:
     trim = op.trim
     topic = topics.find(r, AUDIT_TOPIC)
     if topic is None or (trim.topic_id, trim.partition) != (topic.id, 0):
-        return encode_op(op)
+        return _frames(trim)
     state = partitions.read_state(r, topic.id, 0)
     if state is None or applied_level(r) < AUDIT.level:
-        return encode_op(op)
+        return _frames(trim)
     following = partitions.index_scan(r, topic.id, 0, state.start_offset)
     expired = takewhile(lambda row: row.next_offset <= trim.before_offset, following)
     rows = list(islice(expired, StateLimits().step_rows))
     staying = [row for row in rows if _must_stay(r, row)]
     if len(staying) == len(rows) and all(_must_stay(r, row) for row in expired):
-        return None
+        return []
     last = staying[0] if staying else rows[-1]
     cut = log_pb2.Op(trim=trim)
     cut.trim.before_offset = last.next_offset
     if not staying:
-        return encode_op(cut)
+        return _frames(cut.trim)
     record = bytes(partitions.read_batch(r, last))
-    return encode_audited(cut, record, decode_batch(record).timestamps_us[0])
+    *counts, drop = split_trim(cut.trim)
+    return [*map(encode_op, counts), encode_audited(drop, record, decode_batch(record).timestamps_us[0])]
+
+
+def _frames(trim: log_pb2.TrimOp) -> list[bytes]:
+    return [encode_op(op) for op in split_trim(trim)]
 
 
 def _must_stay(r: Reader, row: IndexRow) -> bool:

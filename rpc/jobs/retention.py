@@ -87,8 +87,8 @@ class Retention(Job):
             for op in ops:
                 # One that fails is not to hold up those behind it.
                 self._after = (op.trim.topic_id, op.trim.partition)
-                framed = await self._bridge.read_repaired(partial(self._frame_trim, op), STEP_TIMEOUT_S)
-                if framed is not None:
+                frames = await self._bridge.read_repaired(partial(self._frame_trim, op), STEP_TIMEOUT_S)
+                for framed in frames:
                     await self._submit(framed)
                     proposed += 1
         finally:
@@ -98,7 +98,7 @@ class Retention(Job):
                         self._emit(event)
         return proposed
 
-    def _frame_trim(self, op: log_pb2.Op) -> bytes | None:
+    def _frame_trim(self, op: log_pb2.Op) -> list[bytes]:
         with self._store.read() as reader:
             return frame_trim(reader, op)
 

@@ -139,7 +139,7 @@ async def test_a_retention_removes_everything_but_the_changes_of_the_trail(tmp_p
                 await asyncio.sleep(0.02)
         with cluster.broker.store.read() as reader:
             later = plan_trims(reader, 1 << 62)
-            assert [frame_trim(reader, op) for op in later] == [None]  # The two records do not circle.
+            assert [frame_trim(reader, op) for op in later] == [[]]  # The two records do not circle.
 
 
 async def test_a_change_of_members_is_recorded_before_it_starts_and_when_it_ends_badly(tmp_path):

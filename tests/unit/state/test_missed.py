@@ -5,8 +5,9 @@ from __future__ import annotations
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.cluster.state.missed import split_trim
 from holdfast.cluster.state.retention import plan_trims
-from holdfast.storage import cursors, groups
+from holdfast.storage import cursors, groups, partitions
 from holdfast.v1 import bus_pb2, log_pb2
 
 from .replica_kit import Replica
@@ -57,3 +58,13 @@ def test_a_trim_is_refused_if_moves_since_its_plan_are_forgotten(monkeypatch):
     trim.next_move = 2
     replica.do(encode_op(log_pb2.Op(trim=trim)))
     assert counts(replica) == [8, 8, 8]
+
+
+def test_a_trim_for_many_groups_counts_in_steps_and_drops_last():
+    replica = behind("abcde")
+    trim = log_pb2.TrimOp(topic_id=1, before_offset=10, groups_behind=list("abcd"), next_move=5)
+    seen = []
+    for op in split_trim(trim, max_groups=3):
+        replica.do(encode_op(op))
+        seen.append((counts(replica), partitions.read_state(replica.w, 1, 0).start_offset))
+    assert seen == [([8, 8, 8, 0, 0], 0), ([8, 8, 8, 8, 8], 10)]
