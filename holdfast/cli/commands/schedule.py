@@ -76,8 +76,9 @@ def set_schedule(
 
     Example: holdfast schedule set nightly jobs report --cron '30 2 * * *'
     """
+    from holdfast.cli.actions.delaying import shown_time
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.framework.times import parse_duration, shown_time
+    from holdfast.cli.framework.times import parse_duration
 
     if (cron is None) == (every is None):
         raise typer.BadParameter("a schedule needs either --cron or --every.")
