@@ -100,6 +100,7 @@ class Client(
                 self.create_topic,
                 self._join,
                 self.transaction,
+                lambda: self._effects.wall_us(),  # noqa: PLW0108 (a TestBus replaces the effects later)
                 links=self.options.trace_context == "links",
             )
         )

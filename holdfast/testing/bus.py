@@ -27,6 +27,7 @@ from holdfast.client.calls.erasing import EraseCalls
 from holdfast.client.calls.replays import NamedReplayCalls
 from holdfast.client.calls.routes import RouteCalls
 from holdfast.client.calls.timers import TimerCalls
+from holdfast.client.calls.topics import warn_of_kept_settings
 from holdfast.client.client import Client
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.combining import combine
@@ -355,10 +356,11 @@ class TestBus(RouteCalls, EraseCalls, TimerCalls, NamedReplayCalls):
         for setting in sorted(limits.keys() - topics_pb2.TopicLimits.DESCRIPTOR.fields_by_name.keys()):
             raise InvalidArgumentError(f"a topic has no setting {setting}", metadata={"field": setting})
         existing = self._broker.topic(name) if if_not_exists else None
+        numbers = {key: to_ms(value, key) for key, value in limits.items()}
         if existing is None or existing.partitions != partitions:
-            self._broker.create_topic(
-                name, partitions, **{key: to_ms(value) for key, value in limits.items()}
-            )
+            self._broker.create_topic(name, partitions, **numbers)
+        else:
+            warn_of_kept_settings(name, existing, numbers)
 
     async def publish(
         self,

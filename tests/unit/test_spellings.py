@@ -135,3 +135,21 @@ async def test_python_counts_relative_text_from_the_clients_clock(bus):
     assert (await bus.create_group("g", definition)).definition.start == NOW - 15 * MINUTE
     with pytest.raises(InvalidArgumentError, match="changes with every call"):
         await bus.receive("g", definition=definition)
+
+
+async def test_a_handler_with_a_relative_start_joins_again_later():
+    @holdfast.subscriber("t", group="g", start="-15m")
+    async def handle(value: bytes): ...
+
+    async with TestBus(start=NOW) as test:
+        await test.publish("t", "old", "k", timestamp=NOW - HOUR)
+        await test.publish("t", "new", "k", timestamp=NOW - MINUTE)
+        member = test.include(handle)
+        await test.advance("1s")
+        test.stop(member)
+        await test.advance("1s")
+        await test.publish("t", "meanwhile", "k")
+        await test.advance("20m")
+        test.include(handle)
+        await test.advance("1s")
+        assert [record.value for record in test.calls("g")] == [b"new", b"meanwhile"]

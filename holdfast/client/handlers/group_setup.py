@@ -53,6 +53,7 @@ class GroupSetup:
         pause: awaited before the next attempt, if somebody else has to remove the cause.
         alone: the worker serves no other group. Otherwise a handler with a changed filter waits for an
             operator, because its failure would stop the other groups too.
+        now_us: the time from which a relative ``start`` counts.
     """
 
     def __init__(
@@ -62,12 +63,13 @@ class GroupSetup:
         pause: Callable[[], Awaitable[None]] = poll_pause,
         *,
         alone: bool = True,
+        now_us: int | None = None,
     ) -> None:
         self._pause = pause
         self._alone = alone
         self._handler = handler
         self._group = handler.options.group
-        self._wanted = handler.options.definition()
+        self._wanted = handler.options.definition(now_us)
         self._make_dead_letter_topic = make_dead_letter_topic
         self._updates = 0
         self._next_warning: dict[str, float] = {}

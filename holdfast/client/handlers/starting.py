@@ -17,6 +17,7 @@ from holdfast.client.handlers.subscriber import Handler, Options
 from holdfast.client.model.events import Assigned, Lost, ReplayOffered, Revoking, SubscriptionEvent, Welcomed
 from holdfast.client.model.types import Record, TopicInfo
 from holdfast.client.publishing.transaction import Transaction
+from holdfast.client.transport.effects import REAL
 from holdfast.errors import (
     FailedPreconditionError,
     PermissionDeniedError,
@@ -39,6 +40,7 @@ class Starter:
     Attributes:
         topic, create_topic, transaction: the client's methods of these names.
         join: makes a member of a handler's group.
+        wall_us: reads the client's clock.
         links: see ``Spans``.
         make_runner: takes the arguments of ``Runner``.
         pause: see ``GroupSetup``.
@@ -48,6 +50,7 @@ class Starter:
     create_topic: Callable[..., Awaitable[TopicInfo]]
     join: Callable[..., Membership]
     transaction: Callable[[], Transaction]
+    wall_us: Callable[[], int] = REAL.wall_us
     links: bool = False
     make_runner: Callable[..., Runner] = Runner
     pause: Callable[[], Awaitable[None]] = poll_pause
@@ -67,7 +70,7 @@ class Starter:
         Args:
             beside: the handlers of the same worker.
         """
-        options = handler.options
+        options, now_us = handler.options, self.wall_us()
         event_log = EventLog(options.group, asyncio.get_running_loop().time)
 
         def heard(event: SubscriptionEvent) -> None:
@@ -83,7 +86,7 @@ class Starter:
 
         connection = self.join(
             options.group,
-            options.definition(),
+            options.definition(now_us),
             takes_replays=handler.for_replays is not None,
             replay=None
             if replay is None
@@ -100,7 +103,7 @@ class Starter:
         )
         if replay is None:
             alone = all(other.options.group == options.group for other in beside)
-            setup = GroupSetup(handler, self.make_dead_letter_topic, self.pause, alone=alone)
+            setup = GroupSetup(handler, self.make_dead_letter_topic, self.pause, alone=alone, now_us=now_us)
             connection.on_refusal = setup.recover
         runner = self.make_runner(
             handler,

@@ -8,7 +8,6 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import dataclass, field, replace
-from datetime import datetime
 from fnmatch import fnmatchcase
 from typing import Any, Generic, Literal, ParamSpec, TypeAlias, TypeVar
 
@@ -19,11 +18,9 @@ from holdfast.client.handlers.classify import OwnRule
 from holdfast.client.handlers.context import Context
 from holdfast.client.handlers.hooks import Hook
 from holdfast.client.handlers.pruning import Prune
-from holdfast.client.model.cut import Cut
-from holdfast.client.model.groups import OnFilterError, Start, add_filter
+from holdfast.client.model.groups import OnFilterError, Start, add_filter, to_start
 from holdfast.client.model.inputs import check_name
 from holdfast.client.model.payloads import Decoder, allows_none, decoder_for, guarded
-from holdfast.client.model.positions import to_position
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.tenants import TenantRate, add_tenants
 from holdfast.client.model.times import Duration, seconds_of
@@ -139,8 +136,7 @@ class Options:
         _check_hook("prune", self.prune, "the offsets by (topic, partition)")
         _require(1 <= self.prune_every <= _DAY, "prune_every", "must be 1 second to a day")
         if self.start is not None:
-            known = isinstance(self.start, datetime | Cut) or self.start in ("earliest", "latest")
-            _require(known, "start", "must be earliest, latest, a time or a cut")
+            to_start(self.start)
         self._check_dead_letter()
         self._check_on_replay()
         if self.settled_before:
@@ -242,8 +238,11 @@ class Options:
         """Return the options for replayed records. Hooks and pruning belong to the live group."""
         return replace(self, on_replay=None, on_assigned=None, on_revoked=None, prune=None)
 
-    def definition(self) -> bus_pb2.GroupDefinition:
+    def definition(self, now_us: int | None = None) -> bus_pb2.GroupDefinition:
         """Build the group definition to send to brokers; unset options stay as the group has them.
+
+        Args:
+            now_us: the time from which a relative ``start`` counts. The default is the system's time.
 
         Raises:
             InvalidArgumentError: ``start`` is no place to start at, or ``where`` is no condition.
@@ -267,7 +266,7 @@ class Options:
         add_tenants(made, self.fair_by, self.tenant_rate, self.tenant_concurrency)
         add_filter(made, self.where, self.on_filter_error)
         if self.start is not None:
-            made.start.CopyFrom(to_position(self.start, "start"))
+            made.start.CopyFrom(to_start(self.start, now_us))
         return made
 
 

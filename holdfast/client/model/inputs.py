@@ -88,22 +88,6 @@ def check_least(limit: int) -> None:
         raise InvalidArgumentError(f"limit must be at least 1, not {limit!r}", metadata={"field": "limit"})
 
 
-def to_bytes(value: object, field: str) -> bytes:
-    """A private copy of anything bytes-like.
-
-    Raises:
-        InvalidArgumentError: it is something else.
-    """
-    if isinstance(value, bytes):
-        return bytes(value)
-    if isinstance(value, bytearray | memoryview):
-        return bytes(value)
-    hint = ": encode it first" if isinstance(value, str) else ""
-    raise InvalidArgumentError(
-        f"{field} must be bytes, not {type(value).__name__}{hint}", metadata={"field": field}
-    )
-
-
 def to_key(key: object, field: str = "key") -> bytes:
     """Return a key's bytes. Text is encoded as UTF-8; an integer or a UUID is the same key as its text.
 

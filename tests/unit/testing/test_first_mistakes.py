@@ -28,6 +28,14 @@ async def test_settings_that_an_existing_topic_lacks_are_named(bus, caplog):
     assert all(name in message for name in settings)
 
 
+async def test_a_test_bus_names_them_too(caplog):
+    async with TestBus() as test:
+        for retention in ("1s", 1000, "2s"):
+            test.create_topic("t", if_not_exists=True, retention_ms=retention)
+    (message,) = caplog.messages
+    assert "retention_ms is 1000, not 2000" in message
+
+
 async def test_a_value_in_place_of_the_topic_is_explained(bus):
     with pytest.raises(InvalidArgumentError, match="the topic comes first"):
         await bus.publish_many([{"id": 1}], "billing.events")

@@ -329,7 +329,7 @@ def test_a_decorated_function_is_called_as_before() -> None:
         ({"dead_letter": ""}, "dead_letter"),
         ({"start": 17}, "start"),
         ({"start": datetime(2024, 1, 1)}, "start"),
-        ({"start": "now"}, "start"),
+        ({"start": "42"}, "start"),
         ({"semantics": "at_most_once", "ordering": "key"}, "ordering"),
         ({"semantics": "at_most_once", "retry": Retry()}, "retry"),
         ({"semantics": "at_most_once", "dead_letter": "d"}, "dead_letter"),
