@@ -67,6 +67,7 @@ if TYPE_CHECKING:
         GroupMember,
         GroupPartition,
         RecordInGroup,
+        Resolved,
         RetryingRecord,
     )
     from holdfast.client.model.handler_errors import ParkRecord, PayloadError, RejectRecord, RetryLater
@@ -148,6 +149,7 @@ _HOMES = {
         "GroupPartition",
         "FoundRecord",
         "RecordInGroup",
+        "Resolved",
         "RetryingRecord",
     ),
     "client.calls.lag": ("PartitionLag",),
@@ -260,6 +262,7 @@ __all__ = [
     "RedriveResult",
     "RejectRecord",
     "ReplayInfo",
+    "Resolved",
     "Retry",
     "RetryLater",
     "RetryingRecord",

@@ -22,6 +22,7 @@ DEAD_APPEND_US = DEAD + "append-us"
 DEAD_ATTEMPTS = DEAD + "attempts"
 #: A JSON list of [microseconds since the Unix epoch, text], oldest first.
 DEAD_ERRORS = DEAD + "errors"
+DEAD_TRACEBACK = DEAD + "traceback"
 DEAD_FIRST_US = DEAD + "first-us"
 #: The group's generation when it gave the record up.
 DEAD_GENERATION = DEAD + "generation"

@@ -15,10 +15,13 @@ from holdfast.storage.port import Reader, Table, Writer
 _OFFSET = struct.Struct(">Q")
 _ROW = struct.Struct(">HHBqqQB")
 _ERROR = struct.Struct(">qB")
+#: From feature level 5 on, the errors may be followed by this length and a traceback.
+_TRACEBACK = struct.Struct(">H")
 
 #: A row keeps only a record's last errors, truncated, because larger rows would take whole pages.
 MAX_ERRORS = 5
 MAX_ERROR_BYTES = 200
+MAX_TRACEBACK_BYTES = 1_500
 
 #: The due time of a record that stays parked until somebody restores it.
 NEVER_US = (1 << 63) - 1
@@ -43,11 +46,12 @@ class RetryRow(msgspec.Struct, frozen=True):
     first_failed_us: int
     lane: int = 0  # hash of the record's key
     errors: tuple[tuple[int, str], ...] = ()  # (stamped time, text), oldest first
+    traceback: str = ""  # of the last error
 
 
-def cut(error: str) -> str:
-    """Truncate an error text to ``MAX_ERROR_BYTES`` of UTF-8."""
-    return error.encode(errors="replace")[:MAX_ERROR_BYTES].decode(errors="ignore")
+def cut(error: str, max_bytes: int = MAX_ERROR_BYTES) -> str:
+    """Truncate an error text to ``max_bytes`` of UTF-8."""
+    return error.encode(errors="replace")[:max_bytes].decode(errors="ignore")
 
 
 def read(r: Reader, flow: bytes, offset: int) -> RetryRow | None:
@@ -71,6 +75,8 @@ def write(w: Writer, flow: bytes, offset: int, row: RetryRow) -> None:
     parts = [head]
     for at, text in errors:
         parts += (_ERROR.pack(at, len(text)), text)
+    if text := cut(row.traceback, MAX_TRACEBACK_BYTES).encode():
+        parts += (_TRACEBACK.pack(len(text)), text)
     w.put(Table.RETRIES, flow + _OFFSET.pack(offset), b"".join(parts))
 
 
@@ -128,6 +134,9 @@ def _decode(value: bytes) -> RetryRow:
         time_us, length = _ERROR.unpack_from(value, at)
         at += _ERROR.size + length
         errors.append((time_us, value[at - length : at].decode()))
+    traceback = value[at + _TRACEBACK.size :]
+    if traceback:
+        at += _TRACEBACK.size + _TRACEBACK.unpack_from(value, at)[0]
     if at != len(value):
         raise StorageError("a row of a waiting record has the wrong length")
-    return RetryRow(attempts, losses, State(state), due, first, lane, tuple(errors))
+    return RetryRow(attempts, losses, State(state), due, first, lane, tuple(errors), traceback.decode())

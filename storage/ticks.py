@@ -10,6 +10,9 @@ from holdfast.storage.port import Reader, Table, Writer
 # Key: topic id, time of the next tick, name of the schedule. The value is empty.
 _HEAD = struct.Struct(">IQ")
 
+#: The next tick of a paused schedule: 1 January 9999, which released clients can still show.
+PAUSED_US = 253_370_764_800_000_000
+
 
 def add(w: Writer, topic_id: int, next_us: int, name: str) -> None:
     """Index the next tick of a schedule."""
@@ -28,11 +31,12 @@ def scan(r: Reader, topic_id: int) -> Iterator[tuple[int, str]]:
 
 
 def earliest(r: Reader) -> Iterator[tuple[int, int]]:
-    """Yield the id of each topic that has schedules, with its earliest next tick."""
+    """Yield the id of each topic that has a schedule that is not paused, with its earliest next tick."""
     start = b""
     while (key := next(r.scan_keys(Table.TICKS, start), None)) is not None:
         topic_id, next_us = _HEAD.unpack_from(key)
-        yield topic_id, next_us
+        if next_us != PAUSED_US:
+            yield topic_id, next_us
         start = _HEAD.pack(topic_id + 1, 0)
 
 

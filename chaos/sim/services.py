@@ -290,6 +290,7 @@ class ClientProcess:
             producer_id=lambda: chance.randrange(1, 1 << 63),
             transaction_id=lambda: chance.randbytes(16),
             wall_us=lambda: 1_700_000_000_000_000 + int(world.now * 1_000_000),
+            process_name=str,
             observer=observer,
             # Looks take part in the order of events, and simulated lives are shorter than a few of them.
             look_seconds=0.0,

@@ -71,6 +71,7 @@ def _blank_texts(op: log_pb2.Op) -> bool:
     retries = [item for flow in op.settle.flows for item in flow.retries if item.error]
     for retry in retries:
         retry.error = " " * len(retry.error.encode())
+        retry.traceback = " " * len(retry.traceback.encode())
     for delay in op.transact.delays:
         delay.name = " " * len(delay.name.encode())
     return bool(retries or op.transact.delays)

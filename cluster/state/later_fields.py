@@ -53,6 +53,8 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.SettleOp.filter_failure": TALLIES,
     "holdfast.v1.GroupDefinition.exclude": Feature(4, "topics that a pattern leaves out need", "exclude"),
     "holdfast.v1.Position.cut": CUTS,
+    "holdfast.v1.SettleOp.by_operator": Feature(5, "actions on a stuck record need"),
+    "holdfast.v1.RetryItem.traceback": Feature(5, "stored tracebacks need"),
     "holdfast.v1.SettleOp.erased_at": ERASE,
     "holdfast.v1.TransactOp.delays": DELAYS,
     "holdfast.v1.TransactOp.routed": Feature(5, "counts of redrives through routes need"),

@@ -25,7 +25,7 @@ from holdfast.cluster.state.restore import restore
 from holdfast.cluster.state.rewind import rewind_clock
 from holdfast.cluster.state.rewrite import compacted, rewrite
 from holdfast.cluster.state.route_ops import delete_route, route_step, seek_route, set_route
-from holdfast.cluster.state.schedules import delete_schedule, set_schedule
+from holdfast.cluster.state.schedules import delete_schedule, pause_schedule, set_schedule
 from holdfast.cluster.state.schemas import delete_schema, set_schema
 from holdfast.cluster.state.seek import seek_group
 from holdfast.cluster.state.settle import settle
@@ -129,6 +129,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "fire": Operation(fire, DELAYS, has_blob=True),
     "set_schedule": Operation(set_schedule, SCHEDULES),
     "delete_schedule": Operation(delete_schedule, SCHEDULES),
+    "pause_schedule": Operation(pause_schedule, Feature(5, "pausing a schedule needs")),
     "set_route": Operation(set_route, ROUTES),
     "delete_route": Operation(delete_route, ROUTES),
     "seek_route": Operation(seek_route, Feature(5, "moving a route needs")),

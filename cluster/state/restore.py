@@ -7,9 +7,9 @@ import msgspec
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_rules import FlowEdit, Range, check_room, open_flow, ranges_of
 from holdfast.cluster.state.group_view import CAVEATS_SINCE_LEVEL
-from holdfast.cluster.state.settle import add_state, check_size, find_group
+from holdfast.cluster.state.settle import add_state, check_size, find_group, note_discarded
 from holdfast.errors import InvalidArgumentError, LimitExceededError
-from holdfast.storage import flows, retries
+from holdfast.storage import retries
 from holdfast.storage.retries import State
 from holdfast.v1 import log_pb2
 
@@ -56,7 +56,7 @@ def restore(context: EntryContext, op: log_pb2.RestoreOp) -> log_pb2.OpResult:
         if edit is not None:
             edit.write()
             if op.settle and offsets and context.level >= CAVEATS_SINCE_LEVEL:
-                _note_discarded(context, edit, offsets)
+                note_discarded(context, edit, offsets[0], offsets[-1] + 1)
         add_state(result.settle, wanted, edit, offsets)
     return result
 
@@ -101,12 +101,3 @@ def _take(context: EntryContext, edit: FlowEdit, offsets: list[int], *, settled:
                 due = msgspec.structs.replace(row, state=State.WAITING, due_us=context.time_us)
                 edit.put_retry(offset, due)
     edit.close()
-
-
-def _note_discarded(context: EntryContext, edit: FlowEdit, offsets: list[int]) -> None:
-    """Widen the flow's range of discarded records by these ascending offsets."""
-    place = edit.group, edit.topic.id, edit.partition
-    row = flows.read(context.w, *place)
-    first = min(row.discarded_first, offsets[0]) if row.discarded_end else offsets[0]
-    end = max(row.discarded_end, offsets[-1] + 1)
-    flows.write(context.w, *place, msgspec.structs.replace(row, discarded_first=first, discarded_end=end))

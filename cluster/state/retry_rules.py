@@ -67,6 +67,7 @@ def next_row(
         first_failed_us=was.first_failed_us,
         lane=item.lane or was.lane,
         errors=(*was.errors, (now_us, cut(item.error))) if item.error else was.errors,
+        traceback=item.traceback if item.error else was.traceback,
     )
     return row, last
 

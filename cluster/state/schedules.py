@@ -1,4 +1,4 @@
-"""Sets and deletes schedules. The leader works out their ticks: no rule parses a cron expression."""
+"""Sets, pauses and deletes schedules. The leader works out their ticks: no rule parses a cron expression."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from holdfast.v1 import log_pb2, timers_pb2
 
 
 def set_schedule(context: EntryContext, op: log_pb2.SetScheduleOp) -> log_pb2.OpResult:
-    """Create or replace a schedule. It keeps its next tick unless its timing changes.
+    """Create or replace a schedule. It keeps its next tick unless its timing changes, and stays paused.
 
     Raises:
         HoldfastError: refused, nothing was written.
@@ -45,10 +45,29 @@ def set_schedule(context: EntryContext, op: log_pb2.SetScheduleOp) -> log_pb2.Op
     if old is not None:
         ticks.remove(w, old.topic_id, old.next_us, wanted.name)
         row.last_us = old.last_us
-        if _timing(old.schedule) == _timing(wanted):
+        if _timing(old.schedule) == _timing(wanted) or old.next_us == ticks.PAUSED_US:
             row.next_us = old.next_us
     write_schedule(context, row)
     context.touched.add(TIMERS_CHANGED)
+    return log_pb2.OpResult()
+
+
+def pause_schedule(context: EntryContext, op: log_pb2.PauseScheduleOp) -> log_pb2.OpResult:
+    """Pause or resume a schedule. The new revision refuses a tick that the leader has already planned.
+
+    Raises:
+        HoldfastError: refused, nothing was written.
+    """
+    name, pauses = op.schedule.name, op.next_us <= 0
+    row = find_schedule(context.w, name)
+    _check_authorised(row, op.topic_id)
+    if _timing(row.schedule) != _timing(op.schedule):
+        raise UnavailableError(f"schedule {name!r} was changed at the same time; retry")
+    if pauses != (row.next_us == ticks.PAUSED_US):
+        ticks.remove(context.w, row.topic_id, row.next_us, name)
+        row.next_us = ticks.PAUSED_US if pauses else op.next_us
+        write_schedule(context, row)
+        context.touched.add(TIMERS_CHANGED)
     return log_pb2.OpResult()
 
 

@@ -10,6 +10,8 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
+from msgspec.structs import replace
+
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.append import Checked, check_append, store_append
 from holdfast.cluster.state.context import EntryContext
@@ -21,13 +23,14 @@ from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.retry_rules import LET_GO, check_cause, next_row
 from holdfast.cluster.state.tallies import count_tallies, store_tallies
 from holdfast.errors import (
+    AlreadySettledError,
     FencedError,
     InvalidArgumentError,
     MalformedBatchError,
     StaleGroupError,
     UnknownTopicError,
 )
-from holdfast.storage import erasures, groups, retries, topics
+from holdfast.storage import erasures, flows, groups, retries, topics
 from holdfast.storage.groups import GroupRow
 from holdfast.v1 import bus_pb2, log_pb2
 
@@ -63,8 +66,12 @@ def settle(
     for wanted, edit in zip(op.flows, edits, strict=True):
         if edit is not None:
             edit.write()
+            for first, end in ranges_of(edit, wanted.base, wanted.runs) if op.by_operator else ():
+                note_discarded(context, edit, first, end)
         add_state(result.settle, wanted, edit, [item.offset for item in wanted.retries])
     store_tallies(context, op, counts)
+    if op.by_operator:
+        context.groups_changed.add(op.group)
     return result
 
 
@@ -134,6 +141,22 @@ def add_state(
             )
 
 
+def note_discarded(context: EntryContext, edit: FlowEdit, first: int, end: int) -> None:
+    """Widen the flow's range of discarded records. Call this after the edit is written."""
+    place = edit.group, edit.topic.id, edit.partition
+    row = flows.read(context.w, *place)
+    if row.discarded_end:
+        first, end = min(row.discarded_first, first), max(row.discarded_end, end)
+    flows.write(context.w, *place, replace(row, discarded_first=first, discarded_end=end))
+
+
+def _check_unsettled(edit: FlowEdit, wanted: log_pb2.FlowSettle) -> None:
+    """Refuse an operator's action on a record that was settled while the operation was on its way."""
+    firsts = [first for first, _ in ranges_of(edit, wanted.base, wanted.runs)]
+    if any(map(edit.is_settled, [*firsts, *(item.offset for item in wanted.retries)])):
+        raise AlreadySettledError("the record was settled meanwhile")
+
+
 def _edits(
     context: EntryContext, op: log_pb2.SettleOp, definition: Definition, counts: Counter[int]
 ) -> list[FlowEdit | None]:
@@ -149,6 +172,9 @@ def _edits(
                 raise _stale("a dead letter comes from a partition that is gone")
             continue
         floor = _floor(edit, wanted)
+        if op.by_operator:
+            _check_unsettled(edit, wanted)
+            edit.note_outcome(ranges_of(edit, wanted.base, wanted.runs), handled=False)
         count_tallies(edit, wanted, counts)
         chunks += edit.settle(ranges_of(edit, wanted.base, wanted.runs), coming=floor)
         if chunks > limits.max_settle_runs:

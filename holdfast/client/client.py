@@ -26,6 +26,7 @@ from holdfast.client.calls.quotas import QuotaCalls
 from holdfast.client.calls.reading import ReadingCalls
 from holdfast.client.calls.receiving import ReceiveCalls
 from holdfast.client.calls.replays import NamedReplayCalls
+from holdfast.client.calls.resolving import ResolvingCalls
 from holdfast.client.calls.routes import RouteCalls
 from holdfast.client.calls.schemas import SchemaCalls
 from holdfast.client.calls.timers import TimerCalls
@@ -59,6 +60,7 @@ _NAME_TYPES = (str, bytes)
 
 class Client(
     FindCalls,
+    ResolvingCalls,
     ReadingCalls,
     MemberCalls,
     ReceiveCalls,

@@ -93,7 +93,7 @@ class ClientOptions:
         token: a token that identifies the client, instead of a certificate.
         token_file: a file that contains the token.
         credentials: gRPC channel credentials, to use instead of the files and the token.
-        name: shown by brokers as the consumer's name.
+        name: shown by brokers as the consumer's name. The default is ``HOST:PID``.
         zone: where the program runs, such as "eu-1a". Replays and tables read from a broker with the same
             ``zone`` setting while one answers. Letter case is ignored.
     """

@@ -511,20 +511,22 @@ class OffsetRuns(_message.Message):
     def __init__(self, slot: _Optional[int] = ..., lease: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., cumulative: bool = ...) -> None: ...
 
 class Nack(_message.Message):
-    __slots__ = ("slot", "lease", "offset", "kind", "delay_ms", "error")
+    __slots__ = ("slot", "lease", "offset", "kind", "delay_ms", "error", "traceback")
     SLOT_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     DELAY_MS_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    TRACEBACK_FIELD_NUMBER: _ClassVar[int]
     slot: int
     lease: int
     offset: int
     kind: NackKind
     delay_ms: int
     error: str
-    def __init__(self, slot: _Optional[int] = ..., lease: _Optional[int] = ..., offset: _Optional[int] = ..., kind: _Optional[_Union[NackKind, str]] = ..., delay_ms: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
+    traceback: str
+    def __init__(self, slot: _Optional[int] = ..., lease: _Optional[int] = ..., offset: _Optional[int] = ..., kind: _Optional[_Union[NackKind, str]] = ..., delay_ms: _Optional[int] = ..., error: _Optional[str] = ..., traceback: _Optional[str] = ...) -> None: ...
 
 class Extension(_message.Message):
     __slots__ = ("of", "by_ms")

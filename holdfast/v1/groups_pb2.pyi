@@ -10,6 +10,13 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class Resolution(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    RESOLUTION_UNSPECIFIED: _ClassVar[Resolution]
+    RESOLUTION_RETRY: _ClassVar[Resolution]
+    RESOLUTION_DEAD_LETTER: _ClassVar[Resolution]
+    RESOLUTION_DISCARD: _ClassVar[Resolution]
+
 class RouteStage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     ROUTE_STAGE_UNSPECIFIED: _ClassVar[RouteStage]
@@ -58,6 +65,10 @@ class Bottleneck(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOTTLENECK_RECORD: _ClassVar[Bottleneck]
     BOTTLENECK_RESTING: _ClassVar[Bottleneck]
     BOTTLENECK_DELIVERY: _ClassVar[Bottleneck]
+RESOLUTION_UNSPECIFIED: Resolution
+RESOLUTION_RETRY: Resolution
+RESOLUTION_DEAD_LETTER: Resolution
+RESOLUTION_DISCARD: Resolution
 ROUTE_STAGE_UNSPECIFIED: RouteStage
 ROUTE_STAGE_PENDING: RouteStage
 ROUTE_STAGE_COPIED: RouteStage
@@ -307,7 +318,7 @@ class ListRetriesResponse(_message.Message):
     def __init__(self, retries: _Optional[_Iterable[_Union[Retry, _Mapping]]] = ..., next: _Optional[_Union[RetryPlace, _Mapping]] = ...) -> None: ...
 
 class Retry(_message.Message):
-    __slots__ = ("place", "attempts", "losses", "parked", "due_us", "first_failed_us", "errors")
+    __slots__ = ("place", "attempts", "losses", "parked", "due_us", "first_failed_us", "errors", "traceback")
     PLACE_FIELD_NUMBER: _ClassVar[int]
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     LOSSES_FIELD_NUMBER: _ClassVar[int]
@@ -315,6 +326,7 @@ class Retry(_message.Message):
     DUE_US_FIELD_NUMBER: _ClassVar[int]
     FIRST_FAILED_US_FIELD_NUMBER: _ClassVar[int]
     ERRORS_FIELD_NUMBER: _ClassVar[int]
+    TRACEBACK_FIELD_NUMBER: _ClassVar[int]
     place: RetryPlace
     attempts: int
     losses: int
@@ -322,7 +334,8 @@ class Retry(_message.Message):
     due_us: int
     first_failed_us: int
     errors: _containers.RepeatedCompositeFieldContainer[AttemptError]
-    def __init__(self, place: _Optional[_Union[RetryPlace, _Mapping]] = ..., attempts: _Optional[int] = ..., losses: _Optional[int] = ..., parked: bool = ..., due_us: _Optional[int] = ..., first_failed_us: _Optional[int] = ..., errors: _Optional[_Iterable[_Union[AttemptError, _Mapping]]] = ...) -> None: ...
+    traceback: str
+    def __init__(self, place: _Optional[_Union[RetryPlace, _Mapping]] = ..., attempts: _Optional[int] = ..., losses: _Optional[int] = ..., parked: bool = ..., due_us: _Optional[int] = ..., first_failed_us: _Optional[int] = ..., errors: _Optional[_Iterable[_Union[AttemptError, _Mapping]]] = ..., traceback: _Optional[str] = ...) -> None: ...
 
 class AttemptError(_message.Message):
     __slots__ = ("time_us", "error")
@@ -349,6 +362,24 @@ class RestoreResponse(_message.Message):
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     records: int
     def __init__(self, records: _Optional[int] = ...) -> None: ...
+
+class ResolveRecordRequest(_message.Message):
+    __slots__ = ("group", "place", "resolution", "replay")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    PLACE_FIELD_NUMBER: _ClassVar[int]
+    RESOLUTION_FIELD_NUMBER: _ClassVar[int]
+    REPLAY_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    place: RetryPlace
+    resolution: Resolution
+    replay: str
+    def __init__(self, group: _Optional[str] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., resolution: _Optional[_Union[Resolution, str]] = ..., replay: _Optional[str] = ...) -> None: ...
+
+class ResolveRecordResponse(_message.Message):
+    __slots__ = ("member",)
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    member: str
+    def __init__(self, member: _Optional[str] = ...) -> None: ...
 
 class FindRecordRequest(_message.Message):
     __slots__ = ("topic", "partition", "offset", "idempotency_key")
@@ -485,7 +516,7 @@ class DeadLetterPage(_message.Message):
     def __init__(self, letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ...) -> None: ...
 
 class DeadLetter(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "group", "origin_topic", "origin_partition", "origin_offset", "origin_append_us", "attempts", "errors", "first_failed_us", "dead_us", "redrives", "record", "replay")
+    __slots__ = ("topic", "partition", "offset", "group", "origin_topic", "origin_partition", "origin_offset", "origin_append_us", "attempts", "errors", "first_failed_us", "dead_us", "redrives", "record", "replay", "traceback")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -501,6 +532,7 @@ class DeadLetter(_message.Message):
     REDRIVES_FIELD_NUMBER: _ClassVar[int]
     RECORD_FIELD_NUMBER: _ClassVar[int]
     REPLAY_FIELD_NUMBER: _ClassVar[int]
+    TRACEBACK_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     offset: int
@@ -516,7 +548,8 @@ class DeadLetter(_message.Message):
     redrives: int
     record: _records_pb2.Record
     replay: str
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., group: _Optional[str] = ..., origin_topic: _Optional[str] = ..., origin_partition: _Optional[int] = ..., origin_offset: _Optional[int] = ..., origin_append_us: _Optional[int] = ..., attempts: _Optional[int] = ..., errors: _Optional[_Iterable[_Union[AttemptError, _Mapping]]] = ..., first_failed_us: _Optional[int] = ..., dead_us: _Optional[int] = ..., redrives: _Optional[int] = ..., record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., replay: _Optional[str] = ...) -> None: ...
+    traceback: str
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., group: _Optional[str] = ..., origin_topic: _Optional[str] = ..., origin_partition: _Optional[int] = ..., origin_offset: _Optional[int] = ..., origin_append_us: _Optional[int] = ..., attempts: _Optional[int] = ..., errors: _Optional[_Iterable[_Union[AttemptError, _Mapping]]] = ..., first_failed_us: _Optional[int] = ..., dead_us: _Optional[int] = ..., redrives: _Optional[int] = ..., record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., replay: _Optional[str] = ..., traceback: _Optional[str] = ...) -> None: ...
 
 class RedriveRequest(_message.Message):
     __slots__ = ("topic", "filter", "dry_run", "per_second", "limit", "to", "force")

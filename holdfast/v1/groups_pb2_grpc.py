@@ -74,6 +74,11 @@ class GroupsStub(object):
                 request_serializer=holdfast_dot_v1_dot_groups__pb2.RestoreRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_groups__pb2.RestoreResponse.FromString,
                 _registered_method=True)
+        self.ResolveRecord = channel.unary_unary(
+                '/holdfast.v1.Groups/ResolveRecord',
+                request_serializer=holdfast_dot_v1_dot_groups__pb2.ResolveRecordRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_groups__pb2.ResolveRecordResponse.FromString,
+                _registered_method=True)
         self.FindRecord = channel.unary_unary(
                 '/holdfast.v1.Groups/FindRecord',
                 request_serializer=holdfast_dot_v1_dot_groups__pb2.FindRecordRequest.SerializeToString,
@@ -159,6 +164,14 @@ class GroupsServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ResolveRecord(self, request, context):
+        """Retries, dead-letters or discards one record that has failed, is parked, or is held by a member. Fails with
+        ALREADY_SETTLED if the record is settled. From feature level 5 on.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def FindRecord(self, request, context):
         """What became of one record in each group that reads its topic.
         """
@@ -235,6 +248,11 @@ def add_GroupsServicer_to_server(servicer, server):
                     servicer.Restore,
                     request_deserializer=holdfast_dot_v1_dot_groups__pb2.RestoreRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_groups__pb2.RestoreResponse.SerializeToString,
+            ),
+            'ResolveRecord': grpc.unary_unary_rpc_method_handler(
+                    servicer.ResolveRecord,
+                    request_deserializer=holdfast_dot_v1_dot_groups__pb2.ResolveRecordRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_groups__pb2.ResolveRecordResponse.SerializeToString,
             ),
             'FindRecord': grpc.unary_unary_rpc_method_handler(
                     servicer.FindRecord,
@@ -478,6 +496,33 @@ class Groups(object):
             '/holdfast.v1.Groups/Restore',
             holdfast_dot_v1_dot_groups__pb2.RestoreRequest.SerializeToString,
             holdfast_dot_v1_dot_groups__pb2.RestoreResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ResolveRecord(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Groups/ResolveRecord',
+            holdfast_dot_v1_dot_groups__pb2.ResolveRecordRequest.SerializeToString,
+            holdfast_dot_v1_dot_groups__pb2.ResolveRecordResponse.FromString,
             options,
             channel_credentials,
             insecure,

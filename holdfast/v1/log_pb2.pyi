@@ -75,7 +75,7 @@ ADDRESS_KIND_CLIENT: AddressKind
 ADDRESS_KIND_PEER: AddressKind
 
 class Op(_message.Message):
-    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "set_schema", "delete_schema", "principal")
+    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "pause_schedule", "set_schema", "delete_schema", "principal")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     UPDATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -111,6 +111,7 @@ class Op(_message.Message):
     ERASE_STEP_FIELD_NUMBER: _ClassVar[int]
     MEASURE_FIELD_NUMBER: _ClassVar[int]
     SEEK_ROUTE_FIELD_NUMBER: _ClassVar[int]
+    PAUSE_SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     SET_SCHEMA_FIELD_NUMBER: _ClassVar[int]
     DELETE_SCHEMA_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
@@ -149,10 +150,11 @@ class Op(_message.Message):
     erase_step: EraseStepOp
     measure: MeasureOp
     seek_route: SeekRouteOp
+    pause_schedule: PauseScheduleOp
     set_schema: SetSchemaOp
     delete_schema: DeleteSchemaOp
     principal: str
-    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., pause_schedule: _Optional[_Union[PauseScheduleOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class AppendOp(_message.Message):
     __slots__ = ("topic_id", "producer_id", "producer_epoch", "batches")
@@ -474,18 +476,20 @@ class FlowStart(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class SettleOp(_message.Message):
-    __slots__ = ("group", "flows", "dead", "erased_at", "filter_failure")
+    __slots__ = ("group", "flows", "dead", "erased_at", "filter_failure", "by_operator")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     FLOWS_FIELD_NUMBER: _ClassVar[int]
     DEAD_FIELD_NUMBER: _ClassVar[int]
     ERASED_AT_FIELD_NUMBER: _ClassVar[int]
     FILTER_FAILURE_FIELD_NUMBER: _ClassVar[int]
+    BY_OPERATOR_FIELD_NUMBER: _ClassVar[int]
     group: str
     flows: _containers.RepeatedCompositeFieldContainer[FlowSettle]
     dead: _containers.RepeatedCompositeFieldContainer[AppendOp]
     erased_at: int
     filter_failure: FilterFailure
-    def __init__(self, group: _Optional[str] = ..., flows: _Optional[_Iterable[_Union[FlowSettle, _Mapping]]] = ..., dead: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., erased_at: _Optional[int] = ..., filter_failure: _Optional[_Union[FilterFailure, _Mapping]] = ...) -> None: ...
+    by_operator: bool
+    def __init__(self, group: _Optional[str] = ..., flows: _Optional[_Iterable[_Union[FlowSettle, _Mapping]]] = ..., dead: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., erased_at: _Optional[int] = ..., filter_failure: _Optional[_Union[FilterFailure, _Mapping]] = ..., by_operator: bool = ...) -> None: ...
 
 class FlowSettle(_message.Message):
     __slots__ = ("topic_id", "partition", "fence", "floor", "base", "runs", "retries", "tallies")
@@ -526,20 +530,22 @@ class FilterFailure(_message.Message):
     def __init__(self, where: _Optional[str] = ..., last_error: _Optional[str] = ...) -> None: ...
 
 class RetryItem(_message.Message):
-    __slots__ = ("offset", "cause", "delay_ms", "lane", "error", "dead")
+    __slots__ = ("offset", "cause", "delay_ms", "lane", "error", "dead", "traceback")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
     DELAY_MS_FIELD_NUMBER: _ClassVar[int]
     LANE_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     DEAD_FIELD_NUMBER: _ClassVar[int]
+    TRACEBACK_FIELD_NUMBER: _ClassVar[int]
     offset: int
     cause: RetryCause
     delay_ms: int
     lane: int
     error: str
     dead: bool
-    def __init__(self, offset: _Optional[int] = ..., cause: _Optional[_Union[RetryCause, str]] = ..., delay_ms: _Optional[int] = ..., lane: _Optional[int] = ..., error: _Optional[str] = ..., dead: bool = ...) -> None: ...
+    traceback: str
+    def __init__(self, offset: _Optional[int] = ..., cause: _Optional[_Union[RetryCause, str]] = ..., delay_ms: _Optional[int] = ..., lane: _Optional[int] = ..., error: _Optional[str] = ..., dead: bool = ..., traceback: _Optional[str] = ...) -> None: ...
 
 class TransactOp(_message.Message):
     __slots__ = ("transaction_id", "appends", "consume", "keep_ms", "unleased", "delays", "routed")
@@ -630,6 +636,16 @@ class DeleteScheduleOp(_message.Message):
     name: str
     topic_id: int
     def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ...) -> None: ...
+
+class PauseScheduleOp(_message.Message):
+    __slots__ = ("schedule", "topic_id", "next_us")
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    NEXT_US_FIELD_NUMBER: _ClassVar[int]
+    schedule: _timers_pb2.Schedule
+    topic_id: int
+    next_us: int
+    def __init__(self, schedule: _Optional[_Union[_timers_pb2.Schedule, _Mapping]] = ..., topic_id: _Optional[int] = ..., next_us: _Optional[int] = ...) -> None: ...
 
 class ScheduleRow(_message.Message):
     __slots__ = ("schedule", "topic_id", "defined_by", "next_us", "last_us", "revision")

@@ -21,14 +21,18 @@ MISSED_TICKS_ALL: MissedTicks
 MISSED_TICKS_SKIP: MissedTicks
 
 class ListDelayedRequest(_message.Message):
-    __slots__ = ("topic", "limit", "page")
+    __slots__ = ("topic", "limit", "page", "name", "key")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     PAGE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
     topic: str
     limit: int
     page: bytes
-    def __init__(self, topic: _Optional[str] = ..., limit: _Optional[int] = ..., page: _Optional[bytes] = ...) -> None: ...
+    name: str
+    key: bytes
+    def __init__(self, topic: _Optional[str] = ..., limit: _Optional[int] = ..., page: _Optional[bytes] = ..., name: _Optional[str] = ..., key: _Optional[bytes] = ...) -> None: ...
 
 class ListDelayedResponse(_message.Message):
     __slots__ = ("records", "next_page")
@@ -39,14 +43,16 @@ class ListDelayedResponse(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[DelayedRecord, _Mapping]]] = ..., next_page: _Optional[bytes] = ...) -> None: ...
 
 class DelayedRecord(_message.Message):
-    __slots__ = ("name", "due_at_us", "record")
+    __slots__ = ("name", "due_at_us", "record", "cursor")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DUE_AT_US_FIELD_NUMBER: _ClassVar[int]
     RECORD_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
     name: str
     due_at_us: int
     record: _records_pb2.Record
-    def __init__(self, name: _Optional[str] = ..., due_at_us: _Optional[int] = ..., record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ...) -> None: ...
+    cursor: bytes
+    def __init__(self, name: _Optional[str] = ..., due_at_us: _Optional[int] = ..., record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., cursor: _Optional[bytes] = ...) -> None: ...
 
 class Schedule(_message.Message):
     __slots__ = ("name", "topic", "record", "cron", "timezone", "every_us", "missed")
@@ -67,16 +73,18 @@ class Schedule(_message.Message):
     def __init__(self, name: _Optional[str] = ..., topic: _Optional[str] = ..., record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., every_us: _Optional[int] = ..., missed: _Optional[_Union[MissedTicks, str]] = ...) -> None: ...
 
 class ScheduleInfo(_message.Message):
-    __slots__ = ("schedule", "defined_by", "next_at_us", "last_at_us")
+    __slots__ = ("schedule", "defined_by", "next_at_us", "last_at_us", "paused")
     SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     DEFINED_BY_FIELD_NUMBER: _ClassVar[int]
     NEXT_AT_US_FIELD_NUMBER: _ClassVar[int]
     LAST_AT_US_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
     schedule: Schedule
     defined_by: str
     next_at_us: int
     last_at_us: int
-    def __init__(self, schedule: _Optional[_Union[Schedule, _Mapping]] = ..., defined_by: _Optional[str] = ..., next_at_us: _Optional[int] = ..., last_at_us: _Optional[int] = ...) -> None: ...
+    paused: bool
+    def __init__(self, schedule: _Optional[_Union[Schedule, _Mapping]] = ..., defined_by: _Optional[str] = ..., next_at_us: _Optional[int] = ..., last_at_us: _Optional[int] = ..., paused: bool = ...) -> None: ...
 
 class SetScheduleRequest(_message.Message):
     __slots__ = ("schedule",)
@@ -111,5 +119,25 @@ class DeleteScheduleRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class DeleteScheduleResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class PauseScheduleRequest(_message.Message):
+    __slots__ = ("name", "paused")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    paused: bool
+    def __init__(self, name: _Optional[str] = ..., paused: bool = ...) -> None: ...
+
+class RunScheduleRequest(_message.Message):
+    __slots__ = ("name", "transaction_id")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTION_ID_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    transaction_id: bytes
+    def __init__(self, name: _Optional[str] = ..., transaction_id: _Optional[bytes] = ...) -> None: ...
+
+class RunScheduleResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...

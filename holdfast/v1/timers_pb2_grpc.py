@@ -151,7 +151,7 @@ class Delays(object):
 
 
 class SchedulesStub(object):
-    """From feature level 4 on. Setting and deleting require `manage` on the topic.
+    """From feature level 4 on. Every change requires `manage` on the topic.
     """
 
     def __init__(self, channel):
@@ -180,10 +180,20 @@ class SchedulesStub(object):
                 request_serializer=holdfast_dot_v1_dot_timers__pb2.DeleteScheduleRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_timers__pb2.DeleteScheduleResponse.FromString,
                 _registered_method=True)
+        self.PauseSchedule = channel.unary_unary(
+                '/holdfast.v1.Schedules/PauseSchedule',
+                request_serializer=holdfast_dot_v1_dot_timers__pb2.PauseScheduleRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_timers__pb2.ScheduleInfo.FromString,
+                _registered_method=True)
+        self.RunSchedule = channel.unary_unary(
+                '/holdfast.v1.Schedules/RunSchedule',
+                request_serializer=holdfast_dot_v1_dot_timers__pb2.RunScheduleRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_timers__pb2.RunScheduleResponse.FromString,
+                _registered_method=True)
 
 
 class SchedulesServicer(object):
-    """From feature level 4 on. Setting and deleting require `manage` on the topic.
+    """From feature level 4 on. Every change requires `manage` on the topic.
     """
 
     def SetSchedule(self, request, context):
@@ -214,6 +224,20 @@ class SchedulesServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PauseSchedule(self, request, context):
+        """Pauses or resumes a schedule. The ticks of the pause never fire. From feature level 5 on.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RunSchedule(self, request, context):
+        """Stores the schedule's record as a delayed record that is due now. The next tick stays. From release 0.5 on.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_SchedulesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -237,6 +261,16 @@ def add_SchedulesServicer_to_server(servicer, server):
                     request_deserializer=holdfast_dot_v1_dot_timers__pb2.DeleteScheduleRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_timers__pb2.DeleteScheduleResponse.SerializeToString,
             ),
+            'PauseSchedule': grpc.unary_unary_rpc_method_handler(
+                    servicer.PauseSchedule,
+                    request_deserializer=holdfast_dot_v1_dot_timers__pb2.PauseScheduleRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_timers__pb2.ScheduleInfo.SerializeToString,
+            ),
+            'RunSchedule': grpc.unary_unary_rpc_method_handler(
+                    servicer.RunSchedule,
+                    request_deserializer=holdfast_dot_v1_dot_timers__pb2.RunScheduleRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_timers__pb2.RunScheduleResponse.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'holdfast.v1.Schedules', rpc_method_handlers)
@@ -246,7 +280,7 @@ def add_SchedulesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Schedules(object):
-    """From feature level 4 on. Setting and deleting require `manage` on the topic.
+    """From feature level 4 on. Every change requires `manage` on the topic.
     """
 
     @staticmethod
@@ -347,6 +381,60 @@ class Schedules(object):
             '/holdfast.v1.Schedules/DeleteSchedule',
             holdfast_dot_v1_dot_timers__pb2.DeleteScheduleRequest.SerializeToString,
             holdfast_dot_v1_dot_timers__pb2.DeleteScheduleResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PauseSchedule(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Schedules/PauseSchedule',
+            holdfast_dot_v1_dot_timers__pb2.PauseScheduleRequest.SerializeToString,
+            holdfast_dot_v1_dot_timers__pb2.ScheduleInfo.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RunSchedule(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Schedules/RunSchedule',
+            holdfast_dot_v1_dot_timers__pb2.RunScheduleRequest.SerializeToString,
+            holdfast_dot_v1_dot_timers__pb2.RunScheduleResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -106,11 +106,13 @@ class Auditor:
         now_us = trail.clock.wall_us()
         return encode_audited(op, _record(event, trail.node_id, now_us), now_us, batches)
 
-    async def submit(self, event: AuditEvent, op: log_pb2.Op, timeout: float) -> Outcome:
+    async def submit(
+        self, event: AuditEvent, op: log_pb2.Op, timeout: float, batches: Sequence[bytes] = ()
+    ) -> Outcome:
         """Propose a change, and wait until it can be read here: see ``EngineBridge.submit``."""
         if self._trail is not None:
             await self._trail.level.wait(AUDIT.level)
-        return await self._bridge.submit(self.encode(event, op), timeout)
+        return await self._bridge.submit(self.encode(event, op, batches), timeout)
 
     @asynccontextmanager
     async def recording(self, event: AuditEvent) -> AsyncIterator[None]:

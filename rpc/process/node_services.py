@@ -38,6 +38,7 @@ from holdfast.rpc.services.groups.diagnosis import GroupDiagnosisService
 from holdfast.rpc.services.groups.find_record import FindRecordService
 from holdfast.rpc.services.groups.lag import GroupLagService
 from holdfast.rpc.services.groups.replays import NamedReplayService
+from holdfast.rpc.services.groups.resolve_record import ResolveRecordService
 from holdfast.rpc.services.groups.retries import GroupRetriesService
 from holdfast.rpc.services.groups.service import GroupsService
 from holdfast.rpc.services.monitoring.activity import ActivityService
@@ -63,6 +64,7 @@ SERVICES: tuple[type[Service], ...] = (
     GroupRetriesService,
     GroupDiagnosisService,
     FindRecordService,
+    ResolveRecordService,
     DeadLetterService,
     StuckRecordService,
     ActivityService,

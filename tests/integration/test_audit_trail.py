@@ -67,6 +67,33 @@ async def test_changes_of_a_named_replay_are_in_the_trail_and_need_manage_on_its
     assert (records[0]["details"]["definition"]["group"], records[2]["details"]["rate"]) == ("billing", 7)
 
 
+async def test_actions_on_stuck_records_and_schedules_are_in_the_trail(tmp_path):
+    async with secured(tmp_path) as cluster:
+        admin = cluster.admin
+        for topic in ("t", "dead"):
+            await admin.create_topic(topic, partitions=1)
+        await admin.publish_many("t", [b"0", b"1"])
+        await admin.set_schedule("s", "t", b"tick", every=3600)
+        await admin.create_group(
+            "g", holdfast.GroupDefinition(topics="t", ordering="none", dead_letter="dead")
+        )
+        async with admin.join("g") as member:
+            records = aiter(member)
+            for _ in range(2):
+                await (await anext(records)).park()
+        keeper = await cluster.as_("keeper", "manage group:g", "manage topic:t")
+        await keeper.retry_record("g", "t[0]@0")
+        await keeper.dead_letter_record("g", "t[0]@0")
+        await keeper.discard_record("g", "t[0]@1")
+        for change in (keeper.pause_schedule, keeper.run_schedule, keeper.resume_schedule):
+            await change("s")
+        assert [each.value async for each in admin.dead_letters("dead")] == [b"0"]
+        assert [each.value async for each in admin.replay("t", start=2, end=3, follow=True)] == [b"tick"]
+        actions = [each["action"] for each in await cluster.trail() if each["identity"] == "keeper"]
+    assert actions[:3] == ["retry record", "dead-letter record", "discard record"]
+    assert actions[3:] == ["pause schedule", "run schedule", "resume schedule"]
+
+
 async def test_recover_is_in_the_trail(tmp_path):
     async with secured(tmp_path) as cluster:
         await cluster.topics("orders")

@@ -132,6 +132,7 @@ CALLS: dict[str, Call] = {
     "Groups/GetLag": Call(groups_pb2.GetLagRequest(group="g"), ("consume g",)),
     "Groups/ListRetries": Call(groups_pb2.ListRetriesRequest(group="g"), ("consume g",)),
     "Groups/Restore": Call(groups_pb2.RestoreRequest(group="g"), ("manage g",)),
+    "Groups/ResolveRecord": Call(groups_pb2.ResolveRecordRequest(group="g"), ("manage g",)),
     "Groups/FindRecord": Call(groups_pb2.FindRecordRequest(topic="in"), ("consume in",)),
     "Groups/ListDeadLetters": Call(groups_pb2.ListDeadLettersRequest(topic="dead"), ("consume group:g",)),
     "Groups/RedriveDeadLetters": Call(
@@ -169,6 +170,10 @@ CALLS: dict[str, Call] = {
     "Schedules/SetSchedule": Call(timers_pb2.SetScheduleRequest(schedule=SCHEDULE), ("manage out",)),
     "Schedules/GetSchedule": Call(timers_pb2.GetScheduleRequest(name="s"), ("publish out",)),
     "Schedules/ListSchedules": Call(timers_pb2.ListSchedulesRequest(), free="everybody"),
+    "Schedules/PauseSchedule": Call(timers_pb2.PauseScheduleRequest(name="s", paused=True), ("manage out",)),
+    "Schedules/RunSchedule": Call(
+        timers_pb2.RunScheduleRequest(name="s", transaction_id=b"r" * 16), ("manage out",)
+    ),
     "Schedules/DeleteSchedule": Call(timers_pb2.DeleteScheduleRequest(name="s"), ("manage out",)),
     # A route must not deliver where its author may not (nats-server#8274).
     "Routes/SetRoute": Call(

@@ -220,6 +220,14 @@ async def test_parked_records_are_seen_and_restored(
         assert await bus.restore("g", [again]) == 0, "it is not parked any more"
         (line,) = await command("retries", "g", "--json")
         assert json.loads(line)["errors"][0]["error"] == "no price"
+        assert await command("retry", "g", "t[0]@1") == ["t[0]@1 is due now"]
+        assert await command("discard", "g", "t[0]@1", "--yes") == ["t[0]@1 was discarded"]
+        await _park(broker, 5)
+        await bus.create_topic("dead")
+        await bus.put_group("g", GroupDefinition(topics="t", dead_letter="dead"))
+        assert await command("dead-letter", "g", "t[0]@5") == ["t[0]@5 is a dead letter now"]
+        assert await bus.retries("g") == []
+        assert [letter.origin_offset async for letter in bus.dead_letters("dead")] == [5]
 
 
 @pytest.mark.slow

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 import holdfast
-from holdfast.errors import OffsetOutOfRangeError
+from holdfast.errors import AlreadySettledError, FailedPreconditionError, OffsetOutOfRangeError
 from holdfast.rpc.jobs.compaction import Compaction
 from holdfast.rpc.jobs.erasing import Erasing
 from holdfast.rpc.jobs.retention import Retention
@@ -215,6 +215,20 @@ class Shop(RuleBasedStateMachine):
                 group.put(record, "discarded" if discard else "restored")
         if discard:
             group.sure_from = self.model.index
+
+    @step(action=one_of("retry", "dead_letter", "discard"), topic=sources, key=keys, parks=st.booleans())
+    async def resolve(self, action, topic=ORDERS, key="a", parks=False):
+        """Act on each stored record of a key. Only a record that was parked is stuck."""
+        if parks:
+            await self._consume("join", {key: "park"})
+        group, act = self.model.groups["billing"], getattr(self.bus, f"{action}_record")
+        for record in [each for each in self.model.stored(topic) if each.key == key]:
+            try:
+                await act(group.name, (topic, 0, record.offset))
+            except (AlreadySettledError, FailedPreconditionError):
+                assert not self.model.resolve(group, record, action), "an action is refused"
+            else:
+                assert self.model.resolve(group, record, action), "an action is accepted"
 
     @step(name=groups, where=conditions, on_error=one_of("skip", "dead_letter"))
     async def change_filter(self, name, where, on_error="skip"):

@@ -257,6 +257,21 @@ class Model:
                 blocked.add((record.topic, record.key))
         return delivered
 
+    def resolve(self, group, record, action):
+        """Retry, dead-letter or discard one record, and tell whether that is possible."""
+        if group.states[record] not in ("parked", "restored") or (
+            action == "dead_letter" and not record.event
+        ):
+            return False
+        if action == "retry":
+            group.put(record, "restored")
+        elif action == "discard":
+            group.put(record, "discarded")
+            group.sure_from = self.index
+        else:
+            self._give_up(group, record, GROUP_LETTERS)
+        return True
+
     def _passes(self, group, reader, record):
         """Tell whether a record is to be delivered, and settle it otherwise."""
         verdict = "filtered" if reader.skips(record) else judge(group.where, record)

@@ -32,6 +32,15 @@ def test_a_letter_that_its_route_would_not_copy_stays_listed():
         shop.redrive()
 
 
+def test_stuck_records_are_retried_given_up_and_discarded():
+    with started(ordering="key", orders=[(key, LARGE, 1) for key in "abcabc"]) as shop:
+        shop.consume("join", dict.fromkeys("abc", "park"))
+        for key, action in zip("abc", ("retry", "dead_letter", "discard"), strict=True):
+            shop.resolve(action, key=key)
+        shop.check_status()
+        shop.redrive()
+
+
 def test_a_deletion_reaches_a_filtered_group():
     with started(where=ABOVE_FIVE) as shop:
         shop.delete_key("a")

@@ -6,7 +6,6 @@ from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
 from holdfast.cluster.delivery.dead_letters.record_format import Death
 from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
-from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter
 from holdfast.cluster.group_definition import Definition
@@ -32,12 +31,12 @@ class DeadLetterMaker:
         reader: Reader,
         group: str,
         definition: Definition,
-        flow: Flow,
+        origin: str,
         charge: Charge,
         attempts: int,
         stamp_us: int,
     ) -> DeadLetter | None:
-        """Build the dead letter of a record; return None if retention has removed the record.
+        """Build the dead letter of a record of topic ``origin``; return None if retention has removed it.
 
         Raises:
             UnknownTopicError: the dead-letter topic is gone.
@@ -46,7 +45,7 @@ class DeadLetterMaker:
         topic = topics.find(reader, definition.dead_letter_topic)
         if topic is None:
             raise UnknownTopicError(f"no topic {definition.dead_letter_topic!r}")
-        topic_id, partition = flow.key
+        topic_id, partition = charge.key
         state = partitions.read_state(reader, topic_id, partition)
         if state is None or charge.offset < state.start_offset:
             return None
@@ -60,7 +59,7 @@ class DeadLetterMaker:
         death = Death(
             group=live,
             replay="" if replay is None else replay.name,
-            topic=flow.topic,
+            topic=origin,
             partition=partition,
             offset=charge.offset,
             append_time_us=columns.row.append_time_us,
@@ -68,12 +67,11 @@ class DeadLetterMaker:
             first_failed_us=stamp_us if row is None else row.first_failed_us,
             generation=0 if about is None else about.generation,
             errors=(*errors, (stamp_us, charge.error)) if charge.error else errors,
+            traceback=charge.traceback if charge.error or row is None else row.traceback,
         )
         letter = dead_letters.make(record, death)
         place = dead_letters.partition_of(letter, partition, topic.partitions)
         append, batches = dead_letters.append_op(topic.id, [(place, letter)])
         context = sampled_context(record.headers)
-        dead = DeadRecord(
-            context, flow.topic, partition, charge.offset, attempts, trace_id_of(record.headers)
-        )
+        dead = DeadRecord(context, origin, partition, charge.offset, attempts, trace_id_of(record.headers))
         return DeadLetter(append, batches[0], dead, erasures.summary(reader).erased_at)

@@ -16,7 +16,7 @@ from holdfast import headers as names
 from holdfast.cluster.state.names import HIDDEN_PREFIX
 from holdfast.common.redrives import is_copy
 from holdfast.records import DecodedBatch, encode_batch, partition_for
-from holdfast.storage.retries import MAX_ERRORS, cut
+from holdfast.storage.retries import MAX_ERRORS, MAX_TRACEBACK_BYTES, cut
 from holdfast.v1 import log_pb2
 
 _MAX_NUMBER = (1 << 63) - 1
@@ -67,6 +67,7 @@ class Death(msgspec.Struct, frozen=True, kw_only=True):
     generation: int = 0  # of the group by then; 0: not known
     errors: tuple[tuple[int, str], ...] = ()  # (time, text), oldest first
     replay: str = ""  # the named replay in which it failed; empty: it failed as a live record
+    traceback: str = ""  # of the last error
 
 
 class Letter(msgspec.Struct, frozen=True):
@@ -95,6 +96,8 @@ def make(record: Plain, death: Death) -> Plain:
     kept = record.without(names.DEAD, names.REDRIVE_GROUP).headers
     errors = [(at, cut(text)) for at, text in death.errors[-MAX_ERRORS:]]
     added = [*_fixed(death, redrives_of(kept)), (names.DEAD_ERRORS, _json(errors))]
+    if death.traceback:
+        added.append((names.DEAD_TRACEBACK, death.traceback.encode()))
     if death.replay:
         added.append((names.DEAD_REPLAY, death.replay.encode()))
     return Plain(record.key, record.value, record.timestamp_us, (*kept, *added))
@@ -120,6 +123,7 @@ def read(record: Plain) -> Letter:
         generation=_number(found.get(names.DEAD_GENERATION)),
         errors=_errors(found.get(names.DEAD_ERRORS, "")),
         replay=found.get(names.DEAD_REPLAY, ""),
+        traceback=cut(found.get(names.DEAD_TRACEBACK, ""), MAX_TRACEBACK_BYTES),
     )
     redrives = _number(found.get(names.DEAD_REDRIVES), (1 << 32) - 1)
     return Letter(death, redrives, Plain(record.key, record.value, record.timestamp_us, tuple(own)))

@@ -87,6 +87,15 @@ def read_record(reader: Reader, place: Place) -> StoredRecord | None:
     )
 
 
+def is_settled(reader: Reader, group: str, place: Place) -> bool:
+    """Tell whether the rows of a group have a record as settled."""
+    flow = group, place.topic.id, place.partition
+    if place.offset < (groups.committed(reader, *flow) or 0):
+        return True
+    chunk, bit = divmod(place.offset, CHUNK_BITS)
+    return bool(acks.read(reader, flow_keys.flow_key(*flow), chunk) >> bit & 1)
+
+
 def find(
     reader: Reader, group: str, place: Place, record: StoredRecord | None, evaluator: Evaluator
 ) -> Whereabouts | None:
@@ -109,8 +118,7 @@ def find(
         # The record may have been removed before the group was created, so the group may not have missed it.
         return _REMOVED if _is_expired(reader, place) else Whereabouts(settled=False)
     flow = flow_keys.flow_key(group, place.topic.id, place.partition)
-    chunk, bit = divmod(place.offset, CHUNK_BITS)
-    if place.offset >= floor and not acks.read(reader, flow, chunk) >> bit & 1:
+    if not is_settled(reader, group, place):
         if _is_expired(reader, place):
             return _MISSED
         return Whereabouts(settled=False, retry=retries.read(reader, flow, place.offset))

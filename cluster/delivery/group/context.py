@@ -10,7 +10,6 @@ from typing import Protocol
 
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter
@@ -62,7 +61,7 @@ class DeadLetters(Protocol):
         reader: Reader,
         group: str,
         definition: Definition,
-        flow: Flow,
+        origin: str,
         charge: Charge,
         attempts: int,
         stamp_us: int,
@@ -70,6 +69,7 @@ class DeadLetters(Protocol):
         """Make the dead letter of a charged record, as an append to the dead-letter topic.
 
         Args:
+            origin: the name of the record's topic.
             attempts: with this last one.
             stamp_us: when it died, about.
 

@@ -70,7 +70,9 @@ class DeadLettering:
             if charge.offset in partition.flow.window:
                 return None
         stamp_us = state.context.stamp_us()
-        letter = letters.make(reader, state.name, definition, partition.flow, charge, attempts, stamp_us)
+        letter = letters.make(
+            reader, state.name, definition, partition.flow.topic, charge, attempts, stamp_us
+        )
         if letter is None:
             self._progress.pass_trimmed(reader, partition, now)
         return letter

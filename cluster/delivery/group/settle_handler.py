@@ -26,7 +26,7 @@ from holdfast.errors import (
     NotDeliveredError,
     TransactionRequiredError,
 )
-from holdfast.storage.retries import cut
+from holdfast.storage.retries import MAX_TRACEBACK_BYTES, cut
 from holdfast.v1 import bus_pb2, log_pb2
 
 #: What the log is told of a nack. A release is charged only when it has been one too many.
@@ -228,6 +228,7 @@ class SettleHandler(NamedTuple):
                 _TOO_OFTEN if released else cut(nack.error),
                 nack.delay_ms if nack.HasField("delay_ms") and not released else None,
                 receipt,
+                traceback=cut(nack.traceback, MAX_TRACEBACK_BYTES) if nack.error else "",
             )
             partition.failed(nack.offset, self.session)
             self.settling.charge(charge, self.now)

@@ -57,6 +57,7 @@ class Charge:
     death: DeadRecord | None = None
     #: The filter failed on the record. The charge is never undone, because the record would be delivered.
     by_filter: bool = False
+    traceback: str = ""
 
     def end(self) -> None:
         """Release the receipt, because the charge is durable or no longer needed."""

@@ -354,12 +354,13 @@ class Settling:
                     self._held += 1
                     kept.append(charge)
                     continue
-                # A letter that is larger than an operation's limit goes alone.
-                if len(letter.batch) > room and room < self._limits.max_dead_bytes:
-                    # Skip the later charges too: their letters would be built and not fit either.
-                    kept += self._charges[at:]
-                    break
-                room -= len(letter.batch)
+            size = len(charge.traceback.encode() if letter is None else letter.batch)
+            # A letter that is larger than an operation's limit goes alone.
+            if size > max(room, 0) and room < self._limits.max_dead_bytes:
+                # Skip the later charges too: their letters would be built and not fit either.
+                kept += self._charges[at:]
+                break
+            room -= size
             places.add(place)
             taken.append((charge, letter))
         self._charges = kept
@@ -442,5 +443,6 @@ def _item(charge: Charge, letter: DeadLetter | None) -> log_pb2.RetryItem:
         delay_ms=charge.delay_ms,
         lane=charge.queue_id,
         error=charge.error,
+        traceback=charge.traceback if letter is None else "",
         dead=letter is not None,
     )

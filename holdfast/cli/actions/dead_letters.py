@@ -133,6 +133,8 @@ def as_dict(letter: DeadLetter, *, values: bool) -> dict[str, object]:
         "dead_at": format_time(epoch_us(letter.dead_at)),
         "redrives": letter.redrives,
     }
+    if letter.traceback:
+        row["traceback"] = letter.traceback
     if letter.replay:
         row["replay"] = letter.replay
     if values:

@@ -27,6 +27,18 @@ def list_delayed(
             "--limit", "-n", min=0, metavar="N", help="Show the next N records, or all records if N is 0."
         ),
     ] = 1000,
+    name: Annotated[
+        str | None, typer.Option("--name", metavar="NAME", help="Show only the record with this name.")
+    ] = None,
+    key: Annotated[
+        str | None, typer.Option("--key", "-k", metavar="KEY", help="Show only the records with this key.")
+    ] = None,
+    after: Annotated[
+        str,
+        typer.Option(
+            "--after", metavar="CURSOR", help="Continue where an earlier list ended.", show_default=False
+        ),
+    ] = "",
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = _TIMEOUT,
     as_json: Json = False,
@@ -36,7 +48,10 @@ def list_delayed(
     from holdfast.cli.framework.session import with_client
 
     found = with_client(
-        endpoints, lambda bus: bus.delayed(topic, limit + 1 if limit else None, timeout=timeout)
+        endpoints,
+        lambda bus: bus.delayed(
+            topic, limit + 1 if limit else None, name=name, key=key, after=after, timeout=timeout
+        ),
     )
     shown = found[: limit or None]
     if as_json:
@@ -55,9 +70,10 @@ def list_delayed(
             ],
         )
     else:
-        note(f"no delayed records wait for {topic}")
+        note(f"no delayed records wait for {topic}{' that match' if name or key else ''}")
     if len(found) > len(shown):
-        note("more records wait; --limit 0 lists all")
+        following = f", and --after {shown[-1].cursor} the next ones" if shown[-1].cursor else ""
+        note(f"more records wait; --limit 0 lists all{following}")
 
 
 @app.command("cancel")

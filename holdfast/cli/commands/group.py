@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.commands import group_lag, group_records, group_replay
+from holdfast.cli.commands import group_lag, group_records, group_replay, group_resolve
 from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
 from holdfast.cli.framework.times import parse_duration, parse_position
@@ -405,6 +405,9 @@ def delete(
 
 app.command("seek")(group_records.seek)
 app.command("retries")(group_records.retries)
+app.command("retry")(group_resolve.retry)
+app.command("dead-letter")(group_resolve.dead_letter)
+app.command("discard")(group_resolve.discard)
 app.command("restore")(group_records.restore)
 app.command("lag")(group_lag.lag)
 

@@ -163,3 +163,8 @@ def restore(
         print_json({done: count})
     else:
         say(f"{done} {counted(count, 'record')}")
+    if count < len(set(places)):
+        note(
+            f"left unchanged, because not parked: {counted(len(set(places)) - count, 'record')}; for a "
+            f"record that waits for a retry: holdfast group {'discard' if discard else 'retry'} {name} PLACE"
+        )

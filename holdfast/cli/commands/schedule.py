@@ -94,10 +94,7 @@ def set_schedule(
     info = with_client(
         endpoints, lambda bus: bus.set_schedule(name, topic, content, timeout=timeout, **options)
     )
-    if as_json:
-        print_json(_json(info))
-    else:
-        say(f"schedule {name} publishes to {topic}; its next tick is at {shown_time(info.next_at)}")
+    _report(info, as_json)
 
 
 @app.command("list")
@@ -138,6 +135,40 @@ def describe(
         say(f"{label + ':':<12}{text}")
 
 
+@app.command("pause")
+def pause(
+    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
+) -> None:
+    """Stop the ticks of a schedule until it is resumed."""
+    from holdfast.cli.framework.session import with_client
+
+    _report(with_client(endpoints, lambda bus: bus.pause_schedule(name, timeout=timeout)), as_json)
+
+
+@app.command("resume")
+def resume(
+    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
+) -> None:
+    """Resume a paused schedule. The ticks of the pause never fire."""
+    from holdfast.cli.framework.session import with_client
+
+    _report(with_client(endpoints, lambda bus: bus.resume_schedule(name, timeout=timeout)), as_json)
+
+
+@app.command("run")
+def run(
+    name: Name, endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = _TIMEOUT, as_json: Json = False
+) -> None:
+    """Publish a schedule's record now, in addition to its ticks."""
+    from holdfast.cli.framework.session import with_client
+
+    with_client(endpoints, lambda bus: bus.run_schedule(name, timeout=timeout))
+    if as_json:
+        print_json({"run": name})
+    else:
+        say(f"the record of schedule {name} is due now")
+
+
 @app.command("delete")
 def delete(
     name: Name,
@@ -158,6 +189,15 @@ def delete(
         say(f"deleted schedule {name}")
 
 
+def _report(info: ScheduleInfo, as_json: bool) -> None:
+    if as_json:
+        print_json(_json(info))
+    elif info.paused:
+        say(f"schedule {info.name} is paused; resume it: holdfast schedule resume {info.name}")
+    else:
+        say(f"schedule {info.name} publishes to {info.topic}; its next tick is at {_facts(info)['next']}")
+
+
 def _facts(info: ScheduleInfo) -> dict[str, str]:
     from holdfast.cli.actions.delaying import shown_time
 
@@ -167,7 +207,7 @@ def _facts(info: ScheduleInfo) -> dict[str, str]:
         "topic": info.topic,
         "when": f"{info.cron} ({info.timezone})" if info.cron else f"every {interval}",
         "missed": info.missed,
-        "next": shown_time(info.next_at),
+        "next": "paused" if info.paused else shown_time(info.next_at),
         "last": shown_time(info.last_at) if info.last_at else "-",
         "defined by": info.defined_by,
     }
@@ -176,7 +216,7 @@ def _facts(info: ScheduleInfo) -> dict[str, str]:
 def _json(info: ScheduleInfo) -> dict[str, Any]:
     from holdfast.cli.actions.delaying import payload_json, shown_time
 
-    fields = ("name", "topic", "cron", "every", "timezone", "missed", "defined_by")
+    fields = ("name", "topic", "cron", "every", "timezone", "missed", "defined_by", "paused")
     return {
         **{field: getattr(info, field) for field in fields},
         "next_at": shown_time(info.next_at),

@@ -123,6 +123,7 @@ def retry_dict(record: RetryingRecord) -> dict[str, Any]:
         "due_at": None if record.due_at is None else _time(record.due_at),
         "first_failed_at": _time(record.first_failed_at),
         "errors": [{"at": _time(at), "error": error} for at, error in record.errors],
+        **({"traceback": record.traceback} if record.traceback else {}),
     }
 
 

@@ -30,7 +30,14 @@ from holdfast.client.model.cut import Cut
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.erasure import Erased
 from holdfast.client.model.group_diagnosis import GroupDiagnosis
-from holdfast.client.model.groups import FoundRecord, GroupDefinition, GroupInfo, RecordPlace, RetryingRecord
+from holdfast.client.model.groups import (
+    FoundRecord,
+    GroupDefinition,
+    GroupInfo,
+    RecordPlace,
+    Resolved,
+    RetryingRecord,
+)
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.monitoring import Activity, StuckRecord, Summary
 from holdfast.client.model.positions import Place, TimeBasis
@@ -398,6 +405,22 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.cut(timeout=timeout))
 
+    def dead_letter_record(
+        self,
+        group: str,
+        place: RecordPlace | StuckRecord | str,
+        *,
+        replay: str | None = None,
+        timeout: Duration | None = None,
+    ) -> Resolved:
+        """Move a stuck record to the group's dead-letter topic. See ``retry_record`` for the arguments.
+
+        Raises:
+            FailedPreconditionError: the group has no dead-letter topic, or the record was removed.
+            HoldfastError: the errors of ``retry_record``.
+        """
+        return self._inner.run(self._client.dead_letter_record(group, place, replay=replay, timeout=timeout))
+
     def dead_letters(
         self, topic: str, chosen: DeadLetterFilter = EVERY, *, limit: int | None = None, brief: bool = False
     ) -> Iterator[DeadLetter]:
@@ -416,15 +439,27 @@ class BlockingCalls:
         yield from self._inner.iterate(self._client.dead_letters(topic, chosen, limit=limit, brief=brief))
 
     def delayed(
-        self, topic: str, limit: int | None = None, *, timeout: Duration | None = None
+        self,
+        topic: str,
+        limit: int | None = None,
+        *,
+        name: str | None = None,
+        key: Key | None = None,
+        after: str = "",
+        timeout: Duration | None = None,
     ) -> list[Delayed]:
         """List the records that wait for a topic, in the order of delivery.
 
         Args:
             limit: the maximum number of records. None means all.
+            name: only the record with this name.
+            key: only the records with this key. The broker reads the topic's delayed records to find them.
+            after: the ``cursor`` of the last record of an earlier call, to get the next page.
             timeout: for each page of up to 1,000 records.
         """
-        return self._inner.run(self._client.delayed(topic, limit, timeout=timeout))
+        return self._inner.run(
+            self._client.delayed(topic, limit, name=name, key=key, after=after, timeout=timeout)
+        )
 
     def delete_group(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a group with its definition and positions; records stay in their topics.
@@ -531,6 +566,17 @@ class BlockingCalls:
                 topic, chosen, limit=limit, dry_run=dry_run, on_progress=on_progress
             )
         )
+
+    def discard_record(
+        self,
+        group: str,
+        place: RecordPlace | StuckRecord | str,
+        *,
+        replay: str | None = None,
+        timeout: Duration | None = None,
+    ) -> Resolved:
+        """Settle a stuck record without handling it. See ``retry_record`` for the arguments and errors."""
+        return self._inner.run(self._client.discard_record(group, place, replay=replay, timeout=timeout))
 
     def erase(
         self,
@@ -695,6 +741,15 @@ class BlockingCalls:
             UnknownReplayError: there is no replay of this name.
         """
         return self._inner.run(self._client.pause_replay(name, timeout=timeout))
+
+    def pause_schedule(self, name: str, *, timeout: Duration | None = None) -> ScheduleInfo:
+        """Stop the ticks of a schedule until it is resumed. ``set_schedule`` does not resume it.
+
+        Raises:
+            UnknownScheduleError: the schedule does not exist.
+            FailedPreconditionError: the cluster is below feature level 5.
+        """
+        return self._inner.run(self._client.pause_schedule(name, timeout=timeout))
 
     def publish_later(
         self,
@@ -985,6 +1040,14 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.resume_replay(name, rate=rate, timeout=timeout))
 
+    def resume_schedule(self, name: str, *, timeout: Duration | None = None) -> ScheduleInfo:
+        """Resume a paused schedule at its first tick from now on. The ticks of the pause never fire.
+
+        Raises:
+            HoldfastError: the errors of ``pause_schedule``.
+        """
+        return self._inner.run(self._client.resume_schedule(name, timeout=timeout))
+
     def retries(
         self,
         group: str,
@@ -1007,6 +1070,29 @@ class BlockingCalls:
         return self._inner.run(
             self._client.retries(group, parked=parked, limit=limit, replay=replay, timeout=timeout)
         )
+
+    def retry_record(
+        self,
+        group: str,
+        place: RecordPlace | StuckRecord | str,
+        *,
+        replay: str | None = None,
+        timeout: Duration | None = None,
+    ) -> Resolved:
+        """Make a record that waits for a retry, or is parked, due now. It keeps its count of attempts.
+
+        Nothing changes if a worker holds the record; the result then names that worker.
+
+        Args:
+            place: text such as "orders[0]@17", a tuple, or an item of ``retries`` or ``stuck_records``.
+            replay: act on the record in this named replay of the group.
+
+        Raises:
+            AlreadySettledError: the group has settled the record.
+            FailedPreconditionError: the record has not failed and no worker holds it, or the cluster is below
+                feature level 5.
+        """
+        return self._inner.run(self._client.retry_record(group, place, replay=replay, timeout=timeout))
 
     def revoke_token(self, token_id: str, *, timeout: Duration | None = None) -> None:
         """Revoke a token. Within a second, brokers refuse it and end its calls in flight.
@@ -1040,6 +1126,19 @@ class BlockingCalls:
     def routes(self, *, timeout: Duration | None = None) -> list[RouteInfo]:
         """List the routes by name: those for whose target or sources the caller has any grant."""
         return self._inner.run(self._client.routes(timeout=timeout))
+
+    def run_schedule(self, name: str, *, timeout: Duration | None = None) -> None:
+        """Publish a schedule's record once more, as a delayed record that is due now.
+
+        This also works while the schedule is paused. Its ``next_at`` and ``last_at`` do not change.
+
+        Args:
+            timeout: the seconds to retry; at most 30, because the brokers recognise a retry for a minute.
+
+        Raises:
+            UnknownScheduleError: the schedule does not exist.
+        """
+        self._inner.run(self._client.run_schedule(name, timeout=timeout))
 
     def schedule(self, name: str, *, timeout: Duration | None = None) -> ScheduleInfo:
         """Describe a schedule.

@@ -45,6 +45,7 @@ class DeadLetter:
         origin_topic, origin_partition, origin_offset: where the group had read it.
         attempts: how often it was tried.
         errors: the last five, with their times.
+        traceback: where a handler raised the last error, and its text. It is empty if that is not known.
         first_failed_at, dead_at: when it first failed, and when it became a dead letter.
         redrives: how often it had been redriven before.
         key, value, timestamp, headers: as it was published.
@@ -68,6 +69,7 @@ class DeadLetter:
     timestamp: datetime
     headers: Headers = ()
     replay: str | None = None
+    traceback: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -290,6 +292,7 @@ def from_message(message: groups_pb2.DeadLetter) -> DeadLetter:
         dead_at=moment(message.dead_us),
         redrives=message.redrives,
         replay=message.replay or None,
+        traceback=message.traceback,
         key=record.key or None,
         value=record.value,
         timestamp=moment(record.timestamp_us),

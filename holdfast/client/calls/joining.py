@@ -132,7 +132,7 @@ class MemberCalls(Calls):
             group=group,
             topics=[topics] if isinstance(topics, str) else list(topics),
             format=bus_pb2.FORMAT_BATCHES,
-            consumer_name=self.options.name if name is None else name,
+            consumer_name=(self.options.name or self._effects.process_name()) if name is None else name,
             protocol=2,
             member_id=f"{self._effects.producer_id():016x}" if member_id is None else member_id,
             concurrency=concurrency,

@@ -313,7 +313,7 @@ class ReadingCalls(Calls):
             prefetch_bytes=to_prefetch_bytes(prefetch_bytes),
             initial=initial,
             auto_ack=auto_ack,
-            name=self.options.name if name is None else name,
+            name=(self.options.name or self._effects.process_name()) if name is None else name,
             member_id=f"{self._effects.producer_id():016x}",
             give_up_after=to_wait(give_up_after, "give_up_after"),
             timeout=min(self.options.timeout, self.options.delivery_timeout),

@@ -7,7 +7,7 @@ from datetime import datetime, tzinfo
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.encoding import Value
-from holdfast.client.model.inputs import U32, HeadersInput, Key, check_count
+from holdfast.client.model.inputs import U32, HeadersInput, Key, check_count, to_key
 from holdfast.client.model.timers import (
     MISSED,
     Delayed,
@@ -18,7 +18,7 @@ from holdfast.client.model.timers import (
     to_record,
     to_text,
 )
-from holdfast.client.model.times import Duration, duration_us
+from holdfast.client.model.times import Duration, duration_us, to_seconds
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
@@ -37,9 +37,16 @@ _GET: Method[timers_pb2.GetScheduleRequest, timers_pb2.ScheduleInfo] = Method(
 _LIST: Method[timers_pb2.ListSchedulesRequest, timers_pb2.ListSchedulesResponse] = Method(
     "Schedules", "ListSchedules", timers_pb2.ListSchedulesResponse
 )
+_PAUSE: Method[timers_pb2.PauseScheduleRequest, timers_pb2.ScheduleInfo] = Method(
+    "Schedules", "PauseSchedule", timers_pb2.ScheduleInfo
+)
+_RUN: Method[timers_pb2.RunScheduleRequest, timers_pb2.RunScheduleResponse] = Method(
+    "Schedules", "RunSchedule", timers_pb2.RunScheduleResponse
+)
 _DELETE: Method[timers_pb2.DeleteScheduleRequest, timers_pb2.DeleteScheduleResponse] = Method(
     "Schedules", "DeleteSchedule", timers_pb2.DeleteScheduleResponse
 )
+_MAX_RUN_S = 30.0
 
 
 class TimerCalls(Calls):
@@ -87,22 +94,45 @@ class TimerCalls(Calls):
         return transaction.result.cancelled[0]
 
     async def delayed(
-        self, topic: str, limit: int | None = None, *, timeout: Duration | None = None
+        self,
+        topic: str,
+        limit: int | None = None,
+        *,
+        name: str | None = None,
+        key: Key | None = None,
+        after: str = "",
+        timeout: Duration | None = None,
     ) -> list[Delayed]:
         """List the records that wait for a topic, in the order of delivery.
 
         Args:
             limit: the maximum number of records. None means all.
+            name: only the record with this name.
+            key: only the records with this key. The broker reads the topic's delayed records to find them.
+            after: the ``cursor`` of the last record of an earlier call, to get the next page.
             timeout: for each page of up to 1,000 records.
         """
         if limit is not None:
             check_count(limit, "limit", U32)
         request = timers_pb2.ListDelayedRequest(topic=to_text(topic, "topic"))
+        request.name = "" if name is None else to_text(name, "name")
+        request.key = b"" if key is None else to_key(key)
+        try:
+            request.page = bytes.fromhex(after)
+        except (TypeError, ValueError):
+            raise InvalidArgumentError(
+                "after must be the cursor of a delayed record", metadata={"field": "after"}
+            ) from None
         found: list[Delayed] = []
         while True:
             request.limit = 0 if limit is None else limit - len(found)
             page = await self._connected.call(_LIST_DELAYED, request, timeout)
-            found += [delayed_of(topic, each.name, each.due_at_us, each.record) for each in page.records]
+            # Brokers of release 0.4 ignore the name and the key.
+            found += [
+                delayed_of(topic, each.name, each.due_at_us, each.record, each.cursor)
+                for each in page.records
+                if name in (None, each.name) and (key is None or request.key == each.record.key)
+            ]
             if not page.next_page or len(found) == limit:
                 return found
             request.page = page.next_page
@@ -175,6 +205,41 @@ class TimerCalls(Calls):
             if not page.next_page:
                 return found
             request.page = page.next_page
+
+    async def pause_schedule(self, name: str, *, timeout: Duration | None = None) -> ScheduleInfo:
+        """Stop the ticks of a schedule until it is resumed. ``set_schedule`` does not resume it.
+
+        Raises:
+            UnknownScheduleError: the schedule does not exist.
+            FailedPreconditionError: the cluster is below feature level 5.
+        """
+        request = timers_pb2.PauseScheduleRequest(name=to_text(name, "name"), paused=True)
+        return schedule_of(await self._connected.call(_PAUSE, request, timeout))
+
+    async def resume_schedule(self, name: str, *, timeout: Duration | None = None) -> ScheduleInfo:
+        """Resume a paused schedule at its first tick from now on. The ticks of the pause never fire.
+
+        Raises:
+            HoldfastError: the errors of ``pause_schedule``.
+        """
+        request = timers_pb2.PauseScheduleRequest(name=to_text(name, "name"))
+        return schedule_of(await self._connected.call(_PAUSE, request, timeout))
+
+    async def run_schedule(self, name: str, *, timeout: Duration | None = None) -> None:
+        """Publish a schedule's record once more, as a delayed record that is due now.
+
+        This also works while the schedule is paused. Its ``next_at`` and ``last_at`` do not change.
+
+        Args:
+            timeout: the seconds to retry; at most 30, because the brokers recognise a retry for a minute.
+
+        Raises:
+            UnknownScheduleError: the schedule does not exist.
+        """
+        request = timers_pb2.RunScheduleRequest(
+            name=to_text(name, "name"), transaction_id=self._effects.transaction_id()
+        )
+        await self._connected.call(_RUN, request, min(to_seconds(timeout, self.options.timeout), _MAX_RUN_S))
 
     async def delete_schedule(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a schedule. No tick of it fires after this call has returned.

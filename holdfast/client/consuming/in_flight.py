@@ -12,6 +12,7 @@ from itertools import groupby, repeat
 from operator import countOf, itemgetter
 from typing import NamedTuple
 
+from holdfast.client.model.error_text import traceback_of
 from holdfast.client.model.types import Record
 from holdfast.v1 import bus_pb2
 
@@ -556,6 +557,7 @@ class InFlightRecords:
                 kind=nack.kind,
                 delay_ms=nack.delay_ms,
                 error=_cut(nack.error),
+                traceback=traceback_of(nack.error),
             )
             told.append((slot, (offset,), nack))
             if offset in slot.failed:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from enum import Enum
 from typing import NamedTuple, TypeAlias
 
+from holdfast.client.model.error_text import with_traceback
 from holdfast.client.model.handler_errors import (
     GivenBack,
     ParkRecord,
@@ -104,6 +105,22 @@ def explicit(error: BaseException) -> Verdict | None:
 
 def describe(error: BaseException) -> str:
     """Describe an exception in one line, no longer than brokers keep."""
+    return cut(_message(error))
+
+
+def traced(verdict: Verdict, error: BaseException) -> Verdict:
+    """Return a verdict whose error text carries the traceback of its exception."""
+    if not verdict.error:
+        return verdict
+    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+        error = error.exceptions[0]
+    # A user's own rule may have replaced the message to keep it from the brokers.
+    is_replaced = verdict.error != describe(error) and explicit(error) is None
+    message = verdict.error if is_replaced else _message(error)
+    return verdict._replace(error=with_traceback(verdict.error, error, message))
+
+
+def _message(error: BaseException) -> str:
     if isinstance(error, asyncio.CancelledError):
         return "cancelled"
     try:
@@ -111,7 +128,7 @@ def describe(error: BaseException) -> str:
     except Exception:  # noqa: BLE001  (whatever a user's __str__ raises, the record needs its outcome)
         text = "its message cannot be shown"
     name = type(error).__name__
-    return cut(f"{name}: {text}" if text else name)
+    return f"{name}: {text}" if text else name
 
 
 def cut(text: str) -> str:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 
-from holdfast.client.handlers.classify import DONE, LET_GO, Outcome, Verdict, classify, cut, explicit
+from holdfast.client.handlers.classify import DONE, LET_GO, Outcome, Verdict, classify, cut, explicit, traced
 from holdfast.client.handlers.hooks import Partition
 from holdfast.client.handlers.job import Decision, Job, Warn, Why
 from holdfast.client.handlers.subscriber import Options
@@ -61,8 +61,9 @@ class Verdicts:
         A call that was cancelled raises whatever its cancellation makes it raise: that is the record's
         doing only if it says so.
         """
-        if error is None:
-            return DONE
+        return DONE if error is None else traced(self._of_error(job, error, stopping=stopping), error)
+
+    def _of_error(self, job: Job, error: BaseException, *, stopping: bool) -> Verdict:
         if self.unsure(job, error):
             return LET_GO
         said = explicit(error)

@@ -217,6 +217,7 @@ class RetryingRecord:
         attempts: the attempts so far; ``losses`` of them ended with the death of the member.
         due_at: the earliest time of the next delivery, or None if the record is parked until it is restored.
         errors: the last five, with their times.
+        traceback: where a handler raised the last error, and its text. It is empty if that is not known.
     """
 
     topic: str
@@ -228,6 +229,18 @@ class RetryingRecord:
     due_at: datetime | None
     first_failed_at: datetime
     errors: tuple[tuple[datetime, str], ...] = ()
+    traceback: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Resolved:
+    """Holds the result of an action on a stuck record.
+
+    Attributes:
+        held_by: the worker that held the record, or None. Its handler is not interrupted.
+    """
+
+    held_by: str | None
 
 
 Stage: TypeAlias = Literal["not delivered", "delivered", "retrying", "parked", "done", "dead"]
@@ -259,7 +272,7 @@ _CAVEAT_WORDS = {
     "filter changed": "it was handled or skipped: the group's filter has changed since it was published",
     "moved": "it was handled or skipped: a seek has moved the group",
     "deletion": "it was handled, or skipped because the handler failed on this tombstone",
-    "discarded": "it may have been parked and then discarded",
+    "discarded": "an operator may have discarded it",
     "at most once": "it may be lost: the group settles records before it delivers them",
     "before start": "it may have been skipped: it is older than the group's start",
     "for another group": "it was redriven for another group, so this group skips it",
@@ -483,6 +496,7 @@ def from_retry(retry: groups_pb2.Retry) -> RetryingRecord:
         due_at=moment(retry.due_us) if retry.HasField("due_us") else None,
         first_failed_at=moment(retry.first_failed_us),
         errors=tuple([(moment(each.time_us), each.error) for each in retry.errors]),
+        traceback=retry.traceback,
     )
 
 

@@ -35,7 +35,7 @@ class ReplayInfo:
         handled: records that a handler has acknowledged. None means that the replay was started below
             feature level 5, and the following counts are then 0.
         filtered: records that the brokers skipped, for example because of a condition or compaction.
-        dead: records that became dead letters, or were parked and then discarded.
+        dead: records that became dead letters, or were discarded.
         unsettled: records that the group had not settled when the replay started. They are not replayed.
     """
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Literal, TypeAlias, cast
 
@@ -25,7 +25,11 @@ _MISSED_WORDS = {number: word for word, number in MISSED.items()}
 
 @dataclass(frozen=True, slots=True)
 class Delayed:
-    """Describes a record that waits for its due time. It has no partition and no offset yet."""
+    """Describes a record that waits for its due time. It has no partition and no offset yet.
+
+    Attributes:
+        cursor: in a result of ``delayed``, the value of ``after`` that lists the following records.
+    """
 
     topic: str
     name: str
@@ -33,6 +37,7 @@ class Delayed:
     key: bytes | None
     value: bytes
     headers: Headers
+    cursor: str = field(default="", compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +49,7 @@ class ScheduleInfo:
         cron: None if the schedule has an interval.
         every: the interval in seconds; None if the schedule has a cron expression.
         defined_by: the identity that set this definition.
-        next_at: the next tick.
+        next_at: the next tick. While the schedule is ``paused``, it lies in the year 9999.
         last_at: the last tick that fired; None if none has.
     """
 
@@ -60,6 +65,7 @@ class ScheduleInfo:
     defined_by: str
     next_at: datetime
     last_at: datetime | None
+    paused: bool = False
 
 
 def to_record(
@@ -87,9 +93,13 @@ def to_text(text: object, field: str) -> str:
     return text
 
 
-def delayed_of(topic: str, name: str, due_us: int, record: records_pb2.Record) -> Delayed:
+def delayed_of(
+    topic: str, name: str, due_us: int, record: records_pb2.Record, cursor: bytes = b""
+) -> Delayed:
     """Convert a delayed record from the wire."""
-    return Delayed(topic, name, from_us(due_us), record.key or None, record.value, _headers(record))
+    return Delayed(
+        topic, name, from_us(due_us), record.key or None, record.value, _headers(record), cursor.hex()
+    )
 
 
 def schedule_of(info: timers_pb2.ScheduleInfo) -> ScheduleInfo:
@@ -108,6 +118,7 @@ def schedule_of(info: timers_pb2.ScheduleInfo) -> ScheduleInfo:
         defined_by=info.defined_by,
         next_at=from_us(info.next_at_us),
         last_at=from_us(info.last_at_us) if info.last_at_us else None,
+        paused=info.paused,
     )
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import random
+import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from time import time_ns
@@ -46,6 +48,7 @@ class Effects:
         producer_id: a number no other producer has.
         transaction_id: 16 bytes no other transaction has.
         wall_us: microseconds since the Unix epoch.
+        process_name: names a consumer that has no name of its own.
         look_seconds: how often the cluster is asked for its present members; 0: only in need.
     """
 
@@ -56,6 +59,7 @@ class Effects:
     producer_id: Callable[[], int] = lambda: random.SystemRandom().randrange(1, 1 << 63)
     transaction_id: Callable[[], bytes] = lambda: random.SystemRandom().randbytes(16)
     wall_us: Callable[[], int] = _wall_us
+    process_name: Callable[[], str] = lambda: f"{socket.gethostname()}:{os.getpid()}"
     observer: Observer | None = None
     look_seconds: float = 10.0
 

@@ -16,6 +16,7 @@ from holdfast.web.pages import (
     record,
     replays,
     routing,
+    timers,
     topics,
 )
 from holdfast.web.pages.problems import error_page
@@ -27,5 +28,17 @@ static_files = StaticFiles(packages=[("holdfast.web", "static")])
 
 router = APIRouter(include_in_schema=False)
 router.include_router(problems.router)
-for _page in (overview, topics, publishing, record, groups, moving, replays, dead_letters, routing, cluster):
+for _page in (
+    overview,
+    topics,
+    publishing,
+    record,
+    groups,
+    moving,
+    replays,
+    dead_letters,
+    routing,
+    timers,
+    cluster,
+):
     router.include_router(_page.router, dependencies=[Depends(require_identity)])

@@ -13,6 +13,13 @@ DONE = {
     "moved": "The group was moved.",
     "restored": "The record will be delivered again.",
     "discarded": "The record was discarded.",
+    "given-up": "The record is a dead letter now.",
+    "held": "Nothing was changed, because a worker already holds the record.",
+    "settled-held": "The record was settled, but a worker holds it and may still handle it. "
+    "Restart that worker if it hangs.",
+    "schedule-pause": "The schedule was paused.",
+    "schedule-resume": "The schedule was resumed.",
+    "schedule-run": "The schedule's record is due now.",
     "dropped": "The dead letters were discarded.",
     "redriven": "The dead letter was published again for its group.",
     "unchanged": "Nothing was changed, because the record no longer waits.",

@@ -1,11 +1,13 @@
-"""Serves the list of groups, one group with its stuck keys, and the actions on parked records."""
+"""Serves the list of groups, one group with its stuck keys, and the actions on stuck records."""
 
 from __future__ import annotations
 
 import asyncio
+from typing import Literal
 
 from fastapi import APIRouter, Request, Response
 
+from holdfast.errors import AlreadySettledError
 from holdfast.web.pages.actions import finish
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.rendering import attempt, page
@@ -16,6 +18,8 @@ from holdfast.web.visitors import Bus
 router = APIRouter(prefix="/groups")
 
 _MAX_STUCK = 20
+
+Action = Literal["retry", "dead-letter", "discard"]
 
 
 @router.get("")
@@ -65,3 +69,24 @@ async def settle_parked(bus: Bus, name: str, form: Form) -> Response:
     discard = bool(form["discard"])
     changed = await bus.restore_parked(name, [(form["topic"], *form.place())], discard=discard)
     return finish("unchanged" if not changed else "discarded" if discard else "restored", "groups", name)
+
+
+@router.get("/{name}/stuck/{action}")
+async def confirm_action(request: Request, name: str, action: Action, form: Form) -> Response:
+    """Ask before a stuck record is retried, dead-lettered or discarded."""
+    return page(request, "stuck.html", name=name, action=action, place=(form["topic"], *form.place()))
+
+
+@router.post("/{name}/stuck/{action}")
+async def resolve_record(bus: Bus, name: str, action: Action, form: Form) -> Response:
+    """Retry, dead-letter or discard a stuck record."""
+    act, done, done_if_held = {
+        "retry": (bus.retry_record, "restored", "held"),
+        "dead-letter": (bus.dead_letter_record, "given-up", "settled-held"),
+        "discard": (bus.discard_record, "discarded", "settled-held"),
+    }[action]
+    try:
+        resolved = await act(name, (form["topic"], *form.place()))
+    except AlreadySettledError:
+        return finish("unchanged", "groups", name)
+    return finish(done_if_held if resolved.held_by else done, "groups", name)

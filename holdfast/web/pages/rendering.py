@@ -44,6 +44,7 @@ _templates.filters |= {
     "counted": counted,
     "duration": duration,
     "relative": wording.relative,
+    "facts": wording.facts,
     "due": wording.due,
     "timestamp": wording.timestamp,
     "size": human_bytes,

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
+from itertools import islice
 
+from holdfast.cluster.state.delays import check_delayed_name
 from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.schedules import find_schedule, read_schedule
 from holdfast.cluster.timers import timetable
@@ -18,13 +21,17 @@ from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.publish.delay_request import refuse_audit_topic
 from holdfast.rpc.services.publish.publish_request import PublishEncoder
 from holdfast.rpc.services.publish.schema_check import check_record
-from holdfast.storage import definitions, delayed
+from holdfast.rpc.services.publish.transact_request import KEEP_MS
+from holdfast.storage import definitions, delayed, ticks
 from holdfast.storage.definitions import Kind
+from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2, records_pb2, timers_pb2
 
 #: The maximum size of a schedule's record. Each tick rewrites the row that holds it.
 MAX_SCHEDULED_BYTES = 64 << 10
 _PAGE_ROWS = 1_000
+#: A search by key looks at so many records for one page.
+_SEARCHED_ROWS = 5_000
 _PAGE_BYTES = 1 << 20
 #: The due time and the number of the last record of a page.
 _PAGE = struct.Struct(">QQ")
@@ -58,13 +65,15 @@ class TimerService(Service):
         limit, size = min(request.limit or _PAGE_ROWS, _PAGE_ROWS), 0
         response = timers_pb2.ListDelayedResponse()
         with self._store.read() as reader:
-            for row in delayed.scan(reader, topic.id, after):
-                if len(response.records) >= limit or size >= _PAGE_BYTES:
+            for searched, row in enumerate(_delayed_rows(reader, topic.id, request.name, after)):
+                if len(response.records) >= limit or searched >= _SEARCHED_ROWS or size >= _PAGE_BYTES:
                     response.next_page = _PAGE.pack(*after)
                     break
                 record = records_pb2.Record.FromString(row.record)
-                response.records.add(name=row.name, due_at_us=row.due_us, record=record)
                 after, size = (row.due_us, row.number), size + len(row.record)
+                if request.key in (b"", record.key):
+                    cursor = _PAGE.pack(*after)
+                    response.records.add(name=row.name, due_at_us=row.due_us, record=record, cursor=cursor)
         return response
 
     @call(
@@ -146,12 +155,53 @@ class TimerService(Service):
         self, request: timers_pb2.DeleteScheduleRequest, timeout: float, event: AuditEvent
     ) -> timers_pb2.DeleteScheduleResponse:
         """Delete a schedule, which takes ``manage`` on its topic."""
-        await self._catch_up(timeout)
-        row = self._find(request.name)
-        await self._policy.demand([Need("manage", "topic", row.schedule.topic)])
+        row = await self._find_to_manage(request.name, timeout)
         op = log_pb2.DeleteScheduleOp(name=request.name, topic_id=row.topic_id)
         await self._node.submit(log_pb2.Op(delete_schedule=op), timeout, event)
         return timers_pb2.DeleteScheduleResponse()
+
+    @call(
+        "Schedules/PauseSchedule",
+        Free.SERVICE,
+        audit=lambda request: AuditEvent(
+            "pause schedule" if request.paused else "resume schedule", f"schedule:{request.name}"
+        ),
+    )
+    async def pause_schedule(
+        self, request: timers_pb2.PauseScheduleRequest, timeout: float, event: AuditEvent
+    ) -> timers_pb2.ScheduleInfo:
+        """Pause or resume a schedule, which takes ``manage`` on its topic."""
+        row = await self._find_to_manage(request.name, timeout)
+        op = log_pb2.PauseScheduleOp(schedule=row.schedule, topic_id=row.topic_id)
+        op.schedule.ClearField("record")
+        if not request.paused:
+            op.next_us = timetable.next_tick(row.schedule, self._clock.wall_us())
+        await self._node.submit(log_pb2.Op(pause_schedule=op), timeout, event)
+        return self._info(self._find(request.name))
+
+    @call(
+        "Schedules/RunSchedule",
+        Free.SERVICE,
+        audit=lambda request: AuditEvent("run schedule", f"schedule:{request.name}"),
+    )
+    async def run_schedule(
+        self, request: timers_pb2.RunScheduleRequest, timeout: float, event: AuditEvent
+    ) -> timers_pb2.RunScheduleResponse:
+        """Delay a schedule's record until now, so that it passes the same guards as a tick, exactly once."""
+        row = await self._find_to_manage(request.name, timeout)
+        row.schedule.record.headers.add(name=SCHEDULE, value=request.name.encode())
+        record = row.schedule.record.SerializeToString()
+        op = log_pb2.TransactOp(transaction_id=request.transaction_id, keep_ms=KEEP_MS)
+        name = f"run-{request.transaction_id[:16].hex()}"
+        op.delays.add(topic_id=row.topic_id, name=name, due_us=self._clock.wall_us(), length=len(record))
+        await self._node.submit(log_pb2.Op(transact=op), timeout, event, [record])
+        return timers_pb2.RunScheduleResponse()
+
+    async def _find_to_manage(self, name: str, timeout: float) -> log_pb2.ScheduleRow:
+        await self._catch_up(timeout)
+        row = self._find(name)
+        await self._policy.demand([Need("manage", "topic", row.schedule.topic)])
+        return row
 
     async def _catch_up(self, timeout: float) -> None:
         await self._node.level.require(log_pb2.Op(set_schedule=log_pb2.SetScheduleOp()))
@@ -166,6 +216,20 @@ class TimerService(Service):
         info = timers_pb2.ScheduleInfo(
             schedule=row.schedule, defined_by=row.defined_by, next_at_us=row.next_us, last_at_us=row.last_us
         )
+        info.paused = row.next_us == ticks.PAUSED_US
         if not self._policy.shows(Need("consume", "topic", row.schedule.topic)):
             info.schedule.ClearField("record")
         return info
+
+
+def _delayed_rows(
+    reader: Reader, topic_id: int, name: str, after: tuple[int, int]
+) -> Iterator[delayed.DelayedRow]:
+    """Yield the delayed records behind a place: all of them, or only the one with a name."""
+    if not name:
+        yield from delayed.scan(reader, topic_id, after)
+        return
+    check_delayed_name(name)
+    place = delayed.find(reader, topic_id, name)
+    if place is not None and place[:2] > after:
+        yield from islice(delayed.scan(reader, topic_id, (place.due_us, place.number - 1)), 1)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from typing import Protocol
 
 from holdfast.cluster.commands import encode_op
@@ -136,7 +136,9 @@ class Node:
         self.steps = StepDriver(store, bridge, self.intake, clock)
         self.compactor = Compactor(store, bridge, self.steps, clock, settings.maintenance, events)
 
-    async def submit(self, op: log_pb2.Op, timeout: float, event: AuditEvent | None) -> Outcome:
+    async def submit(
+        self, op: log_pb2.Op, timeout: float, event: AuditEvent | None, batches: Sequence[bytes] = ()
+    ) -> Outcome:
         """Propose an operation once the cluster knows it, and wait until its effects can be read here.
 
         Args:
@@ -148,8 +150,8 @@ class Node:
         """
         await self.level.require(op)
         if event is None:
-            return await self.bridge.submit(encode_op(op), timeout)
-        return await self.auditor.submit(event, op, timeout)
+            return await self.bridge.submit(encode_op(op, batches), timeout)
+        return await self.auditor.submit(event, op, timeout, batches)
 
     async def catch_up(self, timeout: float) -> None:
         """Wait until the store shows all that was acknowledged; without a leader, return at once."""

@@ -253,6 +253,7 @@ def to_message(topic: str, found: Found, *, brief: bool = False) -> groups_pb2.D
         origin_append_us=death.append_time_us,
         attempts=death.attempts,
         errors=[groups_pb2.AttemptError(time_us=at, error=text) for at, text in death.errors],
+        traceback=death.traceback,
         first_failed_us=death.first_failed_us,
         dead_us=found.dead_us,
         redrives=letter.redrives,

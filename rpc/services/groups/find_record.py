@@ -23,6 +23,7 @@ from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_topic
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
+from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.groups.record_trail import RecordTrail, fill_place
 from holdfast.rpc.services.groups.retries import fill_retry
@@ -132,7 +133,9 @@ class FindRecordService(Service):
     def _fill(self, each: groups_pb2.RecordInGroup, place: Place, found: Whereabouts) -> None:
         # A member may still work on a record that retention has removed.
         if not found.settled or groups_pb2.RECORD_CAVEAT_MISSED in found.caveats:
-            each.member = self._member(each.group, place)
+            each.member = holding_member(
+                self._node, each.group, (place.topic.id, place.partition), place.offset
+            )
         if found.settled and not each.member:
             each.stage = groups_pb2.RECORD_STAGE_DONE
             # Clients of release 0.4 take a caveat that they do not know for none.
@@ -151,14 +154,15 @@ class FindRecordService(Service):
         if each.member:
             each.stage = groups_pb2.RECORD_STAGE_DELIVERED
 
-    def _member(self, name: str, place: Place) -> str:
-        """Give the name of the member that works on a record; empty: nobody does."""
-        try:
-            group = self._node.groups.host().live.groups.get(name)
-        except HoldfastError as error:
-            raise UnavailableError("the leader has changed; retry") from error
-        partition = None if group is None else group.state.partitions.get((place.topic.id, place.partition))
-        lease = None if partition is None else partition.flow.leases.at(place.offset)
-        if group is None or lease is None:
-            return ""
-        return member_name(group, lease.holder)
+
+def holding_member(node: Node, name: str, key: tuple[int, int], offset: int) -> str:
+    """Return the name of the member of a group that holds a record; empty: none does."""
+    try:
+        group = node.groups.host().live.groups.get(name)
+    except HoldfastError as error:
+        raise UnavailableError("the leader has changed; retry") from error
+    partition = None if group is None else group.state.partitions.get(key)
+    lease = None if partition is None else partition.flow.leases.at(offset)
+    if group is None or lease is None:
+        return ""
+    return member_name(group, lease.holder)

@@ -46,8 +46,8 @@ class GroupRetriesService(Service):
         await self._policy.catch_up()
         answer = groups_pb2.ListRetriesResponse()
         with self._store.read() as reader:
-            group = _stored_group(reader, request.group, request.replay)
-            after = _place(reader, request.after) if request.HasField("after") else None
+            group = stored_group(reader, request.group, request.replay)
+            after = find_place(reader, request.after) if request.HasField("after") else None
             page = waiting(reader, group, after=after, limit=limit, parked_only=request.parked_only)
             for each in page.found:
                 retry = answer.retries.add()
@@ -76,8 +76,8 @@ class GroupRetriesService(Service):
         end = self._clock.monotonic() + timeout
         await self._bridge.barrier(timeout)
         with self._store.read() as reader:
-            group = _stored_group(reader, request.group, request.replay)
-            named = [_place(reader, each) for each in request.places]
+            group = stored_group(reader, request.group, request.replay)
+            named = [find_place(reader, each) for each in request.places]
         if named:
             return groups_pb2.RestoreResponse(records=await self._restore(group, request, named, end, event))
         restored = 0
@@ -117,7 +117,7 @@ class GroupRetriesService(Service):
                 return restored
 
 
-def _stored_group(reader: Reader, group: str, replay: str) -> str:
+def stored_group(reader: Reader, group: str, replay: str) -> str:
     """Return the name under which the rows of a group, or of one of its replays, are stored."""
     if not groups.exists(reader, group):
         raise unknown_group(group)
@@ -129,8 +129,8 @@ def _stored_group(reader: Reader, group: str, replay: str) -> str:
     return found.hidden_group
 
 
-def _place(reader: Reader, place: groups_pb2.RetryPlace) -> Place:
-    """A place, with its topic's id."""
+def find_place(reader: Reader, place: groups_pb2.RetryPlace) -> Place:
+    """Check a place, and return it with its topic's id."""
     check_name(place.topic, what="topic", field="topic")
     topic = topics.find(reader, place.topic)
     if topic is None:
@@ -147,7 +147,7 @@ def fill_retry(retry: groups_pb2.Retry, topic: str, place: Place, row: RetryRow)
     retry.place.partition, retry.place.offset = place[1:]
     retry.attempts, retry.losses = row.attempts, row.losses
     retry.parked = row.state in (State.PARKED, State.PARKED_FOR_GOOD)
-    retry.first_failed_us = row.first_failed_us
+    retry.first_failed_us, retry.traceback = row.first_failed_us, row.traceback
     if row.due_us != retries.NEVER_US:
         retry.due_us = row.due_us
     for time_us, error in row.errors:
@@ -156,6 +156,7 @@ def fill_retry(retry: groups_pb2.Retry, topic: str, place: Place, row: RetryRow)
 
 def hide_errors(retry: groups_pb2.Retry) -> None:
     """Replace the error texts, which often quote the record, for a caller who may not read the topic."""
+    retry.traceback = ""
     for attempt in retry.errors:
         attempt.error = f"(not shown: the error text needs consume on {retry.place.topic})"
 

@@ -10,9 +10,11 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from holdfast import GroupDefinition
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.restores import Restores
 from holdfast.chaos.sim.services import Front
+from holdfast.client.model.error_text import with_traceback
 from holdfast.client.options import ClientOptions
 from holdfast.client.tables import follower
 from holdfast.client.transport import near_broker
@@ -197,6 +199,51 @@ def test_a_merged_replay_goes_on_at_another_broker_without_gap_or_repeat(scene, 
         assert len(set(scene.asked)) > 1
 
     scene.play(program)
+
+
+@pytest.mark.parametrize("lost", ["its broker", "the leader"])
+def test_a_merged_replay_follows_through_a_crash(scene, lost):
+    (leader,) = set(scene.sim.ids) - {scene.near, scene.other}
+    victim = leader if lost == "the leader" else scene.near
+
+    async def program(bus, writer):
+        following = bus.replay("t*", follow=True, payload=int)
+
+        async def read():
+            return [await anext(following) for _ in range(30)]
+
+        reading = asyncio.create_task(read())
+        for number in range(30):
+            if number == 10:
+                scene.sim.world.at(scene.sim.world.now, lambda: scene.sim.crash(victim))
+                await writer.create_topic("t2")
+            await writer.publish("t2" if number >= 10 and number % 2 else "t", b"%d" % number)
+        records = await reading
+        await following.aclose()
+        assert [each.payload for each in records] == list(range(30))
+        assert [each async for each in writer.replay("t*", resume=records[4].bookmark)] == records[5:]
+
+    scene.play(program)
+
+
+def test_a_cluster_at_level_4_refuses_the_actions_of_level_5_and_stores_no_traceback(monkeypatch):
+    async def program(bus, writer):
+        await writer.set_schedule("s", "t", b"", every=600)
+        await writer.publish("t", b"x")
+        await writer.create_group("g", GroupDefinition(topics="t"))
+        async with writer.join("g") as member:
+            await (await anext(aiter(member))).park(error=with_traceback("short", ValueError(), "long"))
+        (parked,) = await writer.retries("g")
+        assert (parked.errors[0][1], parked.traceback) == ("short", "")
+        for call in (
+            anext(bus.replay(["t"], follow=True)),
+            writer.pause_schedule("s"),
+            writer.discard_record("g", parked),
+        ):
+            with pytest.raises(FailedPreconditionError, match="feature level 5"):
+                await call
+
+    Scene(monkeypatch, level=4).play(program)
 
 
 def test_a_cluster_of_an_older_release_refuses_cuts(monkeypatch):

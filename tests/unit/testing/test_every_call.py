@@ -96,6 +96,10 @@ async def handlers_and_dead_letters(test, bus):
     assert (await bus.redrive_dead_letters("dead", force=True)).redriven == 1
     await test.settle()
     assert (await bus.discard_dead_letters("dead")).discarded == 1
+    place = test.records("jobs")[0][:3]
+    for act in (bus.retry_record, bus.dead_letter_record, bus.discard_record):
+        with pytest.raises(holdfast.errors.AlreadySettledError):
+            await act("fails", place)
     assert bus.health() is not None
     bus.stop()
     await running
@@ -107,7 +111,11 @@ async def timers(test, bus):
     assert await bus.cancel_delayed("t", "one")
     await bus.set_schedule("s", "t", b"tick", every=60)
     assert [await bus.schedule("s")] == list(await bus.schedules())
+    assert (await bus.pause_schedule("s")).paused
+    assert not (await bus.resume_schedule("s")).paused
     await bus.delete_schedule("s")
+    with pytest.raises(holdfast.errors.UnknownScheduleError):
+        await bus.run_schedule("s")
 
 
 async def routes(test, bus):

@@ -21,10 +21,11 @@ import typer.main
 import holdfast
 from holdfast import GroupDefinition, Retry
 from holdfast.cli.app import app as command_line
+from holdfast.client.model.error_text import with_traceback
 from holdfast.errors import UnavailableError
 from holdfast.testing import TestBus
 from holdfast.web.app import create_app
-from holdfast.web.pages import searching
+from holdfast.web.pages import searching, wording
 from holdfast.web.pages.forms import Fields
 from holdfast.web.settings import Settings
 
@@ -326,6 +327,46 @@ async def test_a_parked_record_is_discarded_after_a_question(shop):
     for done in ("discarded", "unchanged"):
         response = await shop.http.post("/groups/billing/parked", data=hidden_fields(page))
         assert response.headers["location"] == f"/groups/billing?done={done}"
+
+
+async def test_each_button_of_a_stuck_record_does_what_it_says(shop):
+    error = with_traceback("short", ValueError(), f"the whole text {MARKUP}")
+    await handle(shop, [lambda record: record.nack(error=error)] * 3)
+    group = await get(shop, "/groups/billing")
+    assert error.traceback in words(group)
+    for offset, action in enumerate(("retry", "dead-letter", "discard")):
+        address = re.search(f'href="([^"]*/stuck/{action}[^"]*offset={offset})"', group)[1]
+        page = await get(shop, html.unescape(address))
+        assert check_commands({address: page})
+        await shop.http.post(address.partition("?")[0], data=hidden_fields(page))
+    assert [(each.offset, each.due_at.minute) for each in await shop.bus.retries("billing")] == [(0, 0)]
+    letter = words(await get(shop, "/dead-letters/dead/0/0"))
+    assert error.traceback in letter
+    assert "orders[0]@1" in letter
+
+
+async def test_timers_are_searched_paged_paused_and_run(shop):
+    for number in range(52):
+        await shop.bus.publish_later("orders", b"x", f"k{number}", delay=60, name=f"cart-{number}")
+        await shop.bus.set_schedule(f"s{number:02}", "large", b"tick", every=600)
+
+    async def carts(address="/routing/timers", **query):
+        return re.findall(r"cart-(\d+)", words(await get(shop, address, **query)))
+
+    assert await carts(name="cart-51") == await carts(key="k51") == ["51"]
+    first = await get(shop, "/routing/timers", topic="orders")
+    more_delayed, more_schedules = map(html.unescape, re.findall('href="([^"]*)">Next', first))
+    assert await carts(more_delayed) == ["50", "51"]
+    for change in ("pause", "run"):
+        await shop.http.post(f"/routing/timers/s51/{change}")
+    await shop.test.settle()
+    assert "paused Run now Resume 51 to 52 of 52" in words(await get(shop, more_schedules))
+    assert len(shop.test.records("large")) == 1
+
+
+def test_the_details_of_an_audit_record_are_written_as_words():
+    details = {"place": {"topic": "t"}, "topics": ["a", "b"], "force": True}
+    assert wording.facts(details) == "place: (topic: t), topics: (a, b), force: true"
 
 
 async def test_dead_letters_are_grouped_and_each_action_covers_only_its_own(shop):

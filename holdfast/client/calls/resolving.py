@@ -1,0 +1,99 @@
+"""Retries, dead-letters or discards one stuck record."""
+
+from __future__ import annotations
+
+from holdfast.client.calls.base import Calls
+from holdfast.client.model.groups import RecordPlace, Resolved, to_place
+from holdfast.client.model.monitoring import StuckRecord
+from holdfast.client.model.times import Duration
+from holdfast.client.transport.connection import Tries
+from holdfast.client.transport.endpoint import Method
+from holdfast.errors import AlreadySettledError, InvalidArgumentError
+from holdfast.text.places import parse_place
+from holdfast.v1 import groups_pb2
+
+_RESOLVE: Method[groups_pb2.ResolveRecordRequest, groups_pb2.ResolveRecordResponse] = Method(
+    "Groups", "ResolveRecord", groups_pb2.ResolveRecordResponse
+)
+
+
+class ResolvingCalls(Calls):
+    """Acts on one record that has failed, is parked, or is held by a worker."""
+
+    async def retry_record(
+        self,
+        group: str,
+        place: RecordPlace | StuckRecord | str,
+        *,
+        replay: str | None = None,
+        timeout: Duration | None = None,
+    ) -> Resolved:
+        """Make a record that waits for a retry, or is parked, due now. It keeps its count of attempts.
+
+        Nothing changes if a worker holds the record; the result then names that worker.
+
+        Args:
+            place: text such as "orders[0]@17", a tuple, or an item of ``retries`` or ``stuck_records``.
+            replay: act on the record in this named replay of the group.
+
+        Raises:
+            AlreadySettledError: the group has settled the record.
+            FailedPreconditionError: the record has not failed and no worker holds it, or the cluster is below
+                feature level 5.
+        """
+        return await self._resolve(group, place, groups_pb2.RESOLUTION_RETRY, replay, timeout)
+
+    async def dead_letter_record(
+        self,
+        group: str,
+        place: RecordPlace | StuckRecord | str,
+        *,
+        replay: str | None = None,
+        timeout: Duration | None = None,
+    ) -> Resolved:
+        """Move a stuck record to the group's dead-letter topic. See ``retry_record`` for the arguments.
+
+        Raises:
+            FailedPreconditionError: the group has no dead-letter topic, or the record was removed.
+            HoldfastError: the errors of ``retry_record``.
+        """
+        return await self._resolve(group, place, groups_pb2.RESOLUTION_DEAD_LETTER, replay, timeout)
+
+    async def discard_record(
+        self,
+        group: str,
+        place: RecordPlace | StuckRecord | str,
+        *,
+        replay: str | None = None,
+        timeout: Duration | None = None,
+    ) -> Resolved:
+        """Settle a stuck record without handling it. See ``retry_record`` for the arguments and errors."""
+        return await self._resolve(group, place, groups_pb2.RESOLUTION_DISCARD, replay, timeout)
+
+    async def _resolve(
+        self,
+        group: str,
+        place: RecordPlace | StuckRecord | str,
+        resolution: groups_pb2.Resolution,
+        replay: str | None,
+        timeout: Duration | None,
+    ) -> Resolved:
+        if isinstance(place, StuckRecord):
+            place = place.topic, place.partition, place.offset
+        elif isinstance(place, str):
+            try:
+                place = parse_place(place)
+            except ValueError as error:
+                raise InvalidArgumentError(str(error), metadata={"field": "place"}) from None
+        request = groups_pb2.ResolveRecordRequest(
+            group=group, place=to_place(place), resolution=resolution, replay=replay
+        )
+        tries = Tries()
+        try:
+            return Resolved((await self._connected.call(_RESOLVE, request, timeout, tries)).member or None)
+        except AlreadySettledError as error:
+            if tries.uncertain:
+                raise AlreadySettledError(
+                    f"an interrupted attempt of this call may have succeeded: {error.message}"
+                ) from None
+            raise

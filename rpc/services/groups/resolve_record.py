@@ -1,0 +1,161 @@
+"""Lets an operator retry, dead-letter or discard one stuck record.
+
+Each action is the ``SettleOp`` that the group's coordinator would propose for a record that is due, rejected
+or acknowledged. So the log alone decides between an operator and a member that settle the same record.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
+from holdfast.cluster.delivery.dead_letters.whereabouts import Place, is_settled, read_record
+from holdfast.cluster.delivery.events import RecordsDied
+from holdfast.cluster.delivery.log.batch_cache import BatchCache
+from holdfast.cluster.delivery.settling.pending import Charge
+from holdfast.cluster.state.group_view import definition_of
+from holdfast.cluster.state.names import check_name
+from holdfast.common.deletions import is_from_erase
+from holdfast.errors import (
+    AlreadySettledError,
+    FailedPreconditionError,
+    FencedError,
+    StaleGroupError,
+    UnavailableError,
+)
+from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.rules import on_group
+from holdfast.rpc.node.status import invalid
+from holdfast.rpc.services.common.service import Service, call
+from holdfast.rpc.services.groups.find_record import holding_member
+from holdfast.rpc.services.groups.retries import find_place, stored_group
+from holdfast.storage import flow_keys, flows, groups, retries, topics
+from holdfast.storage.port import Reader
+from holdfast.storage.retries import RetryRow, State
+from holdfast.text.places import format_place
+from holdfast.v1 import groups_pb2, log_pb2
+
+_ACTIONS = {
+    groups_pb2.RESOLUTION_RETRY: "retry record",
+    groups_pb2.RESOLUTION_DEAD_LETTER: "dead-letter record",
+    groups_pb2.RESOLUTION_DISCARD: "discard record",
+}
+_GIVEN_UP = "given up by an operator"
+
+
+@dataclass(slots=True)
+class _Plan:
+    """Holds the operation of one action, with the batch and the event of its dead letter."""
+
+    op: log_pb2.SettleOp
+    member: str
+    batches: tuple[bytes, ...] = ()
+    died: RecordsDied | None = None
+
+
+def _event(request: groups_pb2.ResolveRecordRequest) -> AuditEvent:
+    return AuditEvent(_ACTIONS.get(request.resolution, "resolve record"), f"group:{request.group}", request)
+
+
+class ResolveRecordService(Service):
+    """Serves ``ResolveRecord``. The leader answers, because it knows which member holds a record."""
+
+    @call("Groups/ResolveRecord", on_group("manage"), audit=_event, leader=True)
+    async def resolve(
+        self, request: groups_pb2.ResolveRecordRequest, timeout: float, event: AuditEvent
+    ) -> groups_pb2.ResolveRecordResponse:
+        """Act on a record that has failed, is parked, or is held by a member.
+
+        Raises:
+            AlreadySettledError: the group has settled the record.
+            FailedPreconditionError: the record is not stuck, or cannot become a dead letter.
+        """
+        check_name(request.group, what="group", field="group")
+        if request.resolution not in _ACTIONS:
+            raise invalid("resolution", "choose to retry, dead-letter or discard the record")
+        left = self._node.countdown(timeout)
+        await self._bridge.barrier(timeout)
+        plan = await self._bridge.read_repaired(lambda: self._plan(request), left())
+        try:
+            await self._node.submit(log_pb2.Op(settle=plan.op), left(), event, plan.batches)
+        except (FencedError, StaleGroupError) as error:
+            raise UnavailableError(f"the group changed at the same time ({error.message}); retry") from error
+        if plan.died is not None and self._node.logged_events is not None:
+            self._node.logged_events(plan.died)
+        return groups_pb2.ResolveRecordResponse(member=plan.member)
+
+    def _plan(self, request: groups_pb2.ResolveRecordRequest) -> _Plan:
+        with self._store.read() as reader:
+            group = stored_group(reader, request.group, request.replay)
+            topic_id, partition, offset = find_place(reader, request.place)
+            topic = topics.read(reader, topic_id)
+            assert topic is not None
+            place = Place(topic, partition, offset)
+            member = holding_member(self._node, group, (topic_id, partition), offset)
+            row = retries.read(reader, flow_keys.flow_key(group, topic_id, partition), offset)
+            self._check_stuck(reader, request, group, place, row)
+            plan = _Plan(log_pb2.SettleOp(group=group, by_operator=True), member)
+            fence = flows.read(reader, group, topic_id, partition).fence
+            flow = plan.op.flows.add(topic_id=topic_id, partition=partition, fence=fence, base=offset)
+            if request.resolution == groups_pb2.RESOLUTION_DISCARD:
+                flow.runs.extend((0, 1))
+            elif request.resolution == groups_pb2.RESOLUTION_DEAD_LETTER:
+                self._add_letter(reader, plan, place, row)
+            elif row is not None and not member and row.state != State.SUSPECT:
+                # A suspect is due already, and must still be delivered alone.
+                flow.retries.add(offset=offset, cause=log_pb2.RETRY_CAUSE_LET_GO)
+            return plan
+
+    def _check_stuck(
+        self,
+        reader: Reader,
+        request: groups_pb2.ResolveRecordRequest,
+        name: str,
+        place: Place,
+        row: RetryRow | None,
+    ) -> None:
+        """Check a record's rows, and the acks and failures that the coordinator has not stored yet."""
+        group, offset = self._node.groups.host().live.groups.get(name), place.offset
+        live = None if group is None else group.state.partitions.get((place.topic.id, place.partition))
+        named = format_place(place.topic.name, place.partition, offset)
+        if is_settled(reader, name, place) or (live is not None and offset in live.flow.window):
+            raise AlreadySettledError(
+                f"group {request.group!r} has already settled {named}; see holdfast where '{named}'"
+            )
+        if row is None and (live is None or not live.flow.has_begun(offset)):
+            raise FailedPreconditionError(
+                f"{named} has not failed in group {request.group!r}, and no worker holds it; "
+                f"see holdfast group retries {request.group}"
+            )
+        failed = None if live is None else live.flow.retrying.get(offset)
+        is_pending = failed is not None and (failed.charged or row is None)
+        # A discard needs nothing of the failure, and must work while a dead letter waits for disk space.
+        if is_pending and request.resolution != groups_pb2.RESOLUTION_DISCARD:
+            raise UnavailableError(f"the last failure of {named} is not stored yet; retry")
+
+    def _add_letter(self, reader: Reader, plan: _Plan, place: Place, row: RetryRow | None) -> None:
+        op, about = plan.op, groups.read(reader, plan.op.group)
+        definition = None if about is None else definition_of(about)
+        if definition is None or not definition.dead_letter_topic:
+            raise FailedPreconditionError(
+                "the group has no dead-letter topic; set one, or discard the record"
+            )
+        charge = Charge(
+            (place.topic.id, place.partition), place.offset, log_pb2.RETRY_CAUSE_REJECT, 0, _GIVEN_UP
+        )
+        if row is not None and row.errors:
+            charge.error, charge.traceback = f"{_GIVEN_UP} after: {row.errors[-1][1]}", row.traceback
+        attempts = (0 if row is None else row.attempts) + bool(plan.member)
+        letter, stored = None, read_record(reader, place)
+        # The tombstone of an erase holds the erased key, which must not be copied.
+        if stored is not None and not is_from_erase(stored.record.value, stored.record.headers):
+            letter = DeadLetterMaker(BatchCache(0)).make(
+                reader, op.group, definition, place.topic.name, charge, attempts, self._bridge.stamp_us()
+            )
+        if letter is None:
+            raise FailedPreconditionError("the record was removed or erased, so it can only be discarded")
+        op.flows[0].retries.add(offset=place.offset, cause=charge.cause, dead=True)
+        op.dead.append(letter.append)
+        op.erased_at, plan.batches = letter.erased_at, (letter.batch,)
+        deaths = () if letter.death is None else (letter.death,)
+        plan.died = RecordsDied(op.group, 1, definition.dead_letter_topic, deaths)
