@@ -163,6 +163,7 @@ def test_what_a_client_can_do() -> None:
         "replace_broker",
         "replay_batches",
         "restore",
+        "restore_parked",
         "retries",
         "revoke_token",
         "run",
