@@ -40,14 +40,18 @@ class SyncConsumer(ABC, Generic[_M]):
         return self._membership.readers.handle_of(self)
 
     def __iter__(self) -> Iterator[Record]:
-        while True:
-            record = self._fetched.next()
-            if record is not None:
-                yield settled_through(record, self._itself)
-                if self._membership.auto_ack:
-                    self.ack(record)
-            elif not self._run(self._fetch()):
-                return
+        consumer = self._itself
+        try:
+            while True:
+                record = consumer._fetched.next()
+                if record is not None:
+                    yield settled_through(record, consumer)
+                    if consumer._membership.auto_ack:
+                        consumer.ack(record)
+                elif not consumer._run(consumer._fetch()):
+                    return
+        finally:
+            del self  # A notebook keeps the last traceback, which must not keep the handle alive.
 
     async def _fetch(self) -> bool:
         """Buffer the next records for the iterating threads; return False when no more will come."""

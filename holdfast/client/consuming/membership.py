@@ -199,8 +199,12 @@ class Membership(MemberStream):
                 if self.auto_ack:
                     self.ack(one)
                 continue
-            if not await self._more():
-                return
+            try:
+                if not await self._itself._more():
+                    return
+            except BaseException:
+                del self  # A notebook keeps the last traceback, which must not keep the handle alive.
+                raise
 
     async def take(self, limit: int) -> list[Record]:
         """Wait for records and return up to ``limit``; an empty list means that the member is closed.

@@ -2,11 +2,13 @@
 
 import asyncio
 from contextlib import suppress
+from unittest.mock import Mock
 
 import pytest
 
 from holdfast import GroupDefinition, Record
-from holdfast.client.consuming.readers import SETTLE_SECONDS
+from holdfast.client.blocking.membership import SyncMembership
+from holdfast.client.consuming.readers import SETTLE_SECONDS, Readers
 
 from .test_deploys import play
 
@@ -36,6 +38,29 @@ def test_a_loop_that_is_left_by_an_exception_and_begun_again_gets_all_records(re
     play(story)
     assert client_count("holdfast.member.abandoned") == 1
     assert caplog.text.count("no longer reads from it") == 1
+
+
+@KINDS
+def test_the_kept_traceback_of_an_interrupted_loop_does_not_keep_its_member(records):
+    async def story(bus, _):
+        with pytest.raises(TimeoutError) as kept:
+            async with asyncio.timeout(2):
+                await anext(aiter(records(bus)))
+        await asyncio.sleep(3)
+        assert (await bus.group("g")).members == (), kept
+
+    play(story)
+
+
+def test_the_kept_traceback_of_a_blocking_loop_does_not_keep_its_member():
+    def interrupt(work):
+        work.close()
+        raise KeyboardInterrupt
+
+    member = Mock(readers=Readers())
+    with pytest.raises(KeyboardInterrupt) as kept:
+        list(SyncMembership(member, Mock(), interrupt)._handle())
+    assert member.readers.are_gone(0, working=False), kept
 
 
 @KINDS
