@@ -34,6 +34,7 @@ from holdfast.cli.commands import (
     transfer,
     vacuum,
     where,
+    worker,
 )
 from holdfast.cli.framework.arguments import ValuesCommand
 
@@ -87,6 +88,7 @@ app.command("replay", rich_help_panel=_DATA)(replay.replay)
 app.command("cut", rich_help_panel=_DATA)(cut.cut)
 app.command("table", rich_help_panel=_DATA)(table.table)
 app.command("consume", rich_help_panel=_DATA)(consume.consume)
+app.command("run", rich_help_panel=_DATA)(worker.run)
 app.command("push", rich_help_panel=_DATA)(push.push)
 app.add_typer(backup.app, name="backup", rich_help_panel=_SAFETY)
 app.command("restore", rich_help_panel=_SAFETY)(backup.restore)

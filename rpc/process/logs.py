@@ -2,54 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import sys
-from datetime import UTC, datetime
-from typing import Any
 
 from holdfast.rpc.settings import Log
-from holdfast.text.plain_text import plain
-
-_STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
-
-
-class JsonFormatter(logging.Formatter):
-    """Time, level, logger, message, node, and whatever ``extra`` held."""
-
-    def __init__(self, node_id: str) -> None:
-        super().__init__()
-        self._node_id = node_id
-
-    def format(self, record: logging.LogRecord) -> str:
-        line: dict[str, object] = {
-            "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
-            "level": record.levelname.lower(),
-            "logger": record.name,
-            "node": self._node_id,
-            "message": record.getMessage(),
-        }
-        line.update((key, value) for key, value in vars(record).items() if key not in _STANDARD)
-        if record.exc_info:
-            line["exception"] = self.formatException(record.exc_info)
-        # JSON lets this one control character pass.
-        return json.dumps(line, default=str).replace("\x7f", "\\u007f")
-
-
-class TextFormatter(logging.Formatter):
-    """Time, level, logger and message; text of others cannot write lines, or command a terminal."""
-
-    def __init__(self) -> None:
-        super().__init__("%(asctime)s %(levelname)-7s %(name)s: %(message)s")
-
-    def formatMessage(self, record: logging.LogRecord) -> str:
-        record.message = plain(record.message)
-        line = super().formatMessage(record)
-        stack = plain(getattr(record, "stack", ""), keep="\n")
-        return f"{line}\n{stack}" if stack else line
-
-    def formatException(self, ei: Any) -> str:
-        return plain(super().formatException(ei), keep="\n")
+from holdfast.text.log_format import JsonFormatter, TextFormatter
 
 
 def _news(record: logging.LogRecord) -> bool:

@@ -10,7 +10,8 @@ import pytest
 from grpc._cython import cygrpc
 
 from holdfast.common.log_limit import LogLimit
-from holdfast.rpc.process.logs import JsonFormatter, TextFormatter, quiet_grpc
+from holdfast.rpc.process.logs import quiet_grpc
+from holdfast.text.log_format import JsonFormatter, TextFormatter
 
 
 def test_a_reader_that_leaves_is_no_traceback(caplog: pytest.LogCaptureFixture) -> None:
