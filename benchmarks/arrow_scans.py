@@ -1,4 +1,4 @@
-"""Measures typed Arrow scans: ``python -m benchmarks.arrow_scans``.
+"""Measures typed Arrow scans: ``python -m benchmarks arrow-scans``.
 
 One local broker holds JSON records of about 100 bytes, published 10,000 at a time. The benchmark prints the
 client's memory during an export to Parquet, and its processor time for filling a data frame.
@@ -6,12 +6,11 @@ client's memory during an export to Parquet, and its processor time for filling 
 
 from __future__ import annotations
 
-import argparse
 import json
 import os
 import tempfile
 import time
-from collections.abc import Callable, Sized
+from collections.abc import Callable, Sequence, Sized
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
@@ -21,8 +20,9 @@ import pyarrow as pa
 from pyarrow.parquet import ParquetWriter
 
 import holdfast
-from benchmarks.compare.usage import usage
-from holdfast.chaos.processes import LocalCluster
+from benchmarks.harness import local_cluster
+from benchmarks.options import Option, parse_options
+from benchmarks.usage import usage
 from holdfast.integrations.arrow import scan
 
 _BATCH = 10_000
@@ -53,7 +53,7 @@ def export(bus: holdfast.SyncClient, path: Path) -> None:
     )
 
 
-def compare(bus: holdfast.SyncClient) -> None:
+def compare(bus: holdfast.SyncClient, records: int) -> None:
     """Fill a pandas frame with the same columns in each way, in five alternating rounds."""
 
     def replayed() -> pandas.DataFrame:
@@ -66,11 +66,11 @@ def compare(bus: holdfast.SyncClient) -> None:
                 key=r.key,
                 timestamp=r.timestamp_us,
             )
-            for r in bus.replay("orders", end=_FRAME)
+            for r in bus.replay("orders", end=records)
         )
 
     def scanned(value: object) -> pandas.DataFrame:
-        return pa.table(scan(bus, "orders", value=value, end=_FRAME)).flatten().to_pandas()
+        return pa.table(scan(bus, "orders", value=value, end=records)).flatten().to_pandas()
 
     schema = pa.schema(scan(bus, "orders", value=Order).schema.field("value").type)
     ways: dict[str, Callable[[], Sized]] = {
@@ -89,22 +89,25 @@ def compare(bus: holdfast.SyncClient) -> None:
         )
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--records", type=int, default=10_000_000)
-    records = max(parser.parse_args().records, _FRAME)
+OPTIONS = (Option("--records", 10_000_000, quick=1000),)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    records = options.records
     with (
         tempfile.TemporaryDirectory() as folder,
-        LocalCluster(Path(folder), size=1) as cluster,
+        local_cluster(1) as cluster,
         holdfast.connect_sync(cluster.endpoints) as bus,
     ):
         bus.create_topic("orders", partitions=1)
         for first in range(0, records, _BATCH):
             bus.publish_many(
-                "orders", [_VALUE % (n, n % 997, n % 9973) for n in range(first, first + _BATCH)]
+                "orders",
+                [_VALUE % (n, n % 997, n % 9973) for n in range(first, min(first + _BATCH, records))],
             )
         export(bus, Path(folder) / "orders.parquet")
-        compare(bus)
+        compare(bus, min(records, _FRAME))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""``python -m benchmarks.backup``: what backups cost publishers, and whether memory grows with the data.
+"""``python -m benchmarks backup``: what backups cost publishers, and whether memory grows with the data.
 
 First a broker is copied while nothing else happens, twice, the second time with eight times the data: the
 peaks of the broker's and the copying process's own memory are compared. Then a client publishes as fast as it
@@ -18,26 +18,22 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import uvloop
 
 import holdfast
-from holdfast.chaos.processes import BrokerProcess, LocalCluster
+from benchmarks.harness import local_cluster
+from benchmarks.options import Option, parse_options
+from benchmarks.usage import memory
+from holdfast.chaos.processes import BrokerProcess
 
 MIB = 1 << 20
 GOAL = 0.8
 #: Published in the turns.
 VALUES = [b'{"order":%d,"state":"paid","amount":1250,"currency":"EUR"}' % number for number in range(20_000)]
 PUBLISHERS = 3
-
-
-def memory(pid: int) -> int:
-    """Bytes of a process's own memory, without mapped files (Linux)."""
-    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-        if line.startswith("RssAnon:"):
-            return int(line.split()[1]) << 10
-    return 0
 
 
 async def fill(bus: holdfast.Client, size: int) -> None:
@@ -70,8 +66,8 @@ class Copying:
         """Wait for the end of a backup."""
         ended = self._process.stdout
         while ended is not None and not select.select([ended], [], [], 0.02)[0]:
-            self.broker = max(self.broker, memory(self._broker.pid))
-            self.backup = max(self.backup, memory(self._process.pid))
+            self.broker = max(self.broker, *memory([self._broker.pid]))
+            self.backup = max(self.backup, *memory([self._process.pid]))
         if ended is None or not ended.readline():
             raise SystemExit("the backup failed")
 
@@ -93,7 +89,7 @@ async def publish(bus: holdfast.Client, seconds: float) -> float:
 
     async def one() -> None:
         nonlocal published
-        while time.perf_counter() - began < seconds:
+        while not published or time.perf_counter() - began < seconds:
             await bus.publish_many("load", VALUES)
             published += len(VALUES)
 
@@ -138,26 +134,23 @@ async def measure(broker: BrokerProcess, folder: Path, size: int, pairs: int, se
     return met
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--mib", type=int, default=1024, help="data in the broker")
-    parser.add_argument("--pairs", type=int, default=15, help="turns with and without a backup")
-    parser.add_argument("--seconds", type=float, default=2.0, help="of a turn")
-    parser.add_argument("--copy", nargs=2, help=argparse.SUPPRESS)
-    arguments = parser.parse_args()
-    if arguments.copy:
-        uvloop.run(copy(arguments.copy[0], Path(arguments.copy[1])))
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        LocalCluster(Path(directory), size=1) as cluster,
-        asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
-    ):
+OPTIONS = (
+    Option("--mib", 1024, quick=2, help="data in the broker"),
+    Option("--pairs", 15, quick=1, help="turns with and without a backup"),
+    Option("--seconds", 2.0, quick=0.05, help="of a turn"),
+    Option("--copy", nargs=2, help=argparse.SUPPRESS),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    if options.copy:
+        uvloop.run(copy(options.copy[0], Path(options.copy[1])))
+    with tempfile.TemporaryDirectory() as directory, local_cluster(1) as cluster:
         (broker,) = cluster.brokers.values()
-        work = measure(broker, Path(directory), arguments.mib * MIB, arguments.pairs, arguments.seconds)
-        met = runner.run(work)
-    return 0 if met else 1
+        work = measure(broker, Path(directory), options.mib * MIB, options.pairs, options.seconds)
+        met = uvloop.run(work)
+    return 0 if met or options.quick else 1
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ import statistics
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -21,6 +22,7 @@ from pathlib import Path
 from celery import Celery
 
 import holdfast.integrations.celery  # noqa: F401
+from benchmarks.options import Option, parse_options
 from benchmarks.peers.catalog import cluster_class
 from benchmarks.peers.processes import Process, until
 
@@ -60,14 +62,14 @@ async def compare(options: argparse.Namespace) -> None:
     async with AsyncExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="holdfast-celery-")))
         systems = {}
-        for name, scheme in SCHEMES.items():
+        for name in options.systems:
             if missing := cluster_class(name).missing():
                 raise SystemExit(missing)
             (folder / name).mkdir()
             cluster = cluster_class(name)(folder / name)
             stack.push_async_callback(cluster.stop)
             await cluster.start()
-            url = f"{scheme}://{cluster.addresses()[0]}"
+            url = f"{SCHEMES[name]}://{cluster.addresses()[0]}"
             command = [sys.executable, "-m", "benchmarks.celery_tasks", "--worker", url]
             worker = Process([*command, f"--prefetch={options.prefetch}"], folder / f"{name}.log")
             stack.push_async_callback(worker.end)
@@ -84,16 +86,21 @@ async def compare(options: argparse.Namespace) -> None:
             medians = {name: statistics.median(values) for name, values in rates.items()}
             for name, values in rates.items():
                 print(f"  {name:<16}{medians[name]:7.0f} tasks/s  [{min(values):.0f} … {max(values):.0f}]")
-            print(f"  Holdfast / the faster other: {medians.pop('holdfast') / max(medians.values()):.2f}")
+            if (ours := medians.pop("holdfast", None)) and medians:
+                print(f"  Holdfast / the faster other: {ours / max(medians.values()):.2f}")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--tasks", type=int, default=1000, help="tasks in each measurement")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--prefetch", type=int, default=4, help="Celery's prefetch multiplier")
-    parser.add_argument("--worker", help=argparse.SUPPRESS)
-    options = parser.parse_args()
+OPTIONS = (
+    Option("--tasks", 1000, quick=10, help="tasks in each measurement"),
+    Option("--systems", list(SCHEMES), quick=["holdfast"], nargs="+", choices=SCHEMES),
+    Option("--rounds", 3, quick=1),
+    Option("--prefetch", 4, help="Celery's prefetch multiplier"),
+    Option("--worker", help=argparse.SUPPRESS),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    options = parse_options(__doc__, OPTIONS, arguments)
     if options.worker:
         make_app(options.worker).worker_main(["worker", "-c2", f"--prefetch-multiplier={options.prefetch}"])
     else:

@@ -1,4 +1,4 @@
-"""Measures compaction on three brokers: ``python -m benchmarks.compaction``.
+"""Measures compaction on three brokers: ``python -m benchmarks compaction``.
 
 1. A topic with ``--records`` records of a tenth as many keys is compacted, after one of a tenth of that size.
    Meanwhile linearizable reads, each of which needs turns of the engines, show the longest stall.
@@ -14,15 +14,16 @@ import argparse
 import asyncio
 import random
 import statistics
-import tempfile
 import time
+from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 
 import uvloop
 
 import holdfast
-from benchmarks.timers import memory
+from benchmarks.harness import local_cluster, pids_of
+from benchmarks.options import BROKERS, Option, parse_options
+from benchmarks.usage import memory
 from holdfast.chaos.processes import LocalCluster
 
 _VALUE_BYTES = 100
@@ -83,7 +84,7 @@ async def publish_for(bus: holdfast.Client, seconds: float) -> float:
 
     async def work() -> None:
         nonlocal calls
-        while time.monotonic() - began < seconds:
+        while not calls or time.monotonic() - began < seconds:
             await bus.publish_many("other", values)
             calls += 1
 
@@ -91,17 +92,17 @@ async def publish_for(bus: holdfast.Client, seconds: float) -> float:
     return calls * _PER_CALL / (time.monotonic() - began)
 
 
-async def beside(bus: holdfast.Client, records: int, rounds: int) -> None:
+async def beside(bus: holdfast.Client, records: int, options: argparse.Namespace) -> None:
     """Print how fast a producer is beside a compaction, as a share of its usual speed."""
     await bus.create_topic("other", partitions=_PARTITIONS)
     await fill(bus, "beside", records, records // 10)
     ratios = []
-    for _ in range(rounds):
-        alone = await publish_for(bus, 1.5)
+    for _ in range(options.rounds):
+        alone = await publish_for(bus, options.turn)
         await bus.change_topic("beside", compact_after_ms=1)
         compacting = asyncio.ensure_future(bus.compact_topic("beside"))
-        ratios.append(await publish_for(bus, 1.5) / alone)
-        if compacting.done():
+        ratios.append(await publish_for(bus, options.turn) / alone)
+        if compacting.done() and not options.quick:
             raise SystemExit("the compaction ended before the measurement; give more --records")
         await bus.change_topic("beside", compact_after_ms=0)
         await compacting
@@ -111,12 +112,12 @@ async def beside(bus: holdfast.Client, records: int, rounds: int) -> None:
 
 async def measure_passes(cluster: LocalCluster, options: argparse.Namespace) -> None:
     """Run the first two parts."""
-    pids = [broker.pid for broker in cluster.brokers.values()]
+    pids = pids_of(cluster)
     async with holdfast.connect(cluster.endpoints) as bus:
         small = await one_pass(bus, pids, options.records // 10)
         large = await one_pass(bus, pids, options.records)
         print(f"ten times the data took {large / small:.1f} times as long")
-        await beside(bus, min(options.records, 1_000_000), options.rounds)
+        await beside(bus, min(options.records, 1_000_000), options)
 
 
 async def measure_disk(cluster: LocalCluster, options: argparse.Namespace) -> None:
@@ -146,23 +147,23 @@ async def measure_disk(cluster: LocalCluster, options: argparse.Namespace) -> No
     print(f"data of a broker while {written / 1e6:,.0f} MB were written in {options.seconds} s: {shown} MB")
 
 
-def main() -> None:
+OPTIONS = (
+    BROKERS,
+    Option("--records", 1_000_000, quick=2000),
+    Option("--rounds", 5, quick=1, help="of the second part"),
+    Option("--turn", 1.5, quick=0.05, help="seconds of each turn of the second part"),
+    Option("--seconds", 40, quick=1, help="of the third part"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
     """Parse the arguments, and measure on temporary clusters."""
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--records", type=int, default=1_000_000)
-    parser.add_argument("--rounds", type=int, default=5, help="of the second part")
-    parser.add_argument("--seconds", type=int, default=40, help="of the third part")
-    options = parser.parse_args()
+    options = parse_options(__doc__, OPTIONS, arguments)
     # Only the benchmark begins passes in the first cluster. The second one keeps a short log.
     requested = {"HOLDFAST_MAINTENANCE_INTERVAL_MS": str(24 * 3_600_000)}
     background = {"HOLDFAST_MAINTENANCE_INTERVAL_MS": "1000", "HOLDFAST_QUOTA_BYTES": str(1 << 30)}
     for measure, settings in (measure_passes, requested), (measure_disk, background):
-        with (
-            tempfile.TemporaryDirectory() as folder,
-            LocalCluster(Path(folder), settings=settings) as cluster,
-        ):
+        with local_cluster(options.brokers, settings=settings) as cluster:
             uvloop.run(measure(cluster, options))
 
 

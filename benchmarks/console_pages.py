@@ -6,18 +6,19 @@ over many, per refresh interval. It leaves out the brokers' scans, which also ru
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import json
 import statistics
-import tempfile
 import time
-from pathlib import Path
+from collections.abc import Sequence
 
 import httpx
 
 import holdfast
-from benchmarks.idle_groups import make_groups, processor_seconds
+from benchmarks.harness import local_cluster, pids_of
+from benchmarks.idle_groups import make_groups
+from benchmarks.options import BROKERS, Option, parse_options
+from benchmarks.usage import processor_seconds
 from holdfast.chaos.console import running_console
 from holdfast.chaos.processes import LocalCluster
 
@@ -45,7 +46,7 @@ async def load(http: httpx.AsyncClient, address: str) -> float:
 
 async def refresh_cost(cluster: LocalCluster, http: httpx.AsyncClient, address: str, loads: int) -> float:
     """Return the processor seconds of all brokers for one load of a page, less their time without loads."""
-    pids = [broker.pid for broker in cluster.brokers.values()]
+    pids = pids_of(cluster)
     before = sum(map(processor_seconds, pids))
     seconds = sum([await load(http, address) for _ in range(loads)])
     after = sum(map(processor_seconds, pids))
@@ -81,19 +82,17 @@ async def measure(cluster: LocalCluster, url: str, groups: int, loads: int) -> N
             )
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--groups", type=int, default=10_000)
-    parser.add_argument("--loads", type=int, default=100, help="for each measurement of processor time")
-    arguments = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        LocalCluster(Path(folder), secure=False) as cluster,
-        running_console(cluster.endpoints) as console,
-    ):
-        asyncio.run(measure(cluster, console.url, arguments.groups, arguments.loads))
+OPTIONS = (
+    BROKERS,
+    Option("--groups", 10_000, quick=5),
+    Option("--loads", 100, quick=1, help="for each measurement of processor time"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    with local_cluster(options.brokers) as cluster, running_console(cluster.endpoints) as console:
+        asyncio.run(measure(cluster, console.url, options.groups, options.loads))
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@ import time
 from collections.abc import Awaitable, Sequence
 from typing import NamedTuple
 
-from benchmarks.compare.usage import usage
+from benchmarks.usage import usage
 
 
 class Cost(NamedTuple):

@@ -1,4 +1,4 @@
-"""``python -m benchmarks.costly_conditions``: how much longer a publish waits beside the worst conditions.
+"""``python -m benchmarks costly-conditions``: how much longer a publish waits beside the worst conditions.
 
 One local broker judges records by a condition of the maximum length, for groups or for routes. Meanwhile a
 client publishes to another topic, one record at a time. Each line has the median and the longest wait, less
@@ -8,19 +8,19 @@ publish, which depends less on what else the machine does.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
-import tempfile
 import time
+from collections.abc import Sequence
 from contextlib import AsyncExitStack
-from pathlib import Path
 from statistics import median
 
 import uvloop
 
 import holdfast
+from benchmarks.harness import local_cluster
+from benchmarks.options import Option, parse_options
+from benchmarks.usage import processor_seconds
 from holdfast.chaos.processes import LocalCluster
-from holdfast.chaos.soak.probe import cpu_seconds
 from holdfast.conditions.parser import MAX_LENGTH
 
 
@@ -41,11 +41,11 @@ CASES = {
 async def publish_for(bus: holdfast.Client, pid: int, seconds: float) -> tuple[list[float], float]:
     """Return the wait of each publish, and the broker's most processor time during one, in milliseconds."""
     waits, most, end = [], 0.0, time.perf_counter() + seconds
-    while (began := time.perf_counter()) < end:
-        before = cpu_seconds(pid)
+    while (began := time.perf_counter()) < end or not waits:
+        before = processor_seconds(pid)
         await bus.publish("other", b"x")
         waits.append((time.perf_counter() - began) * 1e3)
-        most = max(most, (cpu_seconds(pid) - before) * 1e3)
+        most = max(most, (processor_seconds(pid) - before) * 1e3)
     return waits, most
 
 
@@ -82,19 +82,19 @@ async def measure(cluster: LocalCluster, case: str, many: int, seconds: float) -
             )
 
 
-def main() -> None:
+OPTIONS = (
+    Option("--many", 20, quick=2, help="groups or routes at once"),
+    Option("--seconds", 3.0, quick=0.1, help="of publishing for each line"),
+    Option("--only", action="append", choices=CASES, help="run these cases only"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
     """Measure each case on a new broker."""
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--many", type=int, default=20, help="groups or routes at once")
-    parser.add_argument("--seconds", type=float, default=3.0, help="of publishing for each line")
-    parser.add_argument("--only", action="append", choices=CASES, help="run these cases only")
-    arguments = parser.parse_args()
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        for case in arguments.only or CASES:
-            with tempfile.TemporaryDirectory() as directory, LocalCluster(Path(directory), 1) as cluster:
-                runner.run(measure(cluster, case, arguments.many, arguments.seconds))
+    options = parse_options(__doc__, OPTIONS, arguments)
+    for case in options.only or CASES:
+        with local_cluster(1) as cluster:
+            uvloop.run(measure(cluster, case, options.many, options.seconds))
 
 
 if __name__ == "__main__":

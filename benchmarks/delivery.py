@@ -1,4 +1,4 @@
-"""``make bench-delivery``: records per second that a member of a group receives and settles.
+"""``python -m benchmarks delivery``: records per second that a member of a group receives and settles.
 
 This checkout and a released commit each have three local brokers and one client process. They work in turn,
 round by round, so that both meet the same machine; the result is the median of the rounds' ratios.
@@ -9,14 +9,15 @@ round by round, so that both meet the same machine; the result is the median of 
 
 from __future__ import annotations
 
-import argparse
 import os
 import subprocess
 import sys
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
+from benchmarks.options import BROKERS, Option, parse_options, refuse
 from holdfast.chaos import released
 
 #: As multiples of the first release's speed.
@@ -27,10 +28,10 @@ _WORK = Path(__file__).resolve().with_name("delivery_work.py")
 class Side:
     """The brokers and the client of one source tree."""
 
-    def __init__(self, stack: ExitStack, tree: Path, records: int) -> None:
+    def __init__(self, stack: ExitStack, tree: Path, records: int, brokers: int) -> None:
         self._process = stack.enter_context(
             subprocess.Popen(
-                [sys.executable, _WORK, str(records)],
+                [sys.executable, _WORK, str(records), str(brokers)],
                 env=os.environ | released.environment(tree),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -65,23 +66,27 @@ def compare(name: str, ours: Side, theirs: Side, runs: int, commit: str) -> str:
     return f"{line}; goal {GOALS[name]:g}: {'met' if median(ratios) >= GOALS[name] else 'NOT MET'}"
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--runs", type=int, default=7)
-    parser.add_argument("--records", type=int, default=400_000, help="published to each of the two topics")
-    parser.add_argument("--only", choices=("", *GOALS), default="")
-    parser.add_argument("--against", default=released.FIRST_RELEASE, help="the commit to compare with")
-    given = parser.parse_args()
+OPTIONS = (
+    BROKERS,
+    Option("--runs", 7, quick=1),
+    Option("--records", 400_000, quick=400, help="published to each of the two topics"),
+    Option("--only", "", choices=("", *GOALS)),
+    Option("--against", released.FIRST_RELEASE, help="the commit to compare with"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    options = parse_options(__doc__, OPTIONS, arguments)
     try:
-        other = released.source(given.against)
+        other = released.source(options.against)
     except released.MissingReleaseError as error:
-        parser.error(str(error))
+        refuse(str(error))
     with ExitStack() as stack:
-        ours, theirs = (Side(stack, tree, given.records) for tree in (_WORK.parents[1], other))
-        for name in [given.only] if given.only else GOALS:
-            print(compare(name, ours, theirs, given.runs, given.against), flush=True)
+        ours, theirs = (
+            Side(stack, tree, options.records, options.brokers) for tree in (_WORK.parents[1], other)
+        )
+        for name in [options.only] if options.only else GOALS:
+            print(compare(name, ours, theirs, options.runs, options.against), flush=True)
 
 
 if __name__ == "__main__":

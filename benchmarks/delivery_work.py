@@ -1,6 +1,6 @@
-"""The workloads of ``delivery.py``, on three brokers of whichever release this process imports.
+"""The workloads of ``delivery.py``, on brokers of whichever release this process imports.
 
-    python benchmarks/delivery_work.py RECORDS
+    python benchmarks/delivery_work.py RECORDS BROKERS
 
 It prints ``ready``, and then answers each name of a workload on standard input with records per second.
 """
@@ -99,7 +99,10 @@ async def serve(endpoints: list[str], count: int) -> None:
 
 
 def main() -> None:
-    with tempfile.TemporaryDirectory() as directory, LocalCluster(Path(directory)) as cluster:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        LocalCluster(Path(directory), int(sys.argv[2])) as cluster,
+    ):
         cluster.wait_leader()
         uvloop.run(serve(cluster.endpoints, int(sys.argv[1])))
 

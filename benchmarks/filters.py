@@ -1,4 +1,4 @@
-"""``python -m benchmarks.filters``: how fast a group passes records of which its filter accepts 1 %.
+"""``python -m benchmarks filters``: how fast a group passes records of which its filter accepts 1 %.
 
 Three local brokers, one topic of three partitions with JSON records of 1 KiB. One member of each group
 acknowledges all that it is sent. Each speed counts all records of the topic, and is compared with that of a
@@ -8,18 +8,18 @@ the region in the subject, and a consumer filters by subject.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import json
-import tempfile
 import time
+from collections.abc import Sequence
 from contextlib import AsyncExitStack
-from pathlib import Path
 from statistics import median
 
 import uvloop
 
 import holdfast
+from benchmarks.harness import local_cluster
+from benchmarks.options import BROKERS, Option, parse_options
 from holdfast import GroupDefinition
 from holdfast.chaos.processes import LocalCluster
 from holdfast.client.model.groups import Ordering
@@ -110,19 +110,19 @@ async def measure_nats(records: int) -> None:
         report("NATS", seconds, records)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--records", type=int, default=300_000, help="records in the topic")
-    parser.add_argument("--nats", action="store_true", help="also measure a subject filter of NATS JetStream")
-    arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory, LocalCluster(Path(directory)) as cluster:
-        cluster.wait_leader()
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(measure(cluster, arguments.records))
-    if arguments.nats:
-        uvloop.run(measure_nats(arguments.records))
+OPTIONS = (
+    BROKERS,
+    Option("--records", 300_000, quick=300, help="records in the topic"),
+    Option("--nats", action="store_true", help="also measure a subject filter of NATS JetStream"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    with local_cluster(options.brokers) as cluster:
+        uvloop.run(measure(cluster, options.records))
+    if options.nats:
+        uvloop.run(measure_nats(options.records))
 
 
 if __name__ == "__main__":

@@ -8,9 +8,29 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+from holdfast.chaos.processes import LocalCluster
+
+
+@contextmanager
+def local_cluster(
+    brokers: int, *, directory: Path | None = None, settings: Mapping[str, str] | None = None
+) -> Iterator[LocalCluster]:
+    """Run a new cluster that has a leader, and remove its data afterwards."""
+    with (
+        tempfile.TemporaryDirectory(prefix="holdfast-bench-", dir=directory) as folder,
+        LocalCluster(Path(folder), brokers, settings=settings) as cluster,
+    ):
+        yield cluster
+
+
+def pids_of(cluster: LocalCluster) -> list[int]:
+    """Return the process ids of all brokers."""
+    return [broker.pid for broker in cluster.brokers.values()]
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +95,7 @@ def report(rows: list[Row], *, as_json: bool) -> None:
             print(row)
 
 
-def calibration(folder: Path, syncs: int = 300) -> str:
+def calibration(folder: Path | None = None, syncs: int = 300) -> str:
     """The machine: cores, and the median of a bare 4 KiB append with fdatasync in ``folder``."""
     seconds = []
     with tempfile.TemporaryFile(dir=folder) as file:

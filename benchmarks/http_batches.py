@@ -1,4 +1,4 @@
-"""``python -m benchmarks.http_batches``: compares publishing batches by HTTP with the client library.
+"""``python -m benchmarks http-batches``: compares publishing batches by HTTP with the client library.
 
 Three local brokers and a console. Both sides publish the same batches of keyed records, with the same number
 of batches in flight, in alternating rounds. The HTTP side's time includes writing the JSON.
@@ -11,26 +11,19 @@ import asyncio
 import http.client
 import os
 import statistics
-import tempfile
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
-from pathlib import Path
 
 import msgspec
 import uvloop
 
 import holdfast
-from benchmarks.harness import Row, Stopwatch, calibration, report
+from benchmarks.harness import Row, Stopwatch, calibration, local_cluster, report
+from benchmarks.options import BROKERS, Option, parse_options
+from benchmarks.usage import processor_seconds
 from holdfast.chaos.console import RunningConsole, running_console
-from holdfast.chaos.processes import LocalCluster
 
 IN_FLIGHT = 4
-
-
-def processor_seconds(pid: int) -> float:
-    """Return the processor time that a process has used."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 async def timed(sender: Callable[[], Awaitable[None]], pid: int) -> tuple[float, float]:
@@ -91,18 +84,21 @@ async def run(endpoints: list[str], console: RunningConsole, options: argparse.N
         return [await compare(bus, console, size, options) for size in (100, 1024)]
 
 
-def main() -> None:
+OPTIONS = (
+    BROKERS,
+    Option("--batch", 1000, quick=10, help="records in a batch"),
+    Option("--batches", 25, quick=2, help="batches of each sender in a round"),
+    Option("--rounds", 5, quick=1),
+    Option("--json", action="store_true"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
     """Print the speed of both ways, and their ratio."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--batch", type=int, default=1000, help="records in a batch")
-    parser.add_argument("--batches", type=int, default=25, help="batches of each sender in a round")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--json", action="store_true")
-    options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        print(calibration(Path(folder)))
-        with LocalCluster(Path(folder), size=3) as cluster, running_console(cluster.endpoints) as console:
-            report(uvloop.run(run(cluster.endpoints, console, options)), as_json=options.json)
+    options = parse_options(__doc__, OPTIONS, arguments)
+    print(calibration())
+    with local_cluster(options.brokers) as cluster, running_console(cluster.endpoints) as console:
+        report(uvloop.run(run(cluster.endpoints, console, options)), as_json=options.json)
 
 
 if __name__ == "__main__":

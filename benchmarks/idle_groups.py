@@ -1,4 +1,4 @@
-"""``python -m benchmarks.idle_groups``: what many groups and members cost a leader when nothing happens.
+"""``python -m benchmarks idle-groups``: what many groups and members cost a leader when nothing happens.
 
 Three local brokers; 10,000 groups are made and 1,000 members join a part of them, ten a group. Then
 nothing is published for 20 s, and the processor seconds each broker used in that time are printed.
@@ -6,18 +6,18 @@ nothing is published for 20 s, and the processor seconds each broker used in tha
 
 from __future__ import annotations
 
-import argparse
 import asyncio
-import os
 import sys
-import tempfile
 import time
+from collections.abc import Sequence
 from contextlib import AsyncExitStack
-from pathlib import Path
 
 import uvloop
 
 import holdfast
+from benchmarks.harness import local_cluster
+from benchmarks.options import BROKERS, Option, parse_options, refuse
+from benchmarks.usage import processor_seconds
 from holdfast import GroupDefinition
 from holdfast.chaos.processes import LocalCluster
 from holdfast.client.model.events import Assigned, SubscriptionEvent
@@ -28,12 +28,6 @@ AT_ONCE = 64
 DEFINITION = GroupDefinition(topics=["orders"], ordering="key")
 #: What the bound is: one core.
 GOAL = 1.0
-
-
-def processor_seconds(pid: int) -> float:
-    """User and system time of a process so far (Linux)."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 async def make_groups(bus: holdfast.Client, count: int) -> None:
@@ -86,7 +80,7 @@ async def measure(cluster: LocalCluster, groups: int, members: int, per_client: 
         print(f"{groups:,} groups made in {made - began:.1f} s", file=sys.stderr)
         happened = await join_all(stack, cluster.endpoints, members, per_client)
         print(f"{members:,} members joined in {time.perf_counter() - made:.1f} s", file=sys.stderr)
-        await asyncio.sleep(5)
+        await asyncio.sleep(min(5, seconds))
         leader = cluster.wait_leader()
         before = {name: processor_seconds(broker.pid) for name, broker in cluster.brokers.items()}
         began = time.perf_counter()
@@ -110,30 +104,26 @@ async def measure(cluster: LocalCluster, groups: int, members: int, per_client: 
         return share < GOAL
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--groups", type=int, default=10_000)
-    parser.add_argument("--members", type=int, default=1_000, help="ten a group, of the first groups")
-    parser.add_argument(
-        "--per-client", type=int, default=20, help="members that share a client's connections"
-    )
-    parser.add_argument("--seconds", type=float, default=20.0, help="how long nothing happens")
-    arguments = parser.parse_args()
-    if arguments.per_client < 1:
-        parser.error("--per-client: at least 1")
-    if not 0 <= arguments.members <= arguments.groups * PER_GROUP:
-        parser.error(f"--members: up to {PER_GROUP} a group")
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        LocalCluster(Path(directory)) as cluster,
-        asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
-    ):
-        met = runner.run(
-            measure(cluster, arguments.groups, arguments.members, arguments.per_client, arguments.seconds)
+OPTIONS = (
+    BROKERS,
+    Option("--groups", 10_000, quick=5),
+    Option("--members", 1_000, quick=5, help="ten a group, of the first groups"),
+    Option("--per-client", 20, help="members that share a client's connections"),
+    Option("--seconds", 20.0, quick=0.2, help="how long nothing happens"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    if options.per_client < 1:
+        refuse("--per-client: at least 1")
+    if not 0 <= options.members <= options.groups * PER_GROUP:
+        refuse(f"--members: up to {PER_GROUP} a group")
+    with local_cluster(options.brokers) as cluster:
+        met = uvloop.run(
+            measure(cluster, options.groups, options.members, options.per_client, options.seconds)
         )
-    return 0 if met else 1
+    return 0 if met or options.quick else 1
 
 
 if __name__ == "__main__":

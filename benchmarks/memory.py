@@ -1,4 +1,4 @@
-"""``python -m benchmarks.memory``: what a broker's memory grows to when clients send more than it can store.
+"""``python -m benchmarks memory``: what a broker's memory grows to when clients send more than it can store.
 
 One broker, and clients that each have a connection of their own and many publishes under way. The most memory
 that the broker has for itself (RssAnon) is printed, beside what its settings allow.
@@ -11,17 +11,17 @@ import asyncio
 import itertools
 import os
 import sys
-import tempfile
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack
-from pathlib import Path
 from typing import Any
 
 import grpc
 import uvloop
 
 import holdfast
+from benchmarks.harness import local_cluster
+from benchmarks.options import Option, parse_options
 from holdfast.chaos.processes import LocalCluster
 from holdfast.rpc.settings import MIB, load
 from holdfast.v1 import bus_pb2, records_pb2
@@ -137,24 +137,22 @@ async def measure(cluster: LocalCluster, options: argparse.Namespace) -> int:
     return most
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--kind", choices=("unary", "stream", "library"), default="stream")
-    parser.add_argument("--clients", type=int, default=200)
-    parser.add_argument("--under-way", type=int, default=100, help="publishes of each client")
-    parser.add_argument("--size", type=int, default=16_384, help="bytes of a record")
-    parser.add_argument("--seconds", type=float, default=15)
-    parser.add_argument("--brokers", type=int, default=1)
-    options = parser.parse_args()
+OPTIONS = (
+    Option("--kind", "stream", choices=("unary", "stream", "library")),
+    Option("--clients", 200, quick=2),
+    Option("--under-way", 100, quick=2, help="publishes of each client"),
+    Option("--size", 16_384, help="bytes of a record"),
+    Option("--seconds", 15.0, quick=0.3),
+    Option("--brokers", 1),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    options = parse_options(__doc__, OPTIONS, arguments)
     limits = load(env=os.environ).limits
     print(f"limits.max_inflight_bytes is {limits.max_inflight_bytes / MIB:.0f} MiB", file=sys.stderr)
     settings = {name: value for name, value in os.environ.items() if name.startswith("HOLDFAST_")}
-    with (
-        tempfile.TemporaryDirectory(prefix="holdfast-memory-") as folder,
-        LocalCluster(Path(folder), options.brokers, settings=settings) as cluster,
-    ):
+    with local_cluster(options.brokers, settings=settings) as cluster:
         uvloop.run(measure(cluster, options))
     return 0
 

@@ -1,4 +1,4 @@
-"""Compares a merged replay of ten topics with a replay of one topic: ``python -m benchmarks.merged``.
+"""Compares a merged replay of ten topics with a replay of one topic: ``python -m benchmarks merged``.
 
 Three local brokers hold the same records of 100 bytes twice: in one topic, and dealt out batch by batch to
 ten topics of three partitions each. Small batches are the hard case, because the merge works on batches.
@@ -6,17 +6,17 @@ ten topics of three partitions each. Small batches are the hard case, because th
 
 from __future__ import annotations
 
-import argparse
 import asyncio
-import tempfile
-from pathlib import Path
+from collections.abc import Sequence
 from statistics import median_low
 
 import uvloop
 
 import holdfast
-from benchmarks.compare.usage import usage
 from benchmarks.cost import Cost, cost_of
+from benchmarks.harness import local_cluster, pids_of
+from benchmarks.options import BROKERS, Option, parse_options
+from benchmarks.usage import usage
 from holdfast.chaos.processes import LocalCluster
 
 _TOPICS = 10
@@ -48,7 +48,7 @@ async def read(bus: holdfast.Client, topics: str | list[str], records: int) -> N
 
 async def measure(cluster: LocalCluster, batches: int, sizes: list[int]) -> None:
     """Print both speeds and their ratio for each size of batches."""
-    pids = [broker.pid for broker in cluster.brokers.values()]
+    pids = pids_of(cluster)
     async with holdfast.connect(cluster.endpoints) as bus:
         for size in sizes:
             one, ten, records = f"one-{size}", [f"ten-{size}.{n}" for n in range(_TOPICS)], batches * size
@@ -67,13 +67,17 @@ async def measure(cluster: LocalCluster, batches: int, sizes: list[int]) -> None
             print(f"the brokers' memory grew by {grown:.1f} MB")
 
 
-def main() -> None:
+OPTIONS = (
+    BROKERS,
+    Option("--batches", 4_000, quick=20, help="batches of each size"),
+    Option("--sizes", [1, 30, 500], type=int, nargs="+", help="records in a batch"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
     """Parse the arguments, and measure on a temporary cluster."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--batches", type=int, default=4_000, help="batches of each size")
-    parser.add_argument("--sizes", type=int, nargs="+", default=[1, 30, 500], help="records in a batch")
-    options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, LocalCluster(Path(folder)) as cluster:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    with local_cluster(options.brokers) as cluster:
         uvloop.run(measure(cluster, options.batches, options.sizes))
 
 

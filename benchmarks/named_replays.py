@@ -1,4 +1,4 @@
-"""``python -m benchmarks.named_replays``: what a named replay costs publishers and live records.
+"""``python -m benchmarks named-replays``: what a named replay costs publishers and live records.
 
 Three local brokers, and a worker in a process of its own. Each round measures with the replay paused and
 then with it running at ``--rate``. A live record's latency runs from the publish call to its handler.
@@ -10,16 +10,15 @@ import argparse
 import asyncio
 import multiprocessing
 import statistics
-import tempfile
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from multiprocessing.connection import Connection
-from pathlib import Path
 
 import uvloop
 
 import holdfast
-from benchmarks.harness import Row, Stopwatch, calibration, report
+from benchmarks.harness import Row, Stopwatch, calibration, local_cluster, report
+from benchmarks.options import BROKERS, Option, parse_options
 from benchmarks.routes import publish
 from holdfast.chaos.processes import LocalCluster
 
@@ -112,19 +111,21 @@ async def measure(cluster: LocalCluster, arguments: argparse.Namespace) -> list[
     ]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rate", type=float, default=2_000, help="of the replay; inf: no limit")
-    parser.add_argument("--window", type=int, default=500_000, help="records of the replay")
-    parser.add_argument("--records", type=int, default=100_000, help="published in each measurement")
-    parser.add_argument("--live", type=int, default=1_000, help="live records in each measurement")
-    parser.add_argument("--rounds", type=int, default=4)
-    arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory, LocalCluster(Path(directory)) as cluster:
-        cluster.wait_leader()
-        print(calibration(Path(directory)))
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            report(runner.run(measure(cluster, arguments)), as_json=False)
+OPTIONS = (
+    BROKERS,
+    Option("--rate", 2_000.0, quick=20, help="of the replay; inf: no limit"),
+    Option("--window", 500_000, quick=5000, help="records of the replay"),
+    Option("--records", 100_000, quick=100, help="published in each measurement"),
+    Option("--live", 1_000, quick=5, help="live records in each measurement"),
+    Option("--rounds", 4, quick=1),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    with local_cluster(options.brokers) as cluster:
+        print(calibration())
+        report(uvloop.run(measure(cluster, options)), as_json=False)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""``python -m benchmarks.routes``: what routes cost publishers, and how soon a copy follows its original.
+"""``python -m benchmarks routes``: what routes cost publishers, and how soon a copy follows its original.
 
 Three local brokers. Records of 1 KiB go in turn to a topic without routes and to one with ten routes on a
 header, which together match 10 % of them. The time with routes includes the wait for the last copy.
@@ -6,17 +6,16 @@ header, which together match 10 % of them. The time with routes includes the wai
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import statistics
-import tempfile
+from collections.abc import Sequence
 from contextlib import aclosing
-from pathlib import Path
 
 import uvloop
 
 import holdfast
-from benchmarks.harness import Row, Stopwatch, calibration, report
+from benchmarks.harness import Row, Stopwatch, calibration, local_cluster, report
+from benchmarks.options import BROKERS, Option, parse_options
 from holdfast.chaos.processes import LocalCluster
 
 ROUTES, KINDS, WINDOW = 10, 100, 5_000
@@ -81,16 +80,18 @@ async def measure(cluster: LocalCluster, records: int, rounds: int) -> list[Row]
         return [await throughput(bus, records, rounds), await latency(bus, 100 * rounds)]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--records", type=int, default=100_000, help="of each round and topic")
-    parser.add_argument("--rounds", type=int, default=5)
-    arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory, LocalCluster(Path(directory)) as cluster:
-        cluster.wait_leader()
-        print(calibration(Path(directory)))
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            report(runner.run(measure(cluster, arguments.records, arguments.rounds)), as_json=False)
+OPTIONS = (
+    BROKERS,
+    Option("--records", 100_000, quick=200, help="of each round and topic"),
+    Option("--rounds", 5, quick=1),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    with local_cluster(options.brokers) as cluster:
+        print(calibration())
+        report(uvloop.run(measure(cluster, options.records, options.rounds)), as_json=False)
 
 
 if __name__ == "__main__":

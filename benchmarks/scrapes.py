@@ -1,4 +1,4 @@
-"""``make bench-scrapes``: the processor time that a scrape of the leader takes with many groups and topics.
+"""Measures the processor time that a scrape of the leader takes with many groups and topics.
 
 Three local brokers with 10,000 groups and 1,000 topics, all with records, are scraped every 15 seconds. The
 leader's use of the processor from the call to the answer counts, less what it uses in as much time otherwise.
@@ -6,13 +6,13 @@ leader's use of the processor from the call to the answer counts, less what it u
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import re
 import sys
 import tempfile
 import time
 import urllib.request
+from collections.abc import Sequence
 from pathlib import Path
 from statistics import mean
 
@@ -20,14 +20,11 @@ import uvloop
 
 import holdfast
 from benchmarks.idle_groups import AT_ONCE, make_groups
+from benchmarks.options import BROKERS, Option, parse_options
+from benchmarks.usage import processor_seconds
 from holdfast.chaos.processes import LocalCluster, free_ports
 
 GOAL_MS = 50.0
-
-
-def processor_seconds(pid: int) -> float:
-    """Seconds of the processor that a process has used (Linux: clock_getcpuclockid(3))."""
-    return time.clock_gettime((~pid << 3) | 2)
 
 
 async def fill(endpoints: list[str], groups: int, topics: int) -> None:
@@ -66,31 +63,37 @@ def measure(pid: int, page: str, scrapes: int, interval: float) -> list[float]:
     return found[1:]
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--groups", type=int, default=10_000)
-    parser.add_argument("--topics", type=int, default=1_000)
-    parser.add_argument("--scrapes", type=int, default=12)
-    parser.add_argument("--interval", type=float, default=15.0, help="seconds between scrapes")
-    given = parser.parse_args()
+OPTIONS = (
+    BROKERS,
+    Option("--groups", 10_000, quick=5),
+    Option("--topics", 1_000, quick=5),
+    Option("--scrapes", 12, quick=1),
+    Option("--interval", 15.0, quick=0.1, help="seconds between scrapes"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    options = parse_options(__doc__, OPTIONS, arguments)
     with tempfile.TemporaryDirectory() as directory:
-        cluster = LocalCluster(Path(directory), settings={"HOLDFAST_TELEMETRY_ENABLED": "true"})
+        cluster = LocalCluster(
+            Path(directory), options.brokers, settings={"HOLDFAST_TELEMETRY_ENABLED": "true"}
+        )
         pages = {}
-        for broker, port in zip(cluster.brokers.values(), free_ports(3), strict=True):
+        for broker, port in zip(cluster.brokers.values(), free_ports(options.brokers), strict=True):
             pages[broker.node_id] = broker.env["HOLDFAST_TELEMETRY_PROMETHEUS"] = f"127.0.0.1:{port}"
         with cluster:
-            uvloop.run(fill(cluster.endpoints, given.groups, given.topics))
+            uvloop.run(fill(cluster.endpoints, options.groups, options.topics))
             leader = cluster.wait_leader()
-            costs = measure(cluster.brokers[leader].pid, pages[leader], given.scrapes, given.interval)
+            costs = measure(cluster.brokers[leader].pid, pages[leader], options.scrapes, options.interval)
             if cluster.wait_leader() != leader:
                 raise SystemExit("the leader changed; retry on a quieter machine")
     cost = mean(costs)
     met = cost <= GOAL_MS
     print(
-        f"{given.groups:,} groups, {given.topics:,} topics: a scrape takes {cost:.1f} ms of a processor, "
+        f"{options.groups:,} groups, {options.topics:,} topics: a scrape takes {cost:.1f} ms of a processor, "
         f"{min(costs):.1f} to {max(costs):.1f} (goal {GOAL_MS:.0f}: {'met' if met else 'NOT MET'})"
     )
-    return 0 if met else 1
+    return 0 if met or options.quick else 1
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""``make bench-security``: the same work with and without encryption, side by side.
+"""``python -m benchmarks security``: the same work with and without encryption, side by side.
 
 Three clusters run at once, and work in turn, in another order each round: without certificates; with
 certificates for the links between brokers, and clients in plain text; with certificates for all, where each
@@ -7,7 +7,6 @@ call is checked for a grant. The client and the brokers share this machine. Rati
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import os
 import random
@@ -15,6 +14,7 @@ import statistics
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from contextlib import AsyncExitStack, ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -24,8 +24,9 @@ from typing import Any
 import uvloop
 
 import holdfast
-from benchmarks.compare.usage import usage
-from benchmarks.harness import Stopwatch, calibration
+from benchmarks.harness import Stopwatch, calibration, pids_of
+from benchmarks.options import BROKERS, Option, parse_options
+from benchmarks.usage import usage
 from holdfast.chaos.processes import LocalCluster
 from holdfast.rpc.access.policy import Policy
 from holdfast.rpc.node.caller import CALLER, Caller, Port
@@ -56,13 +57,13 @@ class Side:
 
     def cpu(self) -> tuple[float, float]:
         """Processor seconds so far: of this process, and of the brokers."""
-        brokers = usage([broker.pid for broker in self.cluster.brokers.values()])
+        brokers = usage(pids_of(self.cluster))
         return time.process_time(), brokers.cpu_seconds
 
 
-def start(kind: str, folder: Path) -> LocalCluster:
+def start(kind: str, folder: Path, brokers: int) -> LocalCluster:
     """Make a cluster; its brokers run once it is entered."""
-    cluster = LocalCluster(folder / kind, secure=kind == "secure")
+    cluster = LocalCluster(folder / kind, brokers, secure=kind == "secure")
     if kind == "links":
         for node_id, broker in cluster.brokers.items():
             broker.env |= cluster.security.settings(node_id, only=False)
@@ -170,23 +171,24 @@ def _verdict(what: str, met: bool, goal: str) -> None:
     print(f"{what}: goal {goal} {'met' if met else 'NOT MET'}")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--records", type=int, default=40_000, help="of 1 KiB, in each round")
-    parser.add_argument("--singles", type=int, default=300, help="publishes one after the other, in each")
-    parser.add_argument("--only", choices=KINDS, action="append", help="these clusters; for a profile")
-    arguments = parser.parse_args()
+OPTIONS = (
+    BROKERS,
+    Option("--rounds", 7, quick=1),
+    Option("--records", 40_000, quick=100, help="of 1 KiB, in each round"),
+    Option("--singles", 300, quick=5, help="publishes one after the other, in each"),
+    Option("--only", choices=KINDS, action="append", help="these clusters; for a profile"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    options = parse_options(__doc__, OPTIONS, arguments)
     micros = check_micros()
     with tempfile.TemporaryDirectory() as directory, ExitStack() as running:
         print(f"{calibration(Path(directory))}; {os.cpu_count()} cores")
-        clusters = {kind: start(kind, Path(directory)) for kind in arguments.only or KINDS}
+        clusters = {kind: start(kind, Path(directory), options.brokers) for kind in options.only or KINDS}
         for cluster in clusters.values():
             running.enter_context(cluster)
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(measure(clusters, arguments.rounds, arguments.records, arguments.singles))
+        uvloop.run(measure(clusters, options.rounds, options.records, options.singles))
     _verdict(f"a permission check takes {micros:.2f} µs", micros < MOST_CHECK_US, f"{MOST_CHECK_US:g} µs")
 
 

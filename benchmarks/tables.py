@@ -1,4 +1,4 @@
-"""Measures how fast a table of a million keys loads: ``python -m benchmarks.tables``.
+"""Measures how fast a table of a million keys loads: ``python -m benchmarks tables``.
 
 Three local brokers get a value of 100 bytes for each key. Then a random half of the keys is written again,
 and the topic is compacted, which leaves gaps in the old batches. With ``--nats``, a key-value bucket on three
@@ -7,19 +7,18 @@ NATS servers gets the same keys, and a watch reads it into a dictionary.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import random
-import tempfile
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from pathlib import Path
 from statistics import median_low
 
 import uvloop
 
 import holdfast
 from benchmarks.cost import cost_of
+from benchmarks.harness import local_cluster, pids_of
+from benchmarks.options import BROKERS, Option, parse_options
 from holdfast.chaos.processes import LocalCluster
 
 _TOPIC = "prices"
@@ -42,7 +41,7 @@ async def report(name: str, load: Callable[[], Awaitable[int]], pids: Sequence[i
 
 async def measure_holdfast(cluster: LocalCluster, rows: dict[str, bytes]) -> float:
     """Return the seconds that the table of the compacted topic takes to load."""
-    pids = [broker.pid for broker in cluster.brokers.values()]
+    pids = pids_of(cluster)
     async with holdfast.connect(cluster.endpoints) as bus:
 
         async def write(keys: list[str]) -> None:
@@ -75,15 +74,19 @@ async def measure_nats(rows: dict[str, bytes]) -> float:
         return await report("NATS", partial(nats_buckets.watch, address, _TOPIC), pids, len(rows))
 
 
-def main() -> None:
+OPTIONS = (
+    BROKERS,
+    Option("--keys", 1_000_000, quick=500),
+    Option("--nats", action="store_true", help="also measure a key-value watch of NATS"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
     """Parse the arguments, and measure on temporary clusters."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--keys", type=int, default=1_000_000)
-    parser.add_argument("--nats", action="store_true", help="also measure a key-value watch of NATS")
-    options = parser.parse_args()
+    options = parse_options(__doc__, OPTIONS, arguments)
     rng = random.Random(0)
     rows = {f"key-{number}": rng.randbytes(100) for number in range(options.keys)}
-    with tempfile.TemporaryDirectory() as folder, LocalCluster(Path(folder)) as cluster:
+    with local_cluster(options.brokers) as cluster:
         ours = uvloop.run(measure_holdfast(cluster, rows))
     if options.nats:
         print(f"speed of Holdfast divided by NATS: {uvloop.run(measure_nats(rows)) / ours:.1f}")

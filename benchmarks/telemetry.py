@@ -1,4 +1,4 @@
-"""``make bench-telemetry``: what publishing and consuming cost with telemetry on, as a share of without.
+"""Measures what publishing and consuming cost with telemetry on, as a share of without.
 
 Two clusters of three brokers with a client process each, one with telemetry. They work in turn, round by
 round, so that both meet the same machine. With telemetry, brokers and client export spans and metrics to a
@@ -18,13 +18,11 @@ import os
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from pathlib import Path
 from typing import NamedTuple
 
 import grpc
@@ -39,8 +37,9 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from opentelemetry.sdk.trace.sampling import ParentBasedTraceIdRatio
 
 import holdfast
-from benchmarks.scrapes import processor_seconds
-from holdfast.chaos.processes import LocalCluster
+from benchmarks.harness import local_cluster, pids_of
+from benchmarks.options import BROKERS, Option, parse_options
+from benchmarks.usage import processor_seconds
 
 VALUE = b"x" * 100
 RATIO = float(os.environ.get("BENCH_RATIO", "0.01"))
@@ -61,17 +60,21 @@ class Cost(NamedTuple):
 # -- the client process ------------------------------------------------------------
 
 
+def _windows(count: int) -> list[int]:
+    return [min(WINDOW, count - first) for first in range(0, count, WINDOW)]
+
+
 async def publish(bus: holdfast.Client, count: int) -> None:
     """Publish outside any span."""
-    for _ in range(0, count, WINDOW):
-        await asyncio.gather(*[bus.publish("t", VALUE) for _ in range(WINDOW)])
+    for size in _windows(count):
+        await asyncio.gather(*[bus.publish("t", VALUE) for _ in range(size)])
 
 
 async def publish_in_spans(bus: holdfast.Client, count: int) -> None:
     """Publish a flood within a span for each few records: the worst case."""
-    for _ in range(0, count, WINDOW):
+    for size in _windows(count):
         futures = []
-        for _ in range(0, WINDOW, IN_SPAN):
+        for _ in range(0, size, IN_SPAN):
             with TRACER.start_as_current_span("request"):
                 futures += [bus.publish("t", VALUE) for _ in range(IN_SPAN)]
         await asyncio.gather(*futures)
@@ -102,8 +105,8 @@ async def bare_spans(bus: holdfast.Client, count: int) -> None:
 
 async def publish_many(bus: holdfast.Client, count: int) -> None:
     """Publish in columns."""
-    for _ in range(0, count, WINDOW):
-        await bus.publish_many("t", [VALUE] * WINDOW)
+    for size in _windows(count):
+        await bus.publish_many("t", [VALUE] * size)
 
 
 async def handle(bus: holdfast.Client, count: int) -> None:
@@ -181,9 +184,9 @@ def work(endpoints: list[str], collector: str) -> None:
 class Side:
     """A cluster and its client, with telemetry or without."""
 
-    def __init__(self, stack: ExitStack, directory: Path, collector: str, *, telemetry: bool) -> None:
+    def __init__(self, stack: ExitStack, brokers: int, collector: str, *, telemetry: bool) -> None:
         settings = {"HOLDFAST_TELEMETRY_ENABLED": "true", "HOLDFAST_TELEMETRY_OTLP_ENDPOINT": collector}
-        self._cluster = stack.enter_context(LocalCluster(directory, settings=settings if telemetry else None))
+        self._cluster = stack.enter_context(local_cluster(brokers, settings=settings if telemetry else None))
         self._client = subprocess.Popen(
             [sys.executable, "-m", "benchmarks.telemetry", "--client", collector, *self._cluster.endpoints],
             env=os.environ | {"BENCH_TELEMETRY": "on" if telemetry else "off"},
@@ -198,7 +201,7 @@ class Side:
         """Do a piece of work."""
         assert self._client.stdin is not None
         assert self._client.stdout is not None
-        pids = [broker.pid for broker in self._cluster.brokers.values()]
+        pids = pids_of(self._cluster)
         print(json.dumps([name, count, pids]), file=self._client.stdin, flush=True)
         seconds, processor = json.loads(self._client.stdout.readline())
         return Cost(seconds / count * 1e6, processor / count * 1e6)
@@ -221,36 +224,38 @@ def collecting() -> Iterator[str]:
         server.stop(None).wait()
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--records", type=int, default=50_000, help="of a round; publishes take a multiple")
-    parser.add_argument("--only", choices=("", *WORK), default="")
-    parser.add_argument("--metrics", action="store_true", help="the client has a meter provider, too")
-    parser.add_argument("--sampled-only", action="store_true", help="connect with propagate_unsampled=False")
-    parser.add_argument("--client", nargs="+", help=argparse.SUPPRESS)
-    given = parser.parse_args()
-    if given.client:
-        work(given.client[1:], given.client[0])
+OPTIONS = (
+    BROKERS,
+    Option("--rounds", 7, quick=1),
+    Option("--records", 50_000, quick=200, help="of a round; publishes take a multiple"),
+    Option("--only", "", choices=("", *WORK)),
+    Option("--metrics", action="store_true", help="the client has a meter provider, too"),
+    Option("--sampled-only", action="store_true", help="connect with propagate_unsampled=False"),
+    Option("--client", nargs="+", help=argparse.SUPPRESS),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    if options.client:
+        work(options.client[1:], options.client[0])
         return
-    os.environ["BENCH_SAMPLED_ONLY"] = "yes" if given.sampled_only else ""
-    os.environ["BENCH_METRICS"] = "yes" if given.metrics else ""
-    with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
+    os.environ["BENCH_SAMPLED_ONLY"] = "yes" if options.sampled_only else ""
+    os.environ["BENCH_METRICS"] = "yes" if options.metrics else ""
+    with ExitStack() as stack:
         collector = stack.enter_context(collecting())
-        without = Side(stack, Path(directory, "off"), collector, telemetry=False)
-        within = Side(stack, Path(directory, "on"), collector, telemetry=True)
+        without = Side(stack, options.brokers, collector, telemetry=False)
+        within = Side(stack, options.brokers, collector, telemetry=True)
         for name, (_, times) in WORK.items():
-            if given.only not in ("", name):
+            if options.only not in ("", name):
                 continue
-            count = math.ceil(given.records * times)
+            count = math.ceil(options.records * times)
             if name == FLOOR:
-                costs = [within.measure(name, count).time for _ in range(given.rounds)]
+                costs = [within.measure(name, count).time for _ in range(options.rounds)]
                 print(f"{name}: OpenTelemetry's SDK alone takes {statistics.median(costs):.2f} µs a record")
                 continue
             found: list[tuple[Cost, Cost]] = []
-            for round_ in range(given.rounds + 1):
+            for round_ in range(options.rounds + 1):
                 if round_ % 2:
                     off, on = without.measure(name, count), within.measure(name, count)
                 else:

@@ -1,4 +1,4 @@
-"""``python -m benchmarks.tenants``: how long tenants wait behind the backlog of another one.
+"""``python -m benchmarks tenants``: how long tenants wait behind the backlog of another one.
 
 Three local brokers, one topic of three partitions. One tenant has a million records waiting, then nine others
 get 100 records each. A member works on 16 records at a time, each for a millisecond. It is timed from when it
@@ -8,16 +8,16 @@ records each again, while the backlog is still there.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import sys
-import tempfile
 import time
-from pathlib import Path
+from collections.abc import Sequence
 
 import uvloop
 
 import holdfast
+from benchmarks.harness import local_cluster
+from benchmarks.options import BROKERS, Option, parse_options
 from holdfast import GroupDefinition
 from holdfast.chaos.processes import LocalCluster
 
@@ -97,16 +97,13 @@ async def measure(cluster: LocalCluster, backlog: int) -> None:
                 await asyncio.wait([working])
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--backlog", type=int, default=1_000_000, help="records of the large tenant")
-    arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory, LocalCluster(Path(directory)) as cluster:
-        cluster.wait_leader()
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(measure(cluster, arguments.backlog))
+OPTIONS = (BROKERS, Option("--backlog", 1_000_000, quick=200, help="records of the large tenant"))
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    with local_cluster(options.brokers) as cluster:
+        uvloop.run(measure(cluster, options.backlog))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Measures memory and lateness while many delayed records wait: ``python -m benchmarks.timers``.
+"""Measures memory and lateness while many delayed records wait: ``python -m benchmarks timers``.
 
 Three brokers first store ``--waiting`` records that are due much later. Then ``--rate`` further records come
 due each second, and a reader notes how long after its due time each one arrives. With ``--nats``, three NATS
@@ -9,18 +9,18 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import re
-import tempfile
 import time
 from collections.abc import AsyncIterator, Sequence
 from datetime import UTC, datetime, timedelta
 from operator import sub
-from pathlib import Path
 from typing import Protocol
 
 import uvloop
 
 import holdfast
+from benchmarks.harness import local_cluster, pids_of
+from benchmarks.options import BROKERS, Option, parse_options, refuse
+from benchmarks.usage import memory
 from holdfast.chaos.processes import LocalCluster
 
 _TOPIC = "timers"
@@ -53,12 +53,6 @@ class HoldfastTimers:
     async def arrivals(self) -> AsyncIterator[float]:
         async for record in self._bus.replay(_TOPIC, follow=True):
             yield record.timestamp_us / 1e6
-
-
-def memory(pids: Sequence[int]) -> list[int]:
-    """Return the bytes of each process's own memory, without its mapped files. This needs Linux."""
-    texts = [Path(f"/proc/{pid}/status").read_text() for pid in pids]
-    return [int(re.findall(r"RssAnon:\s*(\d+)", text)[0]) * 1024 for text in texts]
 
 
 async def delay(timers: Timers, first: datetime, records: int, rate: int) -> float:
@@ -97,7 +91,7 @@ async def measure(name: str, timers: Timers, pids: Sequence[int], options: argpa
     lead_s = 2 + 2 * due / speed
     first = datetime.now(UTC) + timedelta(seconds=lead_s)
     await delay(timers, first, due, rate)
-    if datetime.now(UTC) > first:
+    if datetime.now(UTC) > first and not options.quick:
         raise SystemExit("storing the records took until they were due; repeat on a quiet machine")
     after = memory(pids)
     print(
@@ -117,7 +111,7 @@ async def measure_holdfast(cluster: LocalCluster, options: argparse.Namespace) -
     """Measure delayed records on three brokers."""
     async with holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic(_TOPIC, partitions=3)
-        pids = [broker.pid for broker in cluster.brokers.values()]
+        pids = pids_of(cluster)
         return await measure("Holdfast", HoldfastTimers(bus), pids, options)
 
 
@@ -131,22 +125,25 @@ async def measure_nats(options: argparse.Namespace) -> float:
         return await measure("NATS", timers, [pids[0] for pids in cluster.pids()], options)
 
 
-def main() -> None:
+OPTIONS = (
+    BROKERS,
+    Option("--waiting", 1_000_000, quick=500),
+    Option("--rate", 5_000, quick=50),
+    Option("--seconds", 10, quick=1),
+    Option("--nats", action="store_true", help="also measure NATS's message schedules"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
     """Parse the arguments, and measure on temporary clusters."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--waiting", type=int, default=1_000_000)
-    parser.add_argument("--rate", type=int, default=5_000)
-    parser.add_argument("--seconds", type=int, default=10)
-    parser.add_argument("--nats", action="store_true", help="also measure NATS's message schedules")
-    options = parser.parse_args()
+    options = parse_options(__doc__, OPTIONS, arguments)
     if not 0 < options.rate * options.seconds < options.waiting - 1:
-        parser.error("--waiting must be more than --rate times --seconds")
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        with tempfile.TemporaryDirectory() as folder, LocalCluster(Path(folder)) as cluster:
-            ours = runner.run(measure_holdfast(cluster, options))
-        if options.nats:
-            theirs = runner.run(measure_nats(options))
-            print(f"99th percentile of the lateness, Holdfast divided by NATS: {ours / theirs:.2f}")
+        refuse("--waiting must be more than --rate times --seconds")
+    with local_cluster(options.brokers) as cluster:
+        ours = uvloop.run(measure_holdfast(cluster, options))
+    if options.nats:
+        theirs = uvloop.run(measure_nats(options))
+        print(f"99th percentile of the lateness, Holdfast divided by NATS: {ours / theirs:.2f}")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""``make bench``: Holdfast and its peers on one machine, in one run. ``python -m benchmarks.compare --help``.
+"""``make bench``: Holdfast and its peers on one machine, in one run. ``python -m benchmarks compare --help``.
 
 Every system runs three nodes on loopback, every client is the system's best one for Python in a process of
 its own (``worker``), all on the same processors and the same disk. Systems take turns, in rounds
@@ -34,6 +34,14 @@ replay-100, replay-1k
     in Python's hands: records/s, MB/s.
 group
     The same topic through a durable group of one member, every record acknowledged: records/s.
+replay-singles, group-singles
+    Eight clients publish 24,000 records of 100 B, and each awaits every acknowledgement. A replay or a new
+    group then reads them all: records/s of the fastest of three passes, including the reader's start. A
+    quorum queue deletes what a group has read, so its group has one pass.
+live-groups
+    One client publishes 200 single records a second, while three groups consume them: the nodes' processor
+    time for each record, in µs. The groups are those of ``group``. The clients of Kafka, NATS and RabbitMQ
+    therefore acknowledge many records at once, whereas those of Holdfast and Redis acknowledge on arrival.
 failover
     ``kill -9`` of all processes of the topic's leader while one publisher publishes one record after
     another: the longest time without an acknowledgement from the kill on, in ms. Then the node is

@@ -14,11 +14,11 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from benchmarks.compare.usage import Usage, proportional_bytes, usage
 from benchmarks.compare.workloads import Workload
 from benchmarks.compare.workloads.context import Parameters, one_line
 from benchmarks.peers.processes import forget, keep
 from benchmarks.peers.system import Cluster, Unsupported
+from benchmarks.usage import Usage, proportional_bytes, usage
 
 _SAMPLE_SECONDS = 0.2
 #: A workload's own limit does not include the start of the worker and the topic.

@@ -5,7 +5,7 @@ both meet the same machine, and a figure is the median of the rounds' ratios. ``
 same for members of groups.
 
 Exit status: 0; 1 when a figure is worse than the tolerance allows; 2 when a figure could not be measured;
-130 when interrupted. The tests do not run this check, because noise must not fail honest work.
+130 when interrupted. With ``--quick``, no figure fails the check.
 """
 
 from __future__ import annotations
@@ -21,8 +21,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from benchmarks.compare.cell import Cell, measure
+from benchmarks.compare.figures import broker_micros
+from benchmarks.compare.runner import with_needed
 from benchmarks.compare.workloads import WORKLOADS
 from benchmarks.compare.workloads.context import Parameters
+from benchmarks.options import Option, parse_options
 from benchmarks.peers.holdfast import Cluster
 from holdfast.chaos import released
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
@@ -30,6 +33,7 @@ from holdfast.chaos.keeper import INTERRUPTED, unwinding
 #: A speed may fall to this share of the release's speed. Runs on one machine differ by about a tenth.
 TOLERANCE = 0.8
 _GIVEN = Parameters(seconds=2.0, most_bytes=100_000_000, times=1000)
+_QUICK = Parameters(seconds=0.1, most_bytes=1_000_000, times=20)
 
 #: The cells of one side in one round, by workload.
 Cells = dict[str, Cell]
@@ -49,14 +53,10 @@ def _named(name: str) -> Callable[[Cell], float]:
     return lambda cell: float(cell["figures"][name])
 
 
-def _broker_micros(cell: Cell) -> float:
-    return float(cell["brokers"]["cpu_seconds"] / cell["figures"]["records"] * 1e6)
-
-
 FIGURES = (
     Figure("sequential", "ms, p50", _named("p50"), less_is_better=True),
     Figure("sequential", "ms, p99", _named("p99"), less_is_better=True),
-    Figure("sequential", "µs of the brokers", _broker_micros, less_is_better=True),
+    Figure("sequential", "µs of the brokers", broker_micros, less_is_better=True),
     Figure("processes-16", "records/s", _named("rate")),
     Figure("publishers-16", "records/s", _named("rate")),
     Figure("latency-1000", "ms, p50", _named("p50"), less_is_better=True),
@@ -65,6 +65,9 @@ FIGURES = (
     Figure("replay-100", "records/s", _named("rate")),
     Figure("replay-1k", "records/s", _named("rate")),
     Figure("group", "records/s", _named("rate")),
+    Figure("replay-singles", "records/s", _named("rate")),
+    Figure("group-singles", "records/s", _named("rate")),
+    Figure("live-groups", "µs of the brokers", broker_micros, less_is_better=True),
 )
 
 
@@ -103,14 +106,8 @@ def rows(ours: Sequence[Mapping[str, Cell]], theirs: Sequence[Mapping[str, Cell]
     ]
 
 
-def with_needed(names: Sequence[str]) -> list[str]:
-    """Return the named workloads and those that fill their topics, in the order of running."""
-    wanted = {*names, *(WORKLOADS[name].needs for name in names)}
-    return [name for name in WORKLOADS if name in wanted]
-
-
 async def run_round(
-    folder: Path, release: Path, names: Sequence[str], *, ours_first: bool
+    folder: Path, release: Path, names: Sequence[str], sizes: Parameters, *, ours_first: bool
 ) -> tuple[Cells, Cells]:
     """Run each workload on fresh brokers of this checkout and of the release.
 
@@ -127,7 +124,7 @@ async def run_round(
         for name in names:
             workload = WORKLOADS[name]
             for cluster, cells in sides if ours_first else reversed(sides):
-                given = _GIVEN
+                given = sizes
                 if workload.needs is not None:
                     filled = cells[workload.needs]["figures"]["total"]
                     given = replace(given, topic=workload.needs, records=filled)
@@ -137,28 +134,32 @@ async def run_round(
     return ours, theirs
 
 
-async def run(rounds: int, release: Path, names: Sequence[str], directory: Path) -> list[Row]:
+async def run(release: Path, options: argparse.Namespace) -> list[Row]:
     """Run all rounds, and report the progress on standard error."""
+    names, sizes = with_needed(options.only), _QUICK if options.quick else _GIVEN
     results = []
-    for number in range(rounds):
-        print(f"round {number + 1} of {rounds}", file=sys.stderr, flush=True)
-        with tempfile.TemporaryDirectory(prefix="bench-check-", dir=directory) as folder:
-            results.append(await run_round(Path(folder), release, names, ours_first=number % 2 == 0))
+    for number in range(options.rounds):
+        print(f"round {number + 1} of {options.rounds}", file=sys.stderr, flush=True)
+        with tempfile.TemporaryDirectory(prefix="bench-check-", dir=options.directory) as folder:
+            results.append(await run_round(Path(folder), release, names, sizes, ours_first=number % 2 == 0))
     return rows([ours for ours, _ in results], [theirs for _, theirs in results])
 
 
+_COMPARED = list(dict.fromkeys(figure.workload for figure in FIGURES))
+OPTIONS = (
+    Option("--against", released.LAST_RELEASE, metavar="COMMIT", help="(%(default)s)"),
+    Option("--rounds", 3, quick=1, choices=range(1, 21), metavar="N"),
+    Option("--only", _COMPARED, nargs="+", choices=_COMPARED, metavar="WORKLOAD"),
+    Option("--directory", Path(tempfile.gettempdir()), type=Path, help="for the data"),
+)
+
+
 def main(arguments: Sequence[str] | None = None) -> int:
-    compared = list(dict.fromkeys(figure.workload for figure in FIGURES))
-    parser = argparse.ArgumentParser(prog="make bench-check")
-    parser.add_argument("--against", default=released.LAST_RELEASE, metavar="COMMIT", help="(%(default)s)")
-    parser.add_argument("--rounds", type=int, default=3, choices=range(1, 21), metavar="N", help="(3)")
-    parser.add_argument("--only", nargs="+", choices=compared, default=compared, metavar="WORKLOAD")
-    parser.add_argument("--directory", type=Path, default=Path(tempfile.gettempdir()), help="for the data")
-    options = parser.parse_args(arguments)
+    options = parse_options(__doc__, OPTIONS, arguments)
     try:
         release = released.source(options.against)
         with unwinding():
-            found = asyncio.run(run(options.rounds, release, with_needed(options.only), options.directory))
+            found = asyncio.run(run(release, options))
     except (released.MissingReleaseError, RuntimeError, OSError) as error:
         print(error, file=sys.stderr)
         return 2
@@ -167,7 +168,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     print(f"{'':<32}{'this checkout':>14}{options.against:>14}{'ratio':>7}")
     for row in found:
         print(row)
-    return 1 if any(row.worse for row in found) else 0
+    return 1 if any(row.worse for row in found) and not options.quick else 0
 
 
 if __name__ == "__main__":

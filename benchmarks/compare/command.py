@@ -16,12 +16,12 @@ from benchmarks.compare.report import check_markers, embedded, report
 from benchmarks.compare.runner import Plan, Runner, with_needed
 from benchmarks.compare.workloads import WORKLOADS
 from benchmarks.compare.workloads.context import Parameters
+from benchmarks.options import Option, parse_options, refuse
 from benchmarks.peers.catalog import SYSTEMS, cluster_class
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
 
 FULL = Parameters()
 QUICK = Parameters(seconds=1.0, most_bytes=60_000_000, times=100)
-_FAILOVERS = 20
 
 _ROOT = Path(__file__).resolve().parents[2]
 #: What ``--write`` rewrites.
@@ -30,28 +30,46 @@ RAW = _ROOT / "benchmarks" / "results" / "compare.json"
 CHART = _ROOT / "docs" / "understand" / "compare.svg"
 
 
+def _names(known: Collection[str]) -> Callable[[str], list[str]]:
+    """Parses names separated by commas; in the order of ``known``."""
+
+    def parse_names(text: str) -> list[str]:
+        names = text.split(",")
+        for name in names:
+            if name not in known:
+                raise argparse.ArgumentTypeError(f"{name!r} is none of {', '.join(known)}")
+        return [name for name in known if name in names]
+
+    return parse_names
+
+
+def _positive(text: str) -> int:
+    number = int(text)
+    if number < 1:
+        raise argparse.ArgumentTypeError("at least 1")
+    return number
+
+
+OPTIONS = (
+    Option("--systems", type=_names(SYSTEMS), help="separated by commas; all that are installed"),
+    Option("--workloads", type=_names(WORKLOADS), help="separated by commas; all"),
+    Option("--rounds", 3, quick=1, type=_positive, help="repetitions, interleaved"),
+    Option("--failovers", 20, quick=2, type=_positive, help="kills per system in all"),
+    Option("--json", type=Path, metavar="FILE", help="write everything, also as it comes"),
+    Option("--chart", type=Path, metavar="FILE", help="write the SVG"),
+    Option("--write", action="store_true", help="renew the page about performance, its chart and its data"),
+    Option("--directory", type=Path, help="for the nodes' data; on the disk to be measured"),
+    Option("--render", type=Path, metavar="FILE", help="run nothing; report what --json wrote"),
+)
+
+
 def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     """Raises SystemExit for arguments that make no sense."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.compare", description=__doc__)
-    parser.add_argument("--systems", type=_names(SYSTEMS), help="separated by commas; all that are installed")
-    parser.add_argument("--workloads", type=_names(WORKLOADS), help="separated by commas; all")
-    parser.add_argument("--rounds", type=_positive, help="repetitions, interleaved (3; quick: 1)")
-    parser.add_argument("--failovers", type=_positive, help="kills per system in all (20; quick: 2)")
-    parser.add_argument("--quick", action="store_true", help="a fraction of the work: does it run at all")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write everything, also as it comes")
-    parser.add_argument("--chart", type=Path, metavar="FILE", help="write the SVG")
-    parser.add_argument(
-        "--write", action="store_true", help="renew the page about performance, its chart and its data"
-    )
-    parser.add_argument("--directory", type=Path, help="for the nodes' data; on the disk to be measured")
-    parser.add_argument("--render", type=Path, metavar="FILE", help="run nothing; report what --json wrote")
-    found = parser.parse_args(arguments)
-    found.rounds = found.rounds or (1 if found.quick else 3)
-    found.failovers = found.failovers or (2 if found.quick else _FAILOVERS)
-    found.directory = found.directory or Path(tempfile.gettempdir())
-    if not found.directory.is_dir():
-        parser.error(f"--directory: {found.directory} is no directory")
-    return found
+    options = parse_options(__doc__, OPTIONS, arguments)
+    options.directory = options.directory or Path(tempfile.gettempdir())
+    if not options.directory.is_dir():
+        refuse(f"--directory: {options.directory} is no directory")
+    return options
 
 
 def available(wanted: Sequence[str] | None) -> tuple[dict[str, System], dict[str, str]]:
@@ -154,23 +172,3 @@ def _renew(document: Document, text: str) -> None:
     PAGE.write_text(embedded(page, text, PAGE), encoding="utf-8")
     document.write(RAW)
     CHART.write_text(chart(document), encoding="utf-8")
-
-
-def _names(known: Collection[str]) -> Callable[[str], list[str]]:
-    """Parses names separated by commas; in the order of ``known``."""
-
-    def parse_names(text: str) -> list[str]:
-        names = text.split(",")
-        for name in names:
-            if name not in known:
-                raise argparse.ArgumentTypeError(f"{name!r} is none of {', '.join(known)}")
-        return [name for name in known if name in names]
-
-    return parse_names
-
-
-def _positive(text: str) -> int:
-    number = int(text)
-    if number < 1:
-        raise argparse.ArgumentTypeError("at least 1")
-    return number

@@ -9,6 +9,7 @@ from __future__ import annotations
 import statistics
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from benchmarks.compare.document import Document, Result
 
@@ -67,9 +68,9 @@ def _cpu(cells: Cells) -> Samples:
     return [used / cell["figures"]["records"] * 1e6]
 
 
-def _nodes_per_publish(cells: Cells) -> Samples:
-    cell = cells["processes-16"].cell
-    return [cell["brokers"]["cpu_seconds"] / cell["figures"]["records"] * 1e6]
+def broker_micros(cell: Mapping[str, Any]) -> float:
+    """Return the servers' processor time for one record, in microseconds."""
+    return float(cell["brokers"]["cpu_seconds"] / cell["figures"]["records"] * 1e6)
 
 
 def _written(cells: Cells) -> Samples:
@@ -100,6 +101,7 @@ _CONCURRENT = "Concurrent publishers that await each acknowledgement, 100 B"
 _PROCESSES = "Sixteen processes that each publish one record at a time, 100 B"
 _DELIVERY = "Publish to delivery, 100 B"
 _READING = "Reading"
+_SINGLES = "Reading records that were published one at a time, 100 B"
 _FAILOVER = "Failover: kill -9 of the leader to the first new acknowledgement"
 _COST = "What a million records of 100 B cost (pipelined publish), and memory"
 
@@ -124,7 +126,7 @@ FIGURES = {
             "µs per record",
             False,
             "processes-16",
-            _nodes_per_publish,
+            lambda cells: [broker_micros(cells["processes-16"].cell)],
         ),
         _figure(
             _PROCESSES,
@@ -144,6 +146,19 @@ FIGURES = {
         _figure(_READING, "replay-1k", "megabytes", "replay 1 KiB", "MB/s", more=True),
         _figure(_READING, "group", "rate", "consumer group 100 B", "records/s", more=True),
         _figure(_READING, "mixed", "rate", "publish and group at once", "records/s", more=True),
+        _figure(
+            _SINGLES, "replay-singles", "rate", "replay, with opening and closing", "records/s", more=True
+        ),
+        _figure(_SINGLES, "group-singles", "rate", "a group's backlog, likewise", "records/s", more=True),
+        Figure(
+            "live-groups",
+            _SINGLES,
+            "processor of the nodes with three live groups at 200/s",
+            "µs per record",
+            False,
+            "live-groups",
+            lambda cells: [broker_micros(cells["live-groups"].cell)],
+        ),
         Figure("failover", _FAILOVER, "median", "ms", False, "failover", _kills),
         Figure("failover.worst", _FAILOVER, "worst", "ms", False, "failover", _kills, max),
         Figure("cpu", _COST, "processor, client and nodes", "s", False, "pipelined-100", _cpu),

@@ -21,6 +21,7 @@ from benchmarks.compare.workloads.context import one_line
 from benchmarks.growth import log_size, partitions, scale, silence
 from benchmarks.growth.findings import Finding, not_measured
 from benchmarks.growth.report import text, write_json
+from benchmarks.options import Option, parse_options, refuse
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
 from holdfast.errors import HoldfastError
 
@@ -30,22 +31,31 @@ _LOGS = {"log", "restart"}
 Tell = Callable[[str], None]
 
 
+def _positive(of: str) -> float:
+    number = float(of)
+    if not 0 < number < float("inf"):
+        raise argparse.ArgumentTypeError("more than 0")
+    return number
+
+
+OPTIONS = (
+    Option("--only", action="append", choices=SECTIONS, help="these sections; may be repeated"),
+    Option("--gigabytes", type=_positive, help="payload of the long log (8; quick: 0.3)"),
+    Option("--seconds", type=_positive, help="of a burst to few partitions (2; quick: 0.5)"),
+    Option("--directory", type=Path, help="for the brokers' data; on the disk to be measured"),
+    Option("--json", type=Path, metavar="FILE", help="write every single figure"),
+)
+
+
 def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     """Raises SystemExit for arguments that make no sense."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.growth", description=__doc__)
-    parser.add_argument("--only", action="append", choices=SECTIONS, help="these sections; may be repeated")
-    parser.add_argument("--gigabytes", type=_positive, help="payload of the long log (8; quick: 0.3)")
-    parser.add_argument("--seconds", type=_positive, help="of a burst to few partitions (2; quick: 0.5)")
-    parser.add_argument("--quick", action="store_true", help="small sizes: does it run at all")
-    parser.add_argument("--directory", type=Path, help="for the brokers' data; on the disk to be measured")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write every single figure")
-    found = parser.parse_args(arguments)
-    found.directory = found.directory or Path(tempfile.gettempdir())
-    if not found.directory.is_dir():
-        parser.error(f"--directory: {found.directory} is no directory")
-    found.only = [name for name in SECTIONS if name in (found.only or SECTIONS)]
-    found.scale = scale.of(found.quick, found.gigabytes, found.seconds)
-    return found
+    options = parse_options(__doc__, OPTIONS, arguments)
+    options.directory = options.directory or Path(tempfile.gettempdir())
+    if not options.directory.is_dir():
+        refuse(f"--directory: {options.directory} is no directory")
+    options.only = [name for name in SECTIONS if name in (options.only or SECTIONS)]
+    options.scale = scale.of(options.quick, options.gigabytes, options.seconds)
+    return options
 
 
 async def run(options: argparse.Namespace, tell: Tell) -> tuple[list[Finding], list[str]]:
@@ -106,10 +116,3 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.json:
         write_json(options.json, looked, time.monotonic() - began, found)
     return 1 if failed else 0
-
-
-def _positive(of: str) -> float:
-    number = float(of)
-    if not 0 < number < float("inf"):
-        raise argparse.ArgumentTypeError("more than 0")
-    return number

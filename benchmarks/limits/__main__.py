@@ -1,4 +1,4 @@
-"""``make bench-limits``: what this machine allows, what Holdfast reaches of it, and where the time goes."""
+"""Measures what this machine allows, what Holdfast reaches of it, and where the time goes."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ import uvloop
 from benchmarks.limits import ledger, parts, physical, rhythm, table, takeover, timeline
 from benchmarks.limits.measured import Measured, measure
 from benchmarks.limits.work import WORK
+from benchmarks.options import Option, parse_options
 
 #: Beside the workloads of ``work``.
 _FAILOVER = "failover"
@@ -35,7 +36,7 @@ def run(arguments: argparse.Namespace, tell: Callable[[str], None]) -> list[str]
                 failovers = [one["done"] for one in rounds]
                 _print(name, takeover.table(rounds))
                 continue
-            closely = not arguments.quick
+            closely = not (arguments.quick or arguments.no_profiles)
             sequential = name == "sequential"
             one = measure(
                 name, folder, arguments.seconds, profile=closely, count_calls=sequential and closely
@@ -63,20 +64,23 @@ def machine() -> str:
     return f"machine: {os.cpu_count()} cores, Linux {os.uname().release.partition('-')[0]}, load {load:.1f}"
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="make bench-limits", description=__doc__)
-    parser.add_argument("--only", action="append", choices=[*WORK, _FAILOVER], help="these workloads only")
-    parser.add_argument("--seconds", type=float, default=3.0, help="of each pass of each workload")
-    parser.add_argument("--kills", type=int, default=5, help="leaders to kill for the failover's page")
-    parser.add_argument("--quick", action="store_true", help="no profiles")
-    parser.add_argument("--data", type=Path, help="folder for data, on the disk to be measured")
-    arguments = parser.parse_args()
+OPTIONS = (
+    Option("--only", action="append", choices=[*WORK, _FAILOVER], help="these workloads only"),
+    Option("--seconds", 3.0, quick=0.06, help="of each pass of each workload"),
+    Option("--kills", 5, quick=1, help="leaders to kill for the failover's page"),
+    Option("--no-profiles", action="store_true", help="take no profiles, as with --quick"),
+    Option("--data", type=Path, help="folder for data, on the disk to be measured"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    options = parse_options(__doc__, OPTIONS, arguments)
     began = time.monotonic()
 
     def tell(what: str) -> None:
         print(f"{time.monotonic() - began:6.1f} s  {what}", file=sys.stderr, flush=True)
 
-    lines = run(arguments, tell)
+    lines = run(options, tell)
     _print("limits", lines)
     tell("done")
     return 0

@@ -86,6 +86,9 @@ def measure(folder: Path, seconds: float, tell: Callable[[str], None]) -> Physic
     def here(function: str, **arguments: Any) -> Any:
         return one(function, folder=folder, seconds=seconds, **arguments)
 
+    def scaled(count: int) -> int:
+        return max(30, round(count * min(1.0, seconds)))
+
     bulk = {"size": REQUEST, "each": 4}
     return Physical(
         sync=part("fdatasync of 4 KiB", lambda: here("disk:append", size=4096)),
@@ -99,12 +102,17 @@ def measure(folder: Path, seconds: float, tell: Callable[[str], None]) -> Physic
         store_small_three=part("the same, three at once", lambda: three("store:commit", size=150, each=1)),
         store_bulk=part("the store, large commits", lambda: here("store:commit", **bulk)),
         store_bulk_three=part("the same, three at once", lambda: three("store:commit", **bulk)),
-        link=part("loopback", lambda: one("loopback:link", rounds=3000, seconds=seconds / 2)),
+        link=part("loopback", lambda: one("loopback:link", rounds=scaled(3000), seconds=seconds / 2)),
         copies=part("copies of memory", lambda: one("loopback:copies", seconds=seconds / 2)),
         hand_over=part("hand-over between threads", lambda: one("loopback:hand_over")),
         grpc=part(
             "gRPC alone",
-            lambda: one("grpc_alone:alone", rounds=1500, megabytes=300, sizes=sorted({REQUEST, MESSAGE})),
+            lambda: one(
+                "grpc_alone:alone",
+                rounds=scaled(1500),
+                megabytes=scaled(300),
+                sizes=sorted({REQUEST, MESSAGE}),
+            ),
         ),
         coded=part(
             "batches encoded and decoded",
@@ -114,6 +122,6 @@ def measure(folder: Path, seconds: float, tell: Callable[[str], None]) -> Physic
         ),
         engines=part(
             "engines without gRPC",
-            lambda: engine_alone.alone(str(folder), [REQUEST], 1000, max(_ENGINE_SECONDS, seconds)),
+            lambda: engine_alone.alone(str(folder), [REQUEST], scaled(1000), max(_ENGINE_SECONDS, seconds)),
         ),
     )

@@ -10,7 +10,6 @@ processor time rather than at medians.
 
 from __future__ import annotations
 
-import argparse
 import bisect
 import statistics
 import sys
@@ -27,6 +26,7 @@ import holdfast
 from benchmarks.limits import marks, threads
 from benchmarks.limits.brokers import brokers
 from benchmarks.limits.marks import Moment
+from benchmarks.options import Option, parse_options
 from holdfast.chaos.processes import LocalCluster
 from holdfast.client.transport.endpoint import Endpoint
 
@@ -264,7 +264,7 @@ def _note_client() -> None:
 async def publish(bus: holdfast.Client, count: int) -> list[tuple[int, int]]:
     """(call, return) in ns of sequential publishes of 100 B, after some that are not counted."""
     payload = bytes(range(100))
-    for _ in range(_WARM_UP):
+    for _ in range(min(count, _WARM_UP)):
         await bus.publish("timeline", payload)
     spans = []
     for _ in range(count):
@@ -297,13 +297,13 @@ async def measure(scratch: Path, count: int, *, noted: bool) -> Run:
             if noted:
                 marks.MOMENTS.clear()
                 _note_client()
-            await publish(bus, 1)
+            await publish(bus, min(count, _WARM_UP) // 2)
             before = {name: threads.of(pid) for name, pid in pids.items()}
             spans = await publish(bus, count)
             used = {name: threads.since(before[name], threads.of(pid), pid) for name, pid in pids.items()}
         p50 = statistics.median(end - began for began, end in spans) / 1e3
         if not noted:
-            return Run(p50, [], used, count + _WARM_UP)
+            return Run(p50, [], used, count + min(count, _WARM_UP))
         _stop(cluster)
     mine = Log(marks.MOMENTS)
     # On a busy machine another node may have come to lead: the one that sent the most appends did.
@@ -317,7 +317,7 @@ async def measure(scratch: Path, count: int, *, noted: bool) -> Run:
         found = trace({key: at for key, at in client.items() if at is not None}, led, followed)
         if found is not None:
             traces.append(found)
-    return Run(p50, traces, used, count + _WARM_UP)
+    return Run(p50, traces, used, count + min(count, _WARM_UP))
 
 
 def _stop(cluster: LocalCluster) -> None:
@@ -342,12 +342,15 @@ async def run(count: int, data: Path | None, *, usage: bool = True) -> list[str]
     return lines
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.limits.timeline", description=__doc__)
-    parser.add_argument("--count", type=int, default=1500, help="publishes")
-    parser.add_argument("--data", type=Path, help="folder for the brokers' data")
-    arguments = parser.parse_args()
-    print("\n".join(uvloop.run(run(arguments.count, arguments.data))))
+OPTIONS = (
+    Option("--count", 1500, quick=30, help="publishes"),
+    Option("--data", type=Path, help="folder for the brokers' data"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    print("\n".join(uvloop.run(run(options.count, options.data))))
     return 0
 
 

@@ -150,6 +150,8 @@ class QuorumClient(system.Client):
     in a window. A queue is one group: whoever consumes takes records away, whatever the group's name.
     """
 
+    keeps_acknowledged = False
+
     def __init__(self, addresses: Sequence[str]) -> None:
         super().__init__(addresses)
         self._connection: AsyncioConnection | None = None

@@ -87,6 +87,9 @@ class Client(ABC):
     many ``publish``, a ``publish_all`` before the last one is acknowledged.
     """
 
+    #: Whether other groups can still read a record that one group has acknowledged.
+    keeps_acknowledged: ClassVar[bool] = True
+
     def __init__(self, addresses: Sequence[str]) -> None:
         self.addresses = list(addresses)
 

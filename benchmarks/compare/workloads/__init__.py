@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 
-from benchmarks.compare.workloads import failover, latency, processes, publishing, reading
+from benchmarks.compare.workloads import failover, latency, processes, publishing, reading, singles
 from benchmarks.compare.workloads.context import Context, Figures
 
 #: Figures by name; a list where the rounds are to be pooled.
@@ -43,6 +43,9 @@ WORKLOADS = {
         Workload("replay-100", partial(reading.replay, size=100), needs="pipelined-100"),
         Workload("replay-1k", partial(reading.replay, size=1024), needs="pipelined-1k"),
         Workload("group", reading.group, needs="pipelined-100"),
+        Workload("replay-singles", singles.replay, deadline=90.0),
+        Workload("group-singles", singles.backlog, needs="replay-singles"),
+        Workload("live-groups", singles.live_groups),
         Workload("failover", failover.failover, kills=True),
     )
 }

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 
 from benchmarks.compare.payloads import first, pool
 from benchmarks.compare.workloads.context import Context, Figures, calibrate
+from benchmarks.peers.system import Client
 
 _SMALL = 100
 #: The least a reader is asked for; also the step the calibration starts with.
@@ -22,9 +23,7 @@ async def replay(context: Context, size: int) -> Figures:
     client, given = context.client, context.parameters
 
     async def read(count: int) -> None:
-        records, octets = await client.replay(given.topic, count)
-        if (records, octets) != (count, count * size):
-            raise RuntimeError(f"replay gave {records} records, {octets} bytes; published: {count}")
+        await replay_exactly(client, given.topic, count, size)
 
     rate = await calibrate(read, _LEAST, given.records, given.seconds)
     count = _worth(rate, given.seconds, given.records)
@@ -48,9 +47,7 @@ async def group(context: Context) -> Figures:
     async def consume(count: int) -> None:
         nonlocal tries
         tries += 1
-        consumed = await client.consume(given.topic, f"group{tries}", count)
-        if consumed != count:
-            raise RuntimeError(f"the group consumed {consumed} records of {count}")
+        await consume_exactly(client, given.topic, f"group{tries}", count)
 
     rate = await calibrate(consume, _LEAST, given.records, given.seconds)
     count = _worth(rate, given.seconds, given.records)
@@ -91,6 +88,20 @@ async def mixed(context: Context) -> Figures:
         async with context.measured() as window:
             count = await timed(context.topic, _worth(rate, given.seconds, most))
     return {"rate": count / window.seconds, "records": count}
+
+
+async def replay_exactly(client: Client, topic: str, count: int, size: int) -> None:
+    """Replay a topic, and check the number and size of its records."""
+    records, octets = await client.replay(topic, count)
+    if (records, octets) != (count, count * size):
+        raise RuntimeError(f"replay gave {records} records, {octets} bytes; published: {count}")
+
+
+async def consume_exactly(client: Client, topic: str, group: str, count: int) -> None:
+    """Consume a topic as a group, and check the number of records."""
+    consumed = await client.consume(topic, group, count)
+    if consumed != count:
+        raise RuntimeError(f"the group consumed {consumed} records of {count}")
 
 
 async def _again_and_again(

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from benchmarks.compare.payloads import first, payloads, pool
-from benchmarks.compare.workloads import WORKLOADS, context, failover, publishing
+from benchmarks.compare.workloads import WORKLOADS, context, failover, publishing, singles
 from benchmarks.compare.workloads.context import Channel, Context, Parameters, calibrate, percentile
 from benchmarks.compare.workloads.failover import outage
 from benchmarks.peers.system import Client
@@ -98,7 +98,7 @@ def here(monkeypatch: pytest.MonkeyPatch) -> GroupContext:
 def loop_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let the workloads measure by the event loop's clock, so that they can run in virtual time."""
     clock = SimpleNamespace(monotonic=lambda: asyncio.get_running_loop().time())
-    for module in (context, failover, publishing):
+    for module in (context, failover, publishing, singles):
         monkeypatch.setattr(module, "time", clock)
 
 
@@ -119,6 +119,30 @@ async def test_pipelined(here: GroupContext, name: str, size: int) -> None:
         assert figures["total"] * size >= 20_000_000 * 0.2  # filled up for those that read
     assert {len(payload) for payload in here.topics[name]} == {size}
     assert figures["megabytes"] == pytest.approx(figures["rate"] * size / 1e6)
+
+
+@pytest.mark.parametrize("slow", [False, True])
+@pytest.mark.usefixtures("loop_time")
+@in_virtual_time
+async def test_single_records_are_read_without_the_time_of_publishing(here, monkeypatch, slow):
+    if slow:
+        monkeypatch.setattr(singles, "_FILL_SECONDS", 0.01)
+    replay = await here.run("replay-singles")
+    assert replay["total"] == len(here.topics["replay-singles"])
+    assert (replay["total"] < 1200) == ("of 1,200 records" in here.context.note) == slow
+    group = await here.run("group-singles", topic="replay-singles", records=replay["total"])
+    for rate in (replay["rate"], group["rate"]):
+        assert replay["total"] / rate == pytest.approx(replay["total"] / 200_000, abs=0.001)
+
+
+@pytest.mark.usefixtures("loop_time")
+@in_virtual_time
+async def test_live_groups_get_a_steady_rate_and_are_counted(here):
+    assert await here.run("live-groups") == {"records": 40, "kept": pytest.approx(1, rel=0.01)}
+    here.client.too_many = 1
+    with pytest.raises(ExceptionGroup) as failure:
+        await here.run("live-groups")
+    assert failure.group_contains(RuntimeError, match="42 records of 41")
 
 
 async def test_pipelined_is_bounded_by_bytes(here: GroupContext) -> None:

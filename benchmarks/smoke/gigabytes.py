@@ -6,8 +6,7 @@ import asyncio
 import time
 from dataclasses import dataclass
 
-from wire import Wire, request_of
-
+from benchmarks.smoke.wire import Wire, request_of
 from holdfast.chaos.processes import LocalCluster
 
 
@@ -30,7 +29,7 @@ async def grow(cluster: LocalCluster, gigabytes: float, batch_bytes: int = 100_0
     before = {n: b.written_bytes() for n, b in cluster.brokers.items()}
     total = int(gigabytes * 1e9)
     peak, sent = 0.0, 0
-    step = 2000
+    step = min(2000, total // batch_bytes + 1)
     while sent < total:
         await wire.pipelined(request, step, 96)
         sent += step * batch_bytes

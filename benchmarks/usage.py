@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -37,6 +38,17 @@ def usage(pids: Iterable[int]) -> Usage:
             written += _field(folder / "io", "write_bytes:")
             anonymous += _field(folder / "status", "RssAnon:") * 1024
     return Usage(cpu / _TICKS, written, anonymous)
+
+
+def processor_seconds(pid: int) -> float:
+    """Return the processor time of one live process, more exactly than /proc does."""
+    # This is the id that clock_getcpuclockid(3) returns on Linux.
+    return time.clock_gettime((~pid << 3) | 2)
+
+
+def memory(pids: Iterable[int]) -> list[int]:
+    """Return the bytes of each process's own memory, without its mapped files."""
+    return [usage([pid]).anonymous_bytes for pid in pids]
 
 
 def proportional_bytes(pids: Iterable[int]) -> int:

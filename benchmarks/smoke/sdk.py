@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import random
 
-from harness import Stopwatch
-
 import holdfast
+from benchmarks.harness import Stopwatch
 
 RECORD_BYTES = 100
 

@@ -1,4 +1,4 @@
-"""``make bench-smoke``: Holdfast alone, on three local brokers.
+"""``python -m benchmarks smoke``: Holdfast alone, on three local brokers.
 
 Medians of several runs; the brokers and the client share this machine, so the
 ratios between rows say more than any one of them.
@@ -9,38 +9,40 @@ from __future__ import annotations
 import argparse
 import statistics
 import sys
-import tempfile
+from collections.abc import Sequence
+from math import ceil
 from pathlib import Path
 
-import echo
-import sdk
 import uvloop
-from failover import failovers
-from gigabytes import grow
-from harness import Row, calibration, repeat, report
-from wire import Wire, request_of
 
 import holdfast
+from benchmarks import echo
+from benchmarks.harness import Row, calibration, local_cluster, repeat, report
+from benchmarks.options import Option, parse_options
+from benchmarks.smoke import sdk
+from benchmarks.smoke.failover import failovers
+from benchmarks.smoke.gigabytes import grow
+from benchmarks.smoke.wire import Wire, request_of
 from holdfast.chaos.processes import LocalCluster
 
 SECTIONS = ("wire", "sdk", "failover", "growth")
 
 
-async def wire_rows(cluster: LocalCluster, times: int) -> list[Row]:
+async def wire_rows(cluster: LocalCluster, times: int, scale: float) -> list[Row]:
     leader = cluster.wait_leader()
     wire = Wire(cluster.brokers[leader].client_address)
     await wire.create_topic("wire", 1)
     small, large = request_of("wire", 100), request_of("wire", 100_000)
 
     async def megabytes() -> float:
-        return await wire.pipelined(large, 1500, 64) * 0.1
+        return await wire.pipelined(large, ceil(1500 * scale), 64) * 0.1
 
     rows = [
         await repeat(
             "sequential publish, p50",
             "ms",
             2.6,
-            lambda: wire.sequential(small, 400),
+            lambda: wire.sequential(small, ceil(400 * scale)),
             times=times,
             higher_is_better=False,
         ),
@@ -48,14 +50,14 @@ async def wire_rows(cluster: LocalCluster, times: int) -> list[Row]:
             "128 concurrent unary publishers",
             "publish/s",
             2050,
-            lambda: wire.concurrent(small, 128, 5120),
+            lambda: wire.concurrent(small, 128, 128 * ceil(40 * scale)),
             times=times,
         ),
         await repeat(
             "one pipelined stream, batches of 100 B",
             "batches/s",
             3490,
-            lambda: wire.pipelined(small, 10_000, 512),
+            lambda: wire.pipelined(small, ceil(10_000 * scale), 512),
             times=times,
         ),
         await repeat("one pipelined stream, batches of 100 KB", "MB/s", 161, megabytes, times=times),
@@ -64,8 +66,8 @@ async def wire_rows(cluster: LocalCluster, times: int) -> list[Row]:
     return rows
 
 
-async def sdk_rows(cluster: LocalCluster, times: int) -> list[Row]:
-    values = sdk.values_of(400_000)
+async def sdk_rows(cluster: LocalCluster, times: int, scale: float) -> list[Row]:
+    values = sdk.values_of(ceil(400_000 * scale))
     async with holdfast.connect(cluster.endpoints) as bus:
         await bus.create_topic("many", partitions=3, if_not_exists=True)
         await bus.create_topic("each", partitions=3, if_not_exists=True)
@@ -83,7 +85,7 @@ async def sdk_rows(cluster: LocalCluster, times: int) -> list[Row]:
                 "SDK publish(), each awaited",
                 "records/s",
                 80_000,
-                lambda: sdk.publish_each(bus, "each", values[:200_000]),
+                lambda: sdk.publish_each(bus, "each", values[: len(values) // 2]),
                 times=times,
             ),
             await repeat(
@@ -127,19 +129,16 @@ async def growth_rows(cluster: LocalCluster, gigabytes: float) -> list[Row]:
 
 
 async def run(arguments: argparse.Namespace) -> list[Row]:
-    machine = calibration(arguments.data or Path(tempfile.gettempdir()))
+    machine = calibration(arguments.data)
     where = sys.stderr if arguments.json else sys.stdout
     print(f"{machine}, bare gRPC call {await echo.sequential():.2f} ms", file=where, flush=True)
     rows: list[Row] = []
     for section in arguments.only or SECTIONS:
-        with (
-            tempfile.TemporaryDirectory(prefix="holdfast-bench-", dir=arguments.data) as scratch,
-            LocalCluster(Path(scratch)) as cluster,
-        ):
+        with local_cluster(3, directory=arguments.data) as cluster:
             if section == "wire":
-                rows += await wire_rows(cluster, arguments.times)
+                rows += await wire_rows(cluster, arguments.times, arguments.scale)
             elif section == "sdk":
-                rows += await sdk_rows(cluster, arguments.times)
+                rows += await sdk_rows(cluster, arguments.times, arguments.scale)
             elif section == "failover":
                 rows += await failover_rows(cluster, arguments.kills)
             else:
@@ -147,16 +146,20 @@ async def run(arguments: argparse.Namespace) -> list[Row]:
     return rows
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="make bench-smoke", description=__doc__)
-    parser.add_argument("--only", action="append", choices=SECTIONS, help="run these sections only")
-    parser.add_argument("--times", type=int, default=5, help="counted runs per row")
-    parser.add_argument("--kills", type=int, default=20, help="leaders to kill")
-    parser.add_argument("--gigabytes", type=float, default=5.0, help="payload of the growth section")
-    parser.add_argument("--data", type=Path, help="folder for the brokers' data")
-    parser.add_argument("--json", action="store_true", help="one JSON object per row")
-    arguments = parser.parse_args()
-    report(uvloop.run(run(arguments)), as_json=arguments.json)
+OPTIONS = (
+    Option("--only", action="append", choices=SECTIONS, help="run these sections only"),
+    Option("--times", 5, quick=1, help="counted runs per row"),
+    Option("--scale", 1.0, quick=0.01, help="factor for the work of each run"),
+    Option("--kills", 20, quick=1, help="leaders to kill"),
+    Option("--gigabytes", 5.0, quick=0.005, help="payload of the growth section"),
+    Option("--data", type=Path, help="folder for the brokers' data"),
+    Option("--json", action="store_true", help="one JSON object per row"),
+)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    options = parse_options(__doc__, OPTIONS, arguments)
+    report(uvloop.run(run(options)), as_json=options.json)
     return 0
 
 

@@ -1,0 +1,56 @@
+"""usage: python -m benchmarks NAME [--quick] [--help] [OPTION ...]"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from importlib import import_module
+
+from benchmarks.options import refuse
+
+#: The module of each benchmark, and what it measures. The module has a function ``main(arguments)``.
+BENCHMARKS = {
+    "compare": ("compare.command", "Holdfast beside other systems"),
+    "check": ("compare.check", "this checkout beside the last release"),
+    "smoke": ("smoke.__main__", "Holdfast alone: publishing, replay, failover and memory"),
+    "growth": ("growth.command", "a long log, 1,000 partitions, and a network that drops all packets"),
+    "limits": ("limits.__main__", "the limits of the machine, and where Holdfast's time goes"),
+    "timeline": ("limits.timeline", "the steps of one publish"),
+    "arrow-scans": ("arrow_scans", "typed Arrow scans, and the memory of a Parquet export"),
+    "backup": ("backup", "the memory of a backup, and its cost for publishers"),
+    "celery-tasks": ("celery_tasks", "Celery's tasks a second, beside Redis and RabbitMQ"),
+    "compaction": ("compaction", "the duration, pauses and memory of a compaction, and its effects"),
+    "conditions": ("conditions", "the time to evaluate a condition"),
+    "console-pages": ("console_pages", "the console's pages with 10,000 groups and large records"),
+    "costly-conditions": ("costly_conditions", "how long a publish waits beside the worst conditions"),
+    "delivery": ("delivery", "the members of a group, beside those of a release"),
+    "filters": ("filters", "groups with a filter"),
+    "http-batches": ("http_batches", "batches sent over HTTP, beside the Python client"),
+    "idle-groups": ("idle_groups", "the cost of 10,000 idle groups"),
+    "memory": ("memory", "a broker's memory when clients send more than it can store"),
+    "merged": ("merged", "a merged replay of ten topics, beside a replay of one"),
+    "named-replays": ("named_replays", "publishing and live latency during a named replay"),
+    "routes": ("routes", "publishing with routes, and the time until a copy arrives"),
+    "scrapes": ("scrapes", "the cost of a scrape of the metrics"),
+    "security": ("security", "the same work with and without TLS and permissions"),
+    "tables": ("tables", "loading a table of a million keys"),
+    "telemetry": ("telemetry", "the same work with and without traces and metrics"),
+    "tenants": ("tenants", "how long tenants wait behind another tenant's backlog"),
+    "timers": ("timers", "a million delayed records"),
+}
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the named benchmark and return its exit status, or list all benchmarks."""
+    if not arguments or arguments[0] in ("-h", "--help"):
+        print(__doc__, "", *(f"  {name:<19}{what}" for name, (_, what) in BENCHMARKS.items()), sep="\n")
+        return 0
+    name = arguments[0].replace("_", "-")
+    if name not in BENCHMARKS:
+        refuse(f"no benchmark {name!r}; choose one of {', '.join(BENCHMARKS)}")
+    sys.argv[0] = f"python -m benchmarks {name}"  # The parser's messages name the command by this.
+    return import_module(f"benchmarks.{BENCHMARKS[name][0]}").main(arguments[1:]) or 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,1 @@
+"""Holdfast alone: publishing, replay, failover and memory."""

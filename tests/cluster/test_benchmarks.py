@@ -1,0 +1,33 @@
+"""Every benchmark runs to its end at a tiny size."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[2]
+sys.path.insert(0, str(ROOT))
+
+from benchmarks.__main__ import BENCHMARKS  # noqa: E402  (no part of the installed package)
+
+#: These benchmarks start processes for each of their parts, so the test runs only some parts.
+PARTS = {
+    "compare": ["--systems=holdfast", "--workloads=sequential"],
+    "check": ["--only", "live-groups"],
+    "smoke": ["--only=sdk"],
+    "growth": ["--only=partitions", "--seconds=0.05"],
+    "limits": ["--only=failover"],
+    "costly-conditions": ["--only=small lists"],
+}
+
+
+@pytest.mark.slow
+@pytest.mark.not_with_secure("benchmarks choose their own security")
+@pytest.mark.parametrize("name", BENCHMARKS)
+def test_it_prints_figures(name, request):
+    if name in ("check", "delivery"):
+        request.getfixturevalue("released_tree")
+    command = [sys.executable, "-m", "benchmarks", name, "--quick", *PARTS.get(name, ())]
+    assert re.search(r"\d", subprocess.check_output(command, cwd=ROOT, text=True))
