@@ -12,7 +12,6 @@ from typing import Any
 
 from holdfast.client.handlers.dispatch import Dispatcher, tags_of
 from holdfast.client.handlers.subscriber import AnyHandler, Options
-from holdfast.client.model.payload_tags import shapes_of
 from holdfast.errors import GroupConflictError
 
 logger = logging.getLogger(__name__)
@@ -61,11 +60,10 @@ def _overlap(some: Sequence[AnyHandler], others: Sequence[AnyHandler]) -> bool:
 
 def _are_distinct(team: Sequence[AnyHandler]) -> bool:
     """Tell whether each record has at most one handler in a team."""
-    shapes = {each: shapes_of(each.payload_type) for each in team}
     tagged = {each for each in team if tags_of(each, team)}
     return all(
         (one in tagged) != (other in tagged)
-        or all(mine.differences(theirs) for mine, theirs in product(shapes[one], shapes[other]))
+        or all(mine.differences(theirs) for mine, theirs in product(one.shapes, other.shapes))
         for one, other in combinations(team, 2)
         if _overlap([one], [other])
     )
@@ -123,6 +121,8 @@ def _warnings(team: Sequence[AnyHandler], member: Dispatcher) -> Iterator[str]:
     for one, other in combinations([each for each in team if each.takes_none], 2):
         if _overlap([one], [other]):
             yield f"so deletions, which have no type, go to {one.name} and not to {other.name}"
+    if member.options.where and (unfiltered := [each for each in team if not each.options.where]):
+        yield f"so the filter {str(member.options.where)!r} also skips records of {_names(unfiltered)}"
     if member.for_replays and (without := [each for each in team if not each.for_replays]):
         yield f"and named replays skip the records of {_names(without)}, for lack of on_replay="
 

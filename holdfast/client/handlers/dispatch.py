@@ -9,7 +9,7 @@ from typing import Any, NoReturn
 
 from holdfast.client.handlers.subscriber import AnyHandler, Handler, Options
 from holdfast.client.model.handler_errors import PayloadError
-from holdfast.client.model.payload_tags import Shape, shapes_of
+from holdfast.client.model.payload_tags import Shape
 from holdfast.client.model.payloads import decoder_for
 from holdfast.client.model.types import Record
 
@@ -72,7 +72,7 @@ class _Choice:
         self._rest = next((each for each in handlers if not tags[each]), None)
         self._deletions = next((each for each in handlers if each.takes_none), self._rest)
         self._own_decoders = [
-            (each, [shape.kind for shape in shapes_of(each.payload_type)])
+            (each, [shape.kind for shape in each.shapes])
             for each in handlers
             if tags[each] and each.options.decode is not None
         ]
@@ -102,8 +102,8 @@ class _Choice:
 
 def tags_of(handler: AnyHandler, among: Sequence[AnyHandler]) -> list[dict[str, tuple[object, ...]]]:
     """Return the tags that select each of a handler's types. A handler without any takes the rest."""
-    others = [shape for each in among for shape in shapes_of(each.payload_type)]
-    tags = [_deciding_tags(shape, others) for shape in shapes_of(handler.payload_type)]
+    others = [shape for each in among for shape in each.shapes]
+    tags = [_deciding_tags(shape, others) for shape in handler.shapes]
     return tags if all(tags) else []
 
 

@@ -20,6 +20,7 @@ from holdfast.client.handlers.hooks import Hook
 from holdfast.client.handlers.pruning import Prune
 from holdfast.client.model.groups import OnFilterError, Start, add_filter, to_start
 from holdfast.client.model.inputs import check_name
+from holdfast.client.model.payload_tags import Shape, shapes_of
 from holdfast.client.model.payloads import Decoder, allows_none, decoder_for, guarded
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.tenants import TenantRate, add_tenants
@@ -347,6 +348,11 @@ class Handler(Generic[P, R]):
     def parts(self) -> Sequence[AnyHandler]:
         """Return the handlers that this handler's member calls."""
         return (self,)
+
+    @functools.cached_property
+    def shapes(self) -> list[Shape]:
+        """Return the fields and tags of each type that the handler takes."""
+        return shapes_of(self.payload_type)
 
     @property
     def payload_type(self) -> Any:

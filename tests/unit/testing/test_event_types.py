@@ -167,7 +167,8 @@ def test_members_that_take_each_others_records_are_reported(kinds, members, warn
 
 
 def test_differing_options_are_reported(caplog):
-    combine([taking(Paid, dead_letter="a", concurrency=8), taking(Shipped, dead_letter="b")])
+    combine([taking(Paid, dead_letter="a", concurrency=8), taking(Shipped, dead_letter="b", where="json.eu")])
+    assert "the filter 'json.eu' also skips records" in caplog.text
     assert "all run with dead_letter='a'" in caplog.text
     assert "all run with concurrency=1" in caplog.text
     with pytest.raises(GroupConflictError, match="the same ordering"):
