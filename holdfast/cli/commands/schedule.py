@@ -76,7 +76,6 @@ def set_schedule(
 
     Example: holdfast schedule set nightly jobs report --cron '30 2 * * *'
     """
-    from holdfast.cli.actions.delaying import shown_time
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.framework.times import parse_duration
 
