@@ -4,11 +4,12 @@ import asyncio
 from contextlib import AsyncExitStack
 from functools import partial, wraps
 
+import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 import holdfast
-from holdfast.errors import AlreadySettledError, FailedPreconditionError, OffsetOutOfRangeError
+from holdfast.errors import AlreadySettledError, FailedPreconditionError, OffsetOutOfRangeError, SchemaError
 from holdfast.rpc.jobs.compaction import Compaction
 from holdfast.rpc.jobs.erasing import Erasing
 from holdfast.rpc.jobs.retention import Retention
@@ -31,10 +32,12 @@ from .reference import (
     Record,
     Route,
     Window,
+    is_valid,
 )
 from .system import System, logged
 
 SMALL, LARGE, TEXT, NAN = '{"n": 1}', '{"n": 9}', '{"n": "9"}', '{"n": 9, "m": NaN}'
+SCHEMA = {"properties": {"n": {"type": "integer"}}}
 #: Each route's sources as the user writes them, the topics that these stand for, and its possible targets.
 ROUTES = {
     "gather": ("shop.*", (*SOURCES, GROUP_LETTERS), ("ledger", "archive")),
@@ -146,6 +149,18 @@ class Shop(RuleBasedStateMachine):
     @step(topic=sources, records=records)
     async def publish(self, topic, records):
         await self._publish(topic, records)
+
+    @step(
+        topics=one_of(("ledger", "mirror"), SOURCES, (GROUP_LETTERS, ROUTE_LETTERS)),
+        mode=one_of("enforce", "warn", None),
+    )
+    async def set_schema(self, topics, mode="enforce"):
+        """Set or delete the schema of some topics, and check their history against it."""
+        for topic in topics:
+            await (self.bus.set_schema(topic, SCHEMA, mode=mode) if mode else self.bus.delete_schema(topic))
+            (self.model.enforcing.add if mode == "enforce" else self.model.enforcing.discard)(topic)
+            invalid = sum(not is_valid(topic, record.value) for record in self.model.stored(topic))
+            assert (await self.bus.check_schema(topic, SCHEMA)).failed == invalid, "the invalid history"
 
     @step(key=keys)
     async def delete_key(self, key):
@@ -334,6 +349,11 @@ class Shop(RuleBasedStateMachine):
 
     async def _publish(self, topic, records):
         """Publish records as one batch, and take a cut behind them."""
+        for key, value, _ in records:
+            if not self.model.accepts(topic, value):
+                with pytest.raises(SchemaError):
+                    await self.bus.publish(topic, value, key)
+        records = [record for record in records if self.model.accepts(topic, record[1])]
         async with self.bus.transaction() as transaction:
             for key, value, day in records:
                 self._events += 1

@@ -127,13 +127,25 @@ class Route(Reader):
         return verdict
 
 
+def is_valid(topic, value):
+    """Tell whether a value is a deletion, or strict JSON whose field "n" is an integer."""
+    if not value:
+        return topic in COMPACTED
+    return "NaN" not in value and isinstance(json.loads(value)["n"], int)
+
+
 class Model:
     def __init__(self):
         self.topics = {name: [] for name in TOPICS}
         self.groups, self.routes, self.letters = {}, {}, []
         self.index = 0
+        #: The topics that enforce the schema of ``is_valid``.
+        self.enforcing = set()
 
     # Topics
+
+    def accepts(self, topic, value):
+        return topic not in self.enforcing or is_valid(topic, value)
 
     def append(self, topic, record):
         record.topic, record.offset, record.index = topic, len(self.topics[topic]), self.index
@@ -190,6 +202,7 @@ class Model:
     def recreate(self, topic):
         self.expire(topic, math.inf)
         self.topics[topic] = []
+        self.enforcing.discard(topic)
 
     # Readers without a position
 
@@ -303,6 +316,8 @@ class Model:
         for route in self.routes.values():
             for record in sorted(route.waiting(), key=lambda each: each.index):
                 verdict = "filtered" if route.skips(record) else route.verdict(record)
+                if verdict == "match" and not self.accepts(route.to, record.value):
+                    verdict = "failed"
                 if verdict == "match":
                     self._copy(route, record)
                 elif verdict == "failed" and route.keeps_letters:
@@ -320,7 +335,7 @@ class Model:
         group, route = self.groups.get(letter.owner), self.routes.get(letter.owner)
         if group and judge(group.where, record) in ("match", "unknown"):
             self.append(record.topic, record.copy(addressee=group.name))
-        elif route and route.verdict(record) == "match":
+        elif route and route.verdict(record) == "match" and self.accepts(route.to, record.value):
             state = route.states.get(record)
             self._copy(route, record)
             if state == "waiting":  # The route was moved back, and will come to the record again.

@@ -133,3 +133,14 @@ def test_a_seek_to_a_time_that_has_expired_is_reported():
         shop.expire(PRICES, cut=1)
         shop.seek("audit", PRICES, ("day", 2))
         shop.seek_route("replicate", ("day", 2))
+
+
+def test_a_schema_stops_new_records_and_copies_but_no_deletion_or_redrive():
+    with started(orders=[("a", TEXT, 1), ("b", LARGE, 1)], prices=[("a", NAN, 1), ("b", "", 1)]) as shop:
+        shop.set_schema([ORDERS, PRICES, "ledger", "mirror"])
+        shop.consume("join", {"a": "reject"}, PRICES, [("c", TEXT, 1), ("c", "", 1)])
+        shop.run_routes()
+        shop.redrive()
+        shop.set_schema(["ledger"], None)
+        shop.check_status()
+        shop.redrive()
