@@ -27,6 +27,7 @@ from holdfast.cli.commands import (
     replay,
     route,
     schedule,
+    schema,
     security,
     serve,
     table,
@@ -103,6 +104,7 @@ app.add_typer(schedule.app, name="schedule", rich_help_panel=_DATA)
 app.command("doctor", rich_help_panel=_STATE)(doctor.doctor)
 app.add_typer(topic.app, name="topic", rich_help_panel=_STATE)
 app.add_typer(group.app, name="group", rich_help_panel=_STATE)
+app.add_typer(schema.app, name="schema", rich_help_panel=_STATE)
 app.add_typer(route.app, name="route", rich_help_panel=_STATE)
 app.add_typer(cluster.app, name="cluster", rich_help_panel=_STATE)
 app.add_typer(context.app, name="context", rich_help_panel=_STATE)

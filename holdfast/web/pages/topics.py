@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 
 from fastapi import APIRouter, Request, Response
 
@@ -44,6 +45,15 @@ async def records(request: Request, bus: Bus, name: str, form: Form) -> Response
         may_publish=may_publish,
         form=form,
     )
+
+
+@router.get("/topics/{name}/schema")
+async def show_schema(request: Request, bus: Bus, name: str, form: Form) -> Response:
+    """Show a version of a topic's schema, and the violations of the latest."""
+    version = form.whole("version")
+    schema = await bus.schema(name, version)
+    document = json.dumps(schema.document, indent=2, ensure_ascii=False) if schema else ""
+    return page(request, "schema.html", name=name, version=version, schema=schema, document=document)
 
 
 @router.get("/topics/{name}/search")

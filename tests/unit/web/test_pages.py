@@ -503,3 +503,16 @@ async def test_dead_letters_name_their_route_as_its_owner_does(shop):
     page = words(await get(shop, "/dead-letters/dead", group="_route/big"))
     assert "of route big" in page
     assert "Given up by route big" in page
+
+
+async def test_a_schema_refuses_http_records_and_its_page_shows_them(shop):
+    assert "has no schema" in await get(shop, "/topics/orders/schema")
+    await shop.bus.set_schema("orders", {"title": MARKUP, "additionalProperties": {"type": "integer"}})
+    refused = await shop.http.post("/v1/topics/orders/records", json={MARKUP: "1"}, headers={"accept": "*/*"})
+    assert refused.status_code == 400
+    assert "rule: type" in refused.text
+    page = await get(shop, "/topics/orders/schema")
+    assert "<img src=x" not in page
+    assert "are refused Violations 1" in words(page)
+    assert MARKUP in words(page)
+    assert "no version 2" in await get(shop, "/topics/orders/schema", version=2)
