@@ -1,7 +1,7 @@
 """Estimates the work of checking a value, and refuses schemas for which it cannot.
 
 The validator holds the GIL and cannot be interrupted, so the work has to be known beforehand. One step takes
-roughly 20 nanoseconds.
+up to 30 nanoseconds.
 """
 
 from __future__ import annotations
@@ -10,11 +10,13 @@ from collections import Counter
 from typing import Any
 
 from holdfast.schemas.documents import DEFINITIONS, IN_PLACE, REPEATED, children, refused, resolve, subschemas
+from holdfast.schemas.patterns import PatternCost, pattern_cost
 
 #: These limits count a definition again for each reference to it.
 MAX_SUBSCHEMAS = 5_000
 MAX_DEPTH = 64
-MAX_PATTERNS = 100
+#: These limits hold for all different patterns together.
+MAX_PATTERNS, MAX_PATTERN_SIZE = 100, 3_000
 
 _DRAFTS = ("draft/2020-12", "draft/2019-09", "draft-07")
 _METASCHEMAS = {
@@ -26,6 +28,8 @@ _READS_TEXT = frozenset(
 #: The steps of calling the validator, of parsing one element, and of the two slowest keywords.
 _CALL, _PARSE, _FORMAT, _UNIQUE = 50, 6, 30, 10
 _BYTES_PER_STEP = 8
+#: The steps for each element on the way to the texts that slow patterns read.
+_SEARCH = 8
 
 #: Names a place in a value. None stands for any item or field.
 _Place = tuple[str | int | None, ...]
@@ -45,7 +49,8 @@ class Cost:
         self.has_unions = False
         self._document = document
         self._subschemas = 0
-        self._patterns: set[str] = set()
+        self._patterns: dict[str, PatternCost] = {}
+        self._slow_places = Counter[_Place]()
         self._steps = Counter[_Place]()
         self._text_passes = Counter[_Place]()
         for schema in subschemas(document):
@@ -53,12 +58,37 @@ class Cost:
         self._visit(document, (), (), 1)
         if len(self._patterns) > MAX_PATTERNS:
             raise refused(f"has {len(self._patterns)} different patterns, and the limit is {MAX_PATTERNS}")
+        if sum(each.size for each in self._patterns.values()) > MAX_PATTERN_SIZE:
+            raise refused(
+                f"is too costly: its patterns expand to more than {MAX_PATTERN_SIZE} characters; "
+                "use maxLength in place of a repetition like {1,1000}"
+            )
         self._per_value = _CALL + self._steps.total()
         self._per_element = _PARSE + max((n for place, n in self._steps.items() if None in place), default=0)
         self._passes = 1 + max(self._text_passes.values(), default=0)
+        self._per_character = max(self._slow_places.values(), default=0)
 
     def steps(self, data: bytes, values: int = 1) -> int:
         """Return the steps for so many values, whose JSON texts are joined in ``data``."""
+        return self.base_steps(data, values) + len(data) * self._per_character
+
+    def pattern_steps(self, value: Any, limit: int) -> int:
+        """Return the steps of slow patterns for a decoded value, but stop counting above a limit."""
+        steps = 0
+        for place, per_character in self._slow_places.items():
+            found = [value]
+            for name in place:
+                steps += _SEARCH * sum(len(each) for each in found if isinstance(each, list | dict))
+                if steps > limit:
+                    return steps
+                found = [part for each in found for part in _parts(each, name)]
+            # At an object, the pattern reads the names of its fields.
+            texts = ("".join(each) if isinstance(each, dict) else each for each in found)
+            steps += per_character * sum(len(text) for text in texts if isinstance(text, str))
+        return steps
+
+    def base_steps(self, data: bytes, values: int = 1) -> int:
+        """Return the part of ``steps`` that does not come from slow patterns."""
         text = len(data) * self._passes // _BYTES_PER_STEP
         return values * self._per_value + count_elements(data) * self._per_element + text
 
@@ -91,7 +121,7 @@ class Cost:
             self._visit(resolve(self._document, schema["$ref"]), place, parents, times)
         for keyword, name, child in children(schema):
             if keyword == "patternProperties":
-                self._patterns.add(str(name))
+                self._count_pattern(str(name), place, times)
                 self._text_passes[place] += times
             if keyword in IN_PLACE:
                 self.has_unions |= keyword in ("anyOf", "oneOf")
@@ -99,11 +129,17 @@ class Cost:
             elif keyword not in DEFINITIONS:
                 self._visit(child, (*place, None if keyword in REPEATED else name), parents, times)
 
+    def _count_pattern(self, pattern: str, place: _Place, times: int) -> None:
+        if pattern not in self._patterns:
+            self._patterns[pattern] = pattern_cost(pattern)
+        if steps := self._patterns[pattern].per_character:
+            self._slow_places[place] += times * steps
+
     def _count_keywords(self, schema: dict[str, Any], place: _Place, times: int) -> None:
         if not _READS_TEXT.isdisjoint(schema):
             self._text_passes[place] += times
         if "pattern" in schema:
-            self._patterns.add(str(schema["pattern"]))
+            self._count_pattern(str(schema["pattern"]), place, times)
         if "format" in schema:
             self._steps[place] += times * _FORMAT
         if isinstance(schema.get("enum"), list):
@@ -112,6 +148,13 @@ class Cost:
             self._steps[*place, None] += times
         if schema.get("uniqueItems"):
             self._steps[*place, None] += times * _UNIQUE
+
+
+def _parts(value: Any, name: str | int | None) -> list[Any]:
+    """Return what one step of a place selects in a decoded value."""
+    if isinstance(value, dict):
+        return [*value, *value.values()] if name is None else [value.get(name)]
+    return value if isinstance(value, list) else []
 
 
 def count_elements(data: bytes) -> int:

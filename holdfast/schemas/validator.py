@@ -16,7 +16,7 @@ from holdfast.schemas.cost import Cost, count_elements
 from holdfast.schemas.documents import parse, refused
 
 #: A value that would take more steps counts as invalid, because checking it would stall the broker.
-MAX_STEPS = 2_000_000
+MAX_STEPS = 1_400_000
 #: With a union in the schema, only a value up to both sizes gets the exact place of its error.
 _MAX_EXPLAINED_ELEMENTS, _MAX_EXPLAINED_STEPS = 2_000, 50_000
 _MAX_TEXT = 200
@@ -45,7 +45,7 @@ _FORMATS: dict[str, Any] = {
 #: Without these options, the library fetches URLs, reads files, and backtracks in patterns.
 OPTIONS: dict[str, Any] = {
     "offline": True,
-    "pattern_options": jsonschema_rs.RegexOptions(size_limit=1 << 20),
+    "pattern_options": jsonschema_rs.RegexOptions(size_limit=4 << 20),
     "validate_formats": True,
 }
 
@@ -65,6 +65,11 @@ class Violation(NamedTuple):
     def __str__(self) -> str:
         place = f"at {self.path!r}, " if self.path else ""
         return f"{place}{self.message} (rule: {self.rule})"
+
+
+_TOO_COSTLY = Violation(
+    "", "cost", "checking the value would take too long; split it, or simplify the schema"
+)
 
 
 class Validator:
@@ -97,9 +102,8 @@ class Validator:
 
     def check(self, value: bytes) -> Violation | None:
         """Return why a value is invalid, or None if it is valid."""
-        if (steps := self.cost.steps(value)) > MAX_STEPS:
-            text = f"checking the value takes {steps} steps, and the limit is {MAX_STEPS}; split the record"
-            return Violation("", "cost", text)
+        if (steps := self.cost.base_steps(value)) > MAX_STEPS:
+            return _TOO_COSTLY
         with CollectorPause():  # Collections would take most of the time of decoding a large value.
             try:
                 return self._check_json(value, steps)
@@ -113,6 +117,9 @@ class Validator:
 
     def _check_json(self, value: bytes, steps: int) -> Violation | None:
         decoded = _decode(value)
+        steps += self.cost.pattern_steps(decoded, MAX_STEPS - steps)
+        if steps > MAX_STEPS:
+            return _TOO_COSTLY
         if self._compiled.is_valid(decoded):
             return None
         is_large = steps > _MAX_EXPLAINED_STEPS or count_elements(value) > _MAX_EXPLAINED_ELEMENTS

@@ -80,6 +80,7 @@ DOUBLING = {str(level): {"allOf": [{"$ref": f"#/$defs/{level + 1}"}] * 2} for le
         ({"$ref": "#/$defs/0", "$defs": DOUBLING}, "too costly"),
         ({"description": "x" * 200_000}, "bytes, and the limit"),
         ({"anyOf": [{"pattern": str(number)} for number in range(101)]}, "101 different patterns"),
+        ({"pattern": "(.{100}){100}"}, "patterns expand"),
         ({"pattern": "(?=a)"}, "lookaround"),
         ({"type": "text"}, "not valid"),
         ({"properties": 3, "enum": 4, "allOf": "x"}, "not valid"),
@@ -151,3 +152,10 @@ def test_which_changes_can_read_old_records(make, old, new, readable):
 def test_a_schema_in_several_parts_does_not_let_every_change_pass():
     parts = [{"type": "object", "properties": {name: {}}, "required": [name]} for name in "ab"]
     assert not can_read(to_text({"required": ["c"]}), to_text({"allOf": parts}))
+
+
+def test_a_slow_pattern_limits_only_the_texts_that_it_reads():
+    fields = {"slow": {"items": {"pattern": "a([ab]{20}){10}"}}, "fast": {"pattern": "^[ab]+$"}}
+    validator = Validator(to_text({"properties": fields}))
+    assert validator.check(to_value({"slow": ["a" * 300], "fast": "a" * 500_000})) is None
+    assert validator.check(to_value({"slow": ["a" * 300] * 100})).rule == "cost"
