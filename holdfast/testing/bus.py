@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property
@@ -26,6 +26,7 @@ from holdfast.client.calls.dead_letter_requests import DeadLetter
 from holdfast.client.calls.erasing import EraseCalls
 from holdfast.client.calls.replays import NamedReplayCalls
 from holdfast.client.calls.routes import RouteCalls
+from holdfast.client.calls.schemas import SchemaCalls
 from holdfast.client.calls.timers import TimerCalls
 from holdfast.client.calls.topics import warn_of_kept_settings
 from holdfast.client.client import Client
@@ -56,7 +57,7 @@ from holdfast.testing.clock import EPOCH, VirtualClock
 from holdfast.testing.member import LocalMember, LocalRunner
 from holdfast.testing.services import MOMENT, LocalNode
 from holdfast.testing.stand_in import StandIn
-from holdfast.v1 import bus_pb2, routes_pb2, timers_pb2, topics_pb2
+from holdfast.v1 import bus_pb2, routes_pb2, schemas_pb2, timers_pb2, topics_pb2
 
 logger = logging.getLogger(__name__)
 
@@ -82,7 +83,7 @@ class _Running:
     task: asyncio.Task[BaseException | None]
 
 
-class TestBus(RouteCalls, EraseCalls, TimerCalls, NamedReplayCalls):
+class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls):
     """Runs handlers against the rules of brokers, without a broker: no server, no sockets, no disk.
 
     ::
@@ -402,6 +403,10 @@ class TestBus(RouteCalls, EraseCalls, TimerCalls, NamedReplayCalls):
     def _connected(self) -> Connection:
         return self._client._connected
 
+    def replay(self, topic: str | Sequence[str], **options: Any) -> AsyncGenerator[Record, None]:
+        """Yield stored records, as ``Client.replay`` does."""
+        return self._client.replay(topic, **options)
+
     async def cut(self) -> Cut:
         """Name the present moment in all topics, as ``Client.cut`` does."""
         return await self._client.cut()
@@ -562,7 +567,7 @@ def _used_topics(request: object) -> list[str]:
             return list(written_topics(request))
         case timers_pb2.SetScheduleRequest():
             return [request.schedule.topic]
-        case timers_pb2.ListDelayedRequest():
+        case timers_pb2.ListDelayedRequest() | schemas_pb2.GetSchemaRequest():
             return [request.topic]
         case routes_pb2.SetRouteRequest(definition=route):
             return list(filter(None, (*route.topics, route.target, route.dead_letter_topic)))

@@ -9,12 +9,14 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import grpc
 import pytest
 
 import holdfast
 from holdfast.chaos.broker_process import BrokerProcess
 from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import DeadlineExceededError, OverloadedError, StorageFullError
+from holdfast.v1 import bus_pb2, bus_pb2_grpc
 from tests.waiting import eventually
 
 #: Longer than any election: what is looked for is a stop while a follower is fed.
@@ -140,6 +142,8 @@ async def test_a_wiped_follower_catches_up_by_a_snapshot_while_records_come_and_
         async with holdfast.connect(cluster.endpoints) as bus:
             await bus.create_topic("orders", partitions=2, retention_bytes=2 * MIB)
             wiped = follower_of(cluster)
+            await bus.create_topic("typed")
+            await bus.set_schema("typed", int)
             async with streaming(bus, "orders") as stream:
                 await stream.more(8000)
                 wiped.kill()
@@ -153,6 +157,9 @@ async def test_a_wiped_follower_catches_up_by_a_snapshot_while_records_come_and_
             assert stream.longest_silence < LONGEST_SILENCE_S
         assert environment(wiped) != FRESH, "it was not fed a snapshot"
         await same_everywhere(cluster, "orders", stream.acked)
+        request = bus_pb2.PublishRequest(topic="typed", records=[{"value": b"[]"}])
+        with cluster.channel(wiped) as channel, pytest.raises(grpc.RpcError, match="violates the schema"):
+            bus_pb2_grpc.EventBusStub(channel).Publish(request, timeout=20)
 
 
 @pytest.mark.slow

@@ -94,6 +94,15 @@ async def test_actions_on_stuck_records_and_schedules_are_in_the_trail(tmp_path)
     assert actions[3:] == ["pause schedule", "run schedule", "resume schedule"]
 
 
+async def test_each_change_of_a_schema_is_in_the_trail(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("orders")
+        for _ in range(2):
+            await cluster.admin.set_schema("orders", {"description": "x" * 100_000})
+        await cluster.admin.delete_schema("orders")
+        assert [each["action"] for each in await cluster.trail()][1:] == ["set schema", "delete schema"]
+
+
 async def test_recover_is_in_the_trail(tmp_path):
     async with secured(tmp_path) as cluster:
         await cluster.topics("orders")

@@ -11,6 +11,7 @@ from holdfast import GroupDefinition, Nack
 from holdfast.client.transport.endpoint import PUBLISH, Method
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, SchemaError
 from holdfast.schemas.validator import Validator
+from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2, records_pb2
 
 
@@ -232,3 +233,12 @@ async def test_check_schema_uses_the_real_decoder_and_decode_upgrades_records(bu
     assert [each.payload async for each in bus.replay("raw", decode=upgrade)] == [Order(1)] * 4
     async with bus.table("raw", decode=upgrade) as table:
         assert dict(table) == {"a": Order(1)}
+
+
+async def test_a_test_bus_without_a_client_has_schemas():
+    async with TestBus() as bus:
+        await bus.set_schema("orders", Order)
+        await bus.publish("orders", Order(1))
+        with pytest.raises(SchemaError):
+            await bus.publish("orders", BAD)
+        assert (await bus.check_schema("orders", WithCurrency)).failed == 1

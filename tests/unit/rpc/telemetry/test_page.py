@@ -128,3 +128,10 @@ def test_a_broker_that_stops_says_so() -> None:
 def _get(page: Page, then: Callable[[bytes], object]) -> None:
     with urllib.request.urlopen(f"http://127.0.0.1:{page.port}/metrics", timeout=10) as answer:
         then(answer.read())
+
+
+def test_violations_of_schemas_are_counted_by_outcome(made: export.Telemetry) -> None:
+    for outcome in ("refused", "refused", "accepted"):
+        made.sink(rpc.SchemaViolated("orders", outcome))
+    counts = {name: count for name, count in values(made.text()).items() if "schema_violations_total" in name}
+    assert {"refused" in name: float(count) for name, count in counts.items()} == {True: 2, False: 1}
