@@ -13,6 +13,7 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.levels import Feature
 from holdfast.cluster.state.append import Checked, check_append, store_append
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_within, too_large
@@ -33,6 +34,8 @@ from holdfast.errors import (
 from holdfast.storage import erasures, flows, groups, retries, topics
 from holdfast.storage.groups import GroupRow
 from holdfast.v1 import bus_pb2, log_pb2
+
+OPERATOR_ACTIONS = Feature(5, "actions on a stuck record need")
 
 
 def settle(
@@ -69,6 +72,10 @@ def settle(
             for first, end in ranges_of(edit, wanted.base, wanted.runs) if op.by_operator else ():
                 note_discarded(context, edit, first, end)
         add_state(result.settle, wanted, edit, [item.offset for item in wanted.retries])
+        if edit is not None and context.level >= OPERATOR_ACTIONS.level:
+            # The coordinator may not know yet that an operator has settled a record.
+            for retry in result.settle.flows[-1].retries:
+                retry.settled = edit.is_settled(retry.offset)
     store_tallies(context, op, counts)
     if op.by_operator:
         context.groups_changed.add(op.group)

@@ -419,6 +419,22 @@ def test_a_park_for_good_ends_when_somebody_says_so() -> None:
     assert a.seen == [A, A]
 
 
+def test_a_nack_that_reaches_the_log_behind_a_discard_does_not_bring_the_record_back() -> None:
+    world, a = one(KEY)
+    world.publish("t", 0, b"holds the floor", b"k")
+    world.run()
+    a.nack(B)
+    world.advance(0.1, running=False)
+    op = log_pb2.SettleOp(group="g", by_operator=True)
+    op.flows.add(topic_id=world.topics["t"], partition=0, base=1, runs=[0, 1])
+    world.show_at_once = False
+    world.do(encode_op(log_pb2.Op(settle=op)))
+    world.leader.changed(["g"], world.index)
+    assert world.step().settle.flows[0].retries
+    world.run()
+    assert a.seen == [A, B]
+
+
 # -- dead letters -----------------------------------------------------------
 
 
