@@ -31,6 +31,7 @@ BENCHMARKS = {
     "merged": ("merged", "a merged replay of ten topics, beside a replay of one"),
     "named-replays": ("named_replays", "publishing and live latency during a named replay"),
     "routes": ("routes", "publishing with routes, and the time until a copy arrives"),
+    "schemas": ("schemas", "what checking records against a schema costs a broker"),
     "scrapes": ("scrapes", "the cost of a scrape of the metrics"),
     "security": ("security", "the same work with and without TLS and permissions"),
     "tables": ("tables", "loading a table of a million keys"),

@@ -9,7 +9,7 @@ import pytest
 
 from holdfast import GroupDefinition, Nack
 from holdfast.client.transport.endpoint import PUBLISH, Method
-from holdfast.errors import FailedPreconditionError, InvalidArgumentError, SchemaError
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError, SchemaError, SequenceGapError
 from holdfast.schemas.validator import Validator
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2, records_pb2
@@ -116,6 +116,9 @@ async def test_a_retry_of_a_stored_record_is_acknowledged_under_a_stricter_schem
         assert (await bus._connected.call(PUBLISH, sequenced, 5)).acks[0].duplicate == is_retry
         assert (await bus._connected.call(transact, transaction, 5)).repeated_call == is_retry
         await bus.set_schema("raw", Order)
+    sequenced.base_sequence = 5
+    with pytest.raises(SequenceGapError):
+        await bus._connected.call(PUBLISH, sequenced, 5)
     sequenced.base_sequence = 1
     with pytest.raises(SchemaError):
         await bus._connected.call(PUBLISH, sequenced, 5)
