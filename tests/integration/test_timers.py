@@ -1,6 +1,7 @@
 """Delayed records and schedules as programs use them: in virtual time, and on a real broker."""
 
 import asyncio
+import re
 import time
 from datetime import UTC, datetime, timedelta
 
@@ -11,6 +12,7 @@ from holdfast import backup
 from holdfast.backup import restoring
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
+from holdfast.cli.run import run
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
@@ -165,6 +167,30 @@ async def test_timers_outlast_a_restart_of_a_real_broker(tmp_path):
         ticks = [record.timestamp_us async for record in bus.replay("jobs")]
         assert len(ticks) >= 2
         assert ticks == list(range(ticks[0], ticks[-1] + 1, 1_000_000))
+
+
+@pytest.mark.slow
+async def test_commands_search_delayed_records_and_act_on_a_schedule(tmp_path, capsys):
+    async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
+
+        async def command(line):
+            assert await asyncio.to_thread(run, [*line.split(), "-e", broker.client_address]) == 0
+            return capsys.readouterr()
+
+        async def names(options):
+            return re.findall(r"cart-\w", (await command(f"delayed list t {options}")).out)
+
+        for key in "abc":
+            await bus.publish_later("t", b"", key, delay=DAY, name=f"cart-{key}")
+        assert await names("--key b") == await names("--name cart-b") == ["cart-b"]
+        hint = (await command("delayed list t --limit 2")).err
+        assert await names(re.search(r"--after \w+", hint)[0]) == ["cart-c"]
+        await bus.set_schedule("s", "t", b"tick", every=DAY)
+        assert "is paused" in (await command("schedule pause s")).out
+        assert "paused" in (await command("schedule list")).out
+        await command("schedule run s")
+        assert "tick" in (await command("replay t* --follow --limit 1")).out
+        assert "next tick" in (await command("schedule resume s")).out
 
 
 async def test_the_sync_client_has_all_calls(tmp_path):
