@@ -244,6 +244,9 @@ class RandomLog:
     def _trim(self) -> _Op:
         topic_id, partition, start, end = self._place()
         before = self._offset(start, end)
+        if before % 7 == 3:
+            # Only the trim of an unknown topic is refused, and the comparison needs some refusals.
+            topic_id += 1_000
         op = log_pb2.TrimOp(topic_id=topic_id, partition=partition, before_offset=before)
         return log_pb2.Op(trim=op), []
 
