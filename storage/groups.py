@@ -189,4 +189,5 @@ def digest(r: Reader) -> bytes:
 
 def _add_held(w: Writer, group: str, n: int) -> None:
     row = read(w, group) or GroupRow()
-    write(w, group, GroupRow(row.held + n, row.generation, row.definition))
+    # A group that was forgotten and created again has not counted the offsets of its earlier life.
+    write(w, group, GroupRow(max(row.held + n, 0), row.generation, row.definition))
