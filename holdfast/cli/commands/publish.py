@@ -9,7 +9,7 @@ import typer
 
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, PriorityOption
 from holdfast.cli.framework.times import parse_seconds
-from holdfast.cli.input.formats import InputFormat
+from holdfast.cli.input.format_names import InputFormat
 
 Skip = Annotated[
     int,

@@ -8,24 +8,16 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from enum import StrEnum
 from pathlib import Path
 from typing import BinaryIO
 
 from holdfast.cli.input.csv_files import Layout, read_table
 from holdfast.cli.input.events import Event, Fields, constants, find_field, picked
+from holdfast.cli.input.format_names import InputFormat
 from holdfast.cli.input.lookalikes import look_at_lines
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.json_lines import json_values, parse_line
 from holdfast.text.text_input import utf8_lines
-
-
-class InputFormat(StrEnum):
-    """How the bytes of an input become events."""
-
-    LINES = "lines"
-    NDJSON = "ndjson"
-    CSV = "csv"
 
 
 @dataclass(frozen=True, slots=True)

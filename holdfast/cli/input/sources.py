@@ -14,7 +14,8 @@ from typing import BinaryIO
 import typer
 
 from holdfast.cli.input.events import Event, Fields
-from holdfast.cli.input.formats import InputFormat, Reading, format_of, from_stream, from_values
+from holdfast.cli.input.format_names import InputFormat
+from holdfast.cli.input.formats import Reading, format_of, from_stream, from_values
 
 
 @dataclass(slots=True)

@@ -11,7 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from holdfast.cli.input.events import Event, Fields
-from holdfast.cli.input.formats import InputFormat, format_of, from_stream, from_values
+from holdfast.cli.input.format_names import InputFormat
+from holdfast.cli.input.formats import format_of, from_stream, from_values
 from holdfast.errors import InvalidArgumentError
 
 

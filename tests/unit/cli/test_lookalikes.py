@@ -7,7 +7,8 @@ import io
 import pytest
 
 from holdfast.cli.input.events import Fields
-from holdfast.cli.input.formats import InputFormat, Reading, from_stream
+from holdfast.cli.input.format_names import InputFormat
+from holdfast.cli.input.formats import Reading, from_stream
 from holdfast.errors import InvalidArgumentError
 
 

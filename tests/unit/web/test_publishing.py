@@ -11,7 +11,8 @@ import pytest
 
 import holdfast
 from holdfast.cli.input.events import Fields
-from holdfast.cli.input.formats import InputFormat, from_stream
+from holdfast.cli.input.format_names import InputFormat
+from holdfast.cli.input.formats import from_stream
 from holdfast.testing import TestBus
 from holdfast.web.api import counting, storing
 from holdfast.web.app import create_app

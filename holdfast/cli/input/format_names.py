@@ -1,0 +1,11 @@
+"""Names the input formats apart from their readers, so that ``--help`` does not import the client."""
+
+from enum import StrEnum
+
+
+class InputFormat(StrEnum):
+    """How the bytes of an input become events."""
+
+    LINES = "lines"
+    NDJSON = "ndjson"
+    CSV = "csv"
