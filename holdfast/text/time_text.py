@@ -144,3 +144,16 @@ def _spelled(text: str) -> datetime:
             )
         raise ValueError(f"{text!r} does not say whether days or months come first in its column")
     raise NotATimeError(f"{text[:60]!r} is not a time: write it like 2013-07-04T12:30:00Z")
+
+
+def format_time(time_us: int) -> str:
+    """Write ISO 8601 in UTC, with as many decimals as needed. Times beyond year 9999 stay numbers."""
+    try:
+        time = datetime.fromtimestamp(time_us // 1_000_000, UTC)
+    except (OverflowError, ValueError, OSError):
+        return f"{time_us}us"
+    text = time.strftime("%Y-%m-%dT%H:%M:%S")
+    micros = time_us % 1_000_000
+    if micros:
+        text += f".{micros:06d}".rstrip("0")
+    return text + "Z"

@@ -16,7 +16,6 @@ from holdfast.backup.catalog import Catalog
 from holdfast.backup.layout import MARKER
 from holdfast.backup.taking import Taking
 from holdfast.backup.targets import Directory
-from holdfast.cli.framework.times import format_time
 from holdfast.cli.run import run
 from holdfast.cluster.results import Role
 from holdfast.errors import (
@@ -29,6 +28,7 @@ from holdfast.errors import (
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.process.wiring import engine_settings
 from holdfast.rpc.settings import GIB, make
+from holdfast.text.time_text import format_time
 from tests.integration import secure
 from tests.integration.brokers import three
 from tests.integration.test_backup import MIB, Filling, restored_state, running

@@ -14,10 +14,10 @@ from typer.testing import CliRunner
 
 import holdfast
 from holdfast.chaos.processes import LocalCluster
+from holdfast.cli.actions.reading import ReplayRequest, print_replay
 from holdfast.cli.app import app
 from holdfast.cli.framework.times import At
 from holdfast.cli.output import progress
-from holdfast.cli.output.reading import ReplayRequest, print_replay
 from holdfast.errors import FailedPreconditionError
 
 from .conftest import environment

@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 import holdfast
 from holdfast.cli.actions.exports import export_records
+from holdfast.cli.actions.reading import ReplayRequest
 from holdfast.cli.framework.times import At
 from holdfast.cli.output.progress import ProgressBar
-from holdfast.cli.output.reading import ReplayRequest
 from holdfast.errors import OffsetOutOfRangeError
 
 from .reference import GROUP_LETTERS, SOURCES

@@ -9,8 +9,8 @@ import typer
 import holdfast
 from holdfast import Cut, GroupDefinition
 from holdfast.cli.actions.delaying import When
+from holdfast.cli.actions.reading import to_place
 from holdfast.cli.framework import times
-from holdfast.cli.output.reading import to_place
 from holdfast.client.model.positions import to_position
 from holdfast.client.model.times import to_us
 from holdfast.errors import InvalidArgumentError

@@ -11,9 +11,9 @@ from typing import Any, Literal
 
 import holdfast
 from holdfast import GroupDefinition, GroupInfo, Retry
+from holdfast.cli.actions.reading import printer, say_waiting, to_place
 from holdfast.cli.framework.times import At
 from holdfast.cli.output.printing import note
-from holdfast.cli.output.reading import printer, say_waiting, to_place
 from holdfast.errors import FailedPreconditionError, UnknownGroupError
 from holdfast.text.advice import pause_advice
 

@@ -7,11 +7,10 @@ from contextlib import aclosing
 
 import holdfast
 from holdfast import DeadLetter, DeadLetterFilter, DiscardResult, RedriveResult
-from holdfast.cli.framework.times import format_time
 from holdfast.cli.output.printing import note, print_json, print_table, say, text_or_base64
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
-from holdfast.text.time_text import epoch_us
+from holdfast.text.time_text import epoch_us, format_time
 
 _COLUMNS = ["DEAD LETTER", "GROUP", "ORIGIN", "ATTEMPTS", "TIME", "LAST ERROR"]
 #: Aligning needs the rows in memory, so a long list is printed as several tables.

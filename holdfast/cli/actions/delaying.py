@@ -12,14 +12,14 @@ import typer
 
 import holdfast
 from holdfast.cli.actions.publishing import Wishes
-from holdfast.cli.framework.times import format_time, parse_duration, parsing
+from holdfast.cli.framework.times import parse_duration, parsing
 from holdfast.cli.input.events import Event
 from holdfast.cli.input.feed import Feed
 from holdfast.cli.output.printing import print_json, say, text_or_base64
 from holdfast.errors import HoldfastError
 from holdfast.records import Headers
 from holdfast.text.positions import parse_due
-from holdfast.text.time_text import epoch_us, moment
+from holdfast.text.time_text import epoch_us, format_time, moment
 
 #: One transaction ends at this many records, or bytes of values.
 _RECORDS = 500

@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple, cast
 
 import holdfast
+from holdfast.cli.actions.reading import ReplayRequest, as_row, replay, replay_options
 from holdfast.cli.input.events import Event
 from holdfast.cli.output.printing import to_json
 from holdfast.cli.output.progress import ProgressBar
-from holdfast.cli.output.reading import ReplayRequest, as_row, replay, replay_options
 from holdfast.common.flushing import flush_file
 from holdfast.common.redrives import imported_into, is_copy
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError

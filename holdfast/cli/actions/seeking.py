@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Sequence
 
 import holdfast
+from holdfast.cli.actions.reading import to_place
 from holdfast.cli.framework.times import At
 from holdfast.cli.output.printing import note, print_json, print_table
-from holdfast.cli.output.reading import to_place
 from holdfast.errors import FailedPreconditionError, HoldfastError
 from holdfast.operations.seek_preview import preview_seek
 

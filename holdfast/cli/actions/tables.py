@@ -7,9 +7,9 @@ import sys
 from contextlib import AsyncExitStack
 
 import holdfast
+from holdfast.cli.actions.reading import say_waiting
 from holdfast.cli.output.printing import text_or_base64, to_json
 from holdfast.cli.output.progress import ProgressBar
-from holdfast.cli.output.reading import say_waiting
 from holdfast.errors import FailedPreconditionError
 from holdfast.text.plain_text import readable
 

@@ -10,11 +10,11 @@ import typer
 
 from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
-from holdfast.cli.framework.times import format_time, parse_moment, parsing
+from holdfast.cli.framework.times import parse_moment, parsing
 from holdfast.cli.output.printing import note, say
 from holdfast.common import identities
 from holdfast.text.durations import relative_us
-from holdfast.text.time_text import moment
+from holdfast.text.time_text import format_time, moment
 
 if TYPE_CHECKING:
     import holdfast

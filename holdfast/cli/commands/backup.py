@@ -155,8 +155,8 @@ def prune(
 
 def _prune(place: str, keep: float, as_json: bool, *, dry_run: bool = False) -> Pruned:
     import holdfast.backup
-    from holdfast.cli.framework.times import format_time
     from holdfast.cli.output.printing import print_json
+    from holdfast.text.time_text import format_time
 
     done = holdfast.backup.prune(place, keep=keep, dry_run=dry_run)
     start = format_time(done.from_us)
@@ -212,8 +212,8 @@ def list_points(place: Place, as_json: Json = False) -> None:
     """List the backups, and the log indexes and times that can be restored."""
     from holdfast.backup.catalog import Catalog
     from holdfast.backup.targets import open_target
-    from holdfast.cli.framework.times import format_time
     from holdfast.cli.output.printing import print_json, print_table
+    from holdfast.text.time_text import format_time
 
     catalog = Catalog.existing(open_target(place))
     ranges = catalog.ranges()
@@ -319,8 +319,8 @@ def restore(
     require_broker_system("a restore")
     from holdfast.backup import restoring
     from holdfast.backup.targets import open_target
-    from holdfast.cli.framework.times import format_time
     from holdfast.cli.output.printing import print_json
+    from holdfast.text.time_text import format_time
 
     time_us = None if time is None else parse_moment(time, "--time")
     if time_us is not None and index is not None:
@@ -387,13 +387,13 @@ def _duration(text: str, option: str) -> float:
 
 
 def _time(point: Point) -> str:
-    from holdfast.cli.framework.times import format_time
+    from holdfast.text.time_text import format_time
 
     return format_time(point.time_us // 1_000_000 * 1_000_000)
 
 
 def _as_dict(point: Point) -> dict[str, Any]:
-    from holdfast.cli.framework.times import format_time
+    from holdfast.text.time_text import format_time
 
     return {
         "index": point.index,

@@ -514,6 +514,6 @@ def _start(text: str) -> Any:
             "`holdfast group seek`.",
             param_hint="'--start'",
         )
-    from holdfast.cli.output.reading import to_place
+    from holdfast.cli.actions.reading import to_place
 
     return to_place(at)

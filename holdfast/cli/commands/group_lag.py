@@ -75,8 +75,7 @@ def _print(lags: list[holdfast.PartitionLag], as_json: bool, name: str | None) -
 
 
 def _as_dict(lag: holdfast.PartitionLag) -> dict[str, Any]:
-    from holdfast.cli.framework.times import format_time
-    from holdfast.text.time_text import epoch_us
+    from holdfast.text.time_text import epoch_us, format_time
 
     return {
         "group": lag.group,

@@ -97,7 +97,7 @@ def start(
 
     Only handlers with on_replay= receive its records. Live records have priority.
     """
-    from holdfast.cli.output.reading import to_place
+    from holdfast.cli.actions.reading import to_place
 
     for topic in topics or ():
         check_given(topic, "--topic", "all topics of the group")

@@ -53,9 +53,9 @@ def push(
     Records with the same key are sent in order. By default, a failed record is retried for three days, and
     then becomes a dead letter in GROUP.dead.
     """
+    from holdfast.cli.actions.reading import to_place
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.framework.times import parse_position
-    from holdfast.cli.output.reading import to_place
     from holdfast.integrations.webhooks import RETRY, webhook
     from holdfast.text.text_input import utf8_lines
 

@@ -91,9 +91,9 @@ def replay(
     Each line has the record's place, event time, key and value. The records of one partition are in order.
     With several topics or a pattern, all records are in the order of the cluster's log.
     """
+    from holdfast.cli.actions.reading import ReplayRequest, print_replay, printer
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.framework.times import parse_position
-    from holdfast.cli.output.reading import ReplayRequest, print_replay, printer
     from holdfast.text.arguments import is_merged
 
     topic = topics[0] if len(topics) == 1 else tuple(topics)

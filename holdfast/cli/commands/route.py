@@ -86,8 +86,8 @@ def set_route(
 
     Example: holdfast route set big --topic orders --to big
     """
+    from holdfast.cli.actions.reading import to_place
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.reading import to_place
 
     sources = [*(topics or ()), *(patterns or ())]
     if not sources:
@@ -185,8 +185,8 @@ def seek(
 
     The route copies all matches from there on, including those that it has copied before.
     """
+    from holdfast.cli.actions.reading import to_place
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.reading import to_place
 
     place = to_place(parse_position(to, "--to"))
     effect = f"route {name} will copy all matches from {to} on, including those that it has copied before"
@@ -353,8 +353,7 @@ def _sources(route: holdfast.RouteInfo) -> str:
 
 
 def _time(moment: datetime) -> str:
-    from holdfast.cli.framework.times import format_time
-    from holdfast.text.time_text import epoch_us
+    from holdfast.text.time_text import epoch_us, format_time
 
     return format_time(epoch_us(moment))
 

@@ -106,8 +106,8 @@ def check(
 
     Example: holdfast schema check orders app:Event
     """
+    from holdfast.cli.actions.reading import to_place
     from holdfast.cli.framework.session import with_client
-    from holdfast.cli.output.reading import to_place
 
     place = to_place(parse_position(start, "--from"))
     loaded = None if schema is None else _load(schema)

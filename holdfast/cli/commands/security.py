@@ -213,8 +213,7 @@ def _print(entries: list[Entry], *, as_json: bool) -> None:
 
 
 def _as_dict(file: Path, looked: Looked) -> dict[str, Any]:
-    from holdfast.cli.framework.times import format_time
-    from holdfast.text.time_text import epoch_us
+    from holdfast.text.time_text import epoch_us, format_time
 
     return {
         "name": looked.name,

@@ -66,10 +66,10 @@ def export_topic(
     records that are not due yet.
     """
     from holdfast.cli.actions.exports import export_parquet, export_records, whole_file
+    from holdfast.cli.actions.reading import ReplayRequest, progress_bar
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.framework.times import parse_position
     from holdfast.cli.output.printing import note, print_json
-    from holdfast.cli.output.reading import ReplayRequest, progress_bar
 
     export = export_records
     if file_format is ExportFormat.PARQUET:

@@ -52,9 +52,9 @@ def where(
 
     For example, a record can be waiting, failed, done, dead or copied.
     """
+    from holdfast.cli.actions.reading import to_place
     from holdfast.cli.framework.session import with_client
     from holdfast.cli.output.printing import note, print_json
-    from holdfast.cli.output.reading import to_place
 
     searches = sum(each is not None for each in (key, trace, idempotency_key))
     if searches > 1 or (searches and (len(words) > 1 or "@" in words[0])):
@@ -212,7 +212,6 @@ def _as_dict(found: holdfast.FoundRecord) -> dict[str, Any]:
 
 
 def _time(moment: Any) -> str:
-    from holdfast.cli.framework.times import format_time
-    from holdfast.text.time_text import epoch_us
+    from holdfast.text.time_text import epoch_us, format_time
 
     return format_time(epoch_us(moment))

@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from typing import TYPE_CHECKING, Literal
 
 import typer
@@ -71,16 +71,3 @@ def parse_seconds(text: str | float) -> float:
     if not seconds >= _MIN_SECONDS:
         raise typer.BadParameter("the minimum is 100ms.")
     return seconds
-
-
-def format_time(time_us: int) -> str:
-    """ISO 8601 in UTC, with as many decimals as it needs; times beyond year 9999 stay numbers."""
-    try:
-        moment = datetime.fromtimestamp(time_us // 1_000_000, UTC)
-    except (OverflowError, ValueError, OSError):
-        return f"{time_us}us"
-    text = moment.strftime("%Y-%m-%dT%H:%M:%S")
-    micros = time_us % 1_000_000
-    if micros:
-        text += f".{micros:06d}".rstrip("0")
-    return text + "Z"

@@ -6,13 +6,12 @@ from datetime import datetime
 from typing import Any
 
 from holdfast import GroupDefinition, GroupDiagnosis, GroupInfo, RetryingRecord
-from holdfast.cli.framework.times import format_time
 from holdfast.cli.output import group_diagnosis
 from holdfast.cli.output.printing import print_json, print_table, say
 from holdfast.text.durations import human_duration
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, readable
-from holdfast.text.time_text import epoch_us
+from holdfast.text.time_text import epoch_us, format_time
 
 
 def as_dict(group: GroupInfo) -> dict[str, Any]:

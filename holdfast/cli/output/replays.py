@@ -12,11 +12,10 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
 from holdfast import Client, ReplayInfo
-from holdfast.cli.framework.times import format_time
 from holdfast.cli.output.printing import note, print_json, print_table, say
 from holdfast.errors import HoldfastError
 from holdfast.text.plain_text import plain
-from holdfast.text.time_text import epoch_us
+from holdfast.text.time_text import epoch_us, format_time
 
 _POLL_S = 0.25
 #: Workers need a moment to join, so a reason for waiting is shown once so many polls have seen it.

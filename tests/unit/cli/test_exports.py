@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 
 from holdfast import Record
 from holdfast.cli.actions.exports import from_export, whole_file
+from holdfast.cli.actions.reading import as_row
 from holdfast.cli.input.events import Event
 from holdfast.cli.output.printing import to_json
-from holdfast.cli.output.reading import as_row
 from holdfast.errors import InvalidArgumentError
 
 content = st.binary(max_size=20) | st.text(max_size=20).map(lambda text: text.encode("utf-8", "replace"))

@@ -8,8 +8,8 @@ import pytest
 
 import holdfast
 from holdfast.cli.actions.consuming import Outages
+from holdfast.cli.actions.reading import to_place
 from holdfast.cli.framework.times import parse_position
-from holdfast.cli.output.reading import to_place
 from holdfast.errors import NoLeaderError
 
 

@@ -10,9 +10,9 @@ import typer
 from hypothesis import given
 from hypothesis import strategies as st
 
-from holdfast.cli.framework.times import At, format_time, parse_position
+from holdfast.cli.framework.times import At, parse_position
 from holdfast.text.durations import parse_duration_us
-from holdfast.text.time_text import parse_time
+from holdfast.text.time_text import format_time, parse_time
 
 NEW_YEARS_EVE = 1_735_639_200_000_000  # 2024-12-31 10:00 UTC
 

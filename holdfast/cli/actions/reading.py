@@ -10,12 +10,12 @@ from datetime import datetime
 from typing import Any, Literal
 
 import holdfast
-from holdfast.cli.framework.times import At, format_time
+from holdfast.cli.framework.times import At
 from holdfast.cli.output.printing import note, text_or_base64, to_json
 from holdfast.cli.output.progress import ProgressBar
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
-from holdfast.text.time_text import moment
+from holdfast.text.time_text import format_time, moment
 
 
 @dataclass(frozen=True, slots=True)
