@@ -34,6 +34,7 @@ BENCHMARKS = {
     "schemas": ("schemas", "what checking records against a schema costs a broker"),
     "scrapes": ("scrapes", "the cost of a scrape of the metrics"),
     "security": ("security", "the same work with and without TLS and permissions"),
+    "snapshots": ("snapshots", "the processor time to send and to receive a snapshot"),
     "tables": ("tables", "loading a table of a million keys"),
     "telemetry": ("telemetry", "the same work with and without traces and metrics"),
     "tenants": ("tenants", "how long tenants wait behind another tenant's backlog"),

@@ -49,6 +49,8 @@ _BASE = struct.Struct(">QQ")
 
 #: Bytes before the command in a row's value.
 ROW_HEADER = ROW_LAYOUT.size
+_CRC = struct.Struct(">I")
+_TERM_AND_KIND, _COMMAND = slice(_CRC.size, ROW_HEADER), slice(ROW_HEADER, None)
 
 _VOTE = b"raft.vote"  # term, then the node voted for
 _COMMIT = b"raft.commit"
@@ -158,6 +160,31 @@ def verified_value(r: Reader, key: bytes) -> bytes:
         raise missing(index)
     parse_value(index, value)
     return value
+
+
+def referenced_rows(r: Reader) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the key and the stored value of each entry that the state refers to, checking each CRC.
+
+    Raises:
+        DamagedRowError: such an entry is damaged, or missing.
+    """
+    wanted = r.scan_keys(Table.REFS)
+    crc, extend, stored_crc = google_crc32c.value, google_crc32c.extend, _CRC.unpack_from
+    # Where the log is trimmed, both tables have the same keys, so a scan saves a lookup for each entry.
+    for row, key in zip(r.scan(Table.JOURNAL), wanted, strict=False):
+        found, value = row
+        # This inlines the check of ``parse_value``, which would cost more than reading a small entry.
+        if (
+            found != key
+            or len(value) < ROW_HEADER
+            or extend(crc(value[_COMMAND]), key + value[_TERM_AND_KIND]) != stored_crc(value)[0]
+        ):
+            yield key, verified_value(r, key)
+            break
+        yield row
+    # From here on, a scan might copy any number of entries that nobody wants.
+    for key in wanted:
+        yield key, verified_value(r, key)
 
 
 def read_values(r: Reader, first: int, last: int, max_bytes: int) -> list[tuple[int, bytes]]:

@@ -44,9 +44,10 @@ _TRIES = 1000
 class _Snapshot:
     """Context manager of one read transaction."""
 
-    __slots__ = ("_environment", "_store", "_txn", "base")
+    __slots__ = ("_buffers", "_environment", "_store", "_txn", "base")
 
-    def __init__(self, store: LmdbStore) -> None:
+    def __init__(self, store: LmdbStore, buffers: bool = True) -> None:
+        self._buffers = buffers
         self._store = store
         self._environment: Environment | None = None
         self._txn: Any = None
@@ -64,7 +65,7 @@ class _Snapshot:
         except StorageError:
             environment.leave()
             raise
-        self.base = View(self._txn, environment.dbs)
+        self.base = View(self._txn, environment.dbs, buffers=self._buffers)
         version = overlay.version
         return OverlaidView(self.base, overlay, version) if version else self.base
 
@@ -76,7 +77,7 @@ class _Snapshot:
         """
         for _ in range(_TRIES):
             overlays = side.overlays
-            self._txn = txn = side.environment.env.begin(buffers=True)
+            self._txn = txn = side.environment.env.begin(buffers=self._buffers)
             epoch_row = bytes(txn.get(EPOCH, b""))
             for overlay in overlays:
                 if overlay is not None and overlay.epoch_row == epoch_row:
@@ -161,8 +162,8 @@ class LmdbStore:
     def page_size(self) -> int:
         return self._side.environment.page_size
 
-    def read(self) -> _Snapshot:
-        return _Snapshot(self)
+    def read(self, *, whole_rows: bool = False) -> _Snapshot:
+        return _Snapshot(self, buffers=not whole_rows)
 
     def writer(self) -> Writer:
         if self._closed:
@@ -317,6 +318,10 @@ class _StagedLmdb:
 
     def writer(self) -> Writer:
         return self._open().writer()
+
+    def extend(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
+        self.writer()
+        self._open().opened.load(table, rows)
 
     def commit(self) -> None:
         self._open().commit()

@@ -16,6 +16,8 @@ from holdfast.storage.seal import SEAL_BYTES, SEED, seal, unsealed
 #: The table without seals. Its rows carry their own CRC, because they are read in slices.
 UNSEALED = Table.JOURNAL
 
+_CONTENT, _SEAL = slice(-SEAL_BYTES), slice(-SEAL_BYTES, None)
+
 
 def _over(*_: object) -> NoReturn:
     raise ClosedError("this read is over; begin another one")
@@ -24,11 +26,12 @@ def _over(*_: object) -> NoReturn:
 class View(Reader):
     """All reads of the port; nothing it returns is a view of the map."""
 
-    __slots__ = ("_cursor", "_dbs", "_get", "_stat")
+    __slots__ = ("_buffers", "_cursor", "_dbs", "_get", "_stat")
 
-    def __init__(self, txn: Any, dbs: dict[Table, Database]) -> None:
-        # `txn` hands out memoryviews (buffers=True), so that a slice of a large
+    def __init__(self, txn: Any, dbs: dict[Table, Database], *, buffers: bool = True) -> None:
+        # With `buffers`, `txn` hands out memoryviews, so that a slice of a large
         # value copies that slice only. None of them leaves this class.
+        self._buffers = buffers
         self._dbs = dbs
         self._get = txn.get
         self._cursor = txn.cursor
@@ -47,7 +50,7 @@ class View(Reader):
             raise read_error(table, error) from error
         if value is None:
             return None
-        stored = bytes(value)
+        stored: bytes = value.tobytes() if self._buffers else value
         if table is UNSEALED:
             return stored
         # This inlines ``unsealed`` for speed, because applying entries reads many rows.
@@ -57,7 +60,7 @@ class View(Reader):
         return content
 
     def get_slice(self, table: Table, key: bytes, start: int, length: int) -> bytes | None:
-        if table is not UNSEALED:
+        if table is not UNSEALED or not self._buffers:
             whole = self.get(table, key)
             return None if whole is None else whole[start : start + length]
         try:
@@ -87,12 +90,20 @@ class View(Reader):
             cursor = self._placed(table, start, stop, reverse)
             if cursor is None:
                 return
-            rows = cursor.iterprev() if reverse else cursor.iternext()
-            for view, value in rows:
-                key = bytes(view)
+            seed, buffers = None if table is UNSEALED else SEED[table], self._buffers
+            for view, value in cursor.iterprev() if reverse else cursor.iternext():
+                key = view.tobytes() if buffers else view
                 if key < start if reverse else stop is not None and key >= stop:
                     return
-                yield key, bytes(value) if table is UNSEALED else unsealed(table, key, bytes(value))
+                stored = value.tobytes() if buffers else value
+                if seed is None:
+                    yield key, stored
+                    continue
+                # This inlines ``unsealed`` for speed, because a snapshot scans every row.
+                content = stored[_CONTENT]
+                if seal(key + content, seed) != stored[_SEAL]:
+                    raise damaged_row(table, key)
+                yield key, content
         except lmdb.Error as error:
             raise read_error(table, error) from error
 
@@ -105,7 +116,7 @@ class View(Reader):
                 return
             rows = cursor.iterprev(values=False) if reverse else cursor.iternext(values=False)
             for view in rows:
-                key = bytes(view)
+                key = view.tobytes() if self._buffers else view
                 if key < start if reverse else stop is not None and key >= stop:
                     return
                 yield key

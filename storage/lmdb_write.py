@@ -118,6 +118,21 @@ class LmdbWriter(View, Writer):
             raise StorageError(f"append out of order to table {table.value}: key {key.hex()}")
         self._note(PUT, table, key, value)
 
+    def load(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
+        """Append many rows to a staged environment, which has no write-ahead log to note them in."""
+        self.changed = True
+        if table is not UNSEALED:
+            seed = SEED[table]
+            rows = [(key, value + seal(key + value, seed)) for key, value in rows]
+        try:
+            _, placed = self._cursor(self._dbs[table]).putmulti(rows, append=True)
+        except lmdb.Error as error:
+            invalid = (key for key, _ in rows if not 0 < len(key) <= MAX_KEY_BYTES)
+            self._fail(table, next(invalid, rows[0][0]), error)
+        if placed < len(rows):
+            self.failed = "append out of order"
+            raise StorageError(f"append out of order to table {table.value}: from key {rows[0][0].hex()} on")
+
     def delete(self, table: Table, key: bytes) -> bool:
         try:
             if table is Table.JOURNAL:

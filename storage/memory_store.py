@@ -203,7 +203,7 @@ class MemoryStore:
 
     # -- Store ---------------------------------------------------------------
 
-    def read(self) -> _Snapshot:
+    def read(self, *, whole_rows: bool = False) -> _Snapshot:
         return _Snapshot(self)
 
     def writer(self) -> Writer:
@@ -423,6 +423,10 @@ class _StagedMemory:
 
     def writer(self) -> Writer:
         return self._fresh.writer()
+
+    def extend(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
+        for key, value in rows:
+            self.writer().append(table, key, value)
 
     def commit(self) -> None:
         self._fresh.commit()

@@ -105,9 +105,14 @@ class OverlaidView(Reader):
         below = self._base.scan(table, start, stop, reverse=reverse)
         row = next(below, None)
         for key, found in changed:
-            while row is not None and (row[0] > key if reverse else row[0] < key):
+            if row is not None and (row[0] > key if reverse else row[0] < key):
                 yield row
-                row = next(below, None)
+                for row in below:
+                    if row[0] <= key if reverse else row[0] >= key:
+                        break
+                    yield row
+                else:
+                    row = None
             if row is not None and row[0] == key:
                 row = next(below, None)
             if found is not None:

@@ -152,6 +152,10 @@ class Staged(Protocol):
 
     def writer(self) -> Writer: ...
 
+    def extend(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
+        """Append many rows, with the checks and errors of ``Writer.append``."""
+        ...
+
     def commit(self) -> None:
         """Make what was written durable in the fresh environment; it is not installed yet."""
         ...
@@ -172,8 +176,11 @@ class Staged(Protocol):
 class Store(Protocol):
     """One environment. ``writer`` is used by one thread only; ``read`` by any."""
 
-    def read(self) -> AbstractContextManager[Reader]:
-        """Open a snapshot of the visible data. Hold it briefly, and never across an await."""
+    def read(self, *, whole_rows: bool = False) -> AbstractContextManager[Reader]:
+        """Open a snapshot of the visible data. Hold it briefly, and never across an await.
+
+        ``whole_rows`` makes small rows cheaper to read, but ``get_slice`` then costs as much as ``get``.
+        """
         ...
 
     def writer(self) -> Writer:

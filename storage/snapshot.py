@@ -116,18 +116,26 @@ def export(r: Reader, *, chunk_bytes: int = CHUNK_BYTES, payload: bool = True) -
     head = _HEAD.pack(_KIND_HEAD, _version(r), covers.last_index, covers.last_term) + cluster
     yield _MAGIC + _frame([head])
     rows = 0
-    parts: list[bytes] = [_ROWS]
+    parts: list[bytes] = []  # Each row has two parts.
     size = 0
-    for table, key, value in _rows(r, covers.last_index, payload):
-        parts += (_ROW.pack(TABLE_NUMBERS[table], len(key), len(value)), key, value)
-        size += _ROW.size + len(key) + len(value)
-        rows += 1
-        if size >= chunk_bytes:
-            yield _frame(parts)
-            parts = [_ROWS]
-            size = 0
-    if size:
-        yield _frame(parts)
+    for table, number in TABLE_NUMBERS.items():
+        key_length = value_length = -1
+        for key, value in _rows(r, table, covers.last_index, payload):
+            # Most rows are as long as the row before them, so they can share its header.
+            if len(value) != value_length or len(key) != key_length:
+                key_length, value_length = len(key), len(value)
+                header = _ROW.pack(number, key_length, value_length)
+                length = _ROW.size + key_length + value_length
+            parts.append(header + key)
+            parts.append(value)
+            size += length
+            if size >= chunk_bytes:
+                yield _frame([_ROWS, *parts])
+                rows += len(parts) // 2
+                parts, size = [], 0
+    if parts:
+        yield _frame([_ROWS, *parts])
+        rows += len(parts) // 2
     yield _frame([_TAIL.pack(_KIND_TAIL, rows)])
 
 
@@ -143,9 +151,9 @@ def referenced(stream: Iterable[bytes]) -> Iterator[int]:
         for payload in frames.feed(data):
             kind = payload[0]
             if kind == _KIND_ROWS:
-                for table, key, _ in _unpack_rows(payload):
+                for table, rows in _unpack_rows(payload):
                     if table is Table.REFS:
-                        yield journal.index_of(key)
+                        yield from (journal.index_of(key) for key, _ in rows)
     if kind != _KIND_TAIL:
         raise StorageError("the snapshot is not complete")
 
@@ -312,10 +320,9 @@ class Importer:
         self._covers = SnapshotPoint(index, term)
 
     def _take_rows(self, staged: Staged, payload: bytes) -> None:
-        w = staged.writer()
-        for table, key, value in _unpack_rows(payload):
-            w.append(table, key, value)
-            self._rows += 1
+        for table, rows in _unpack_rows(payload):
+            staged.extend(table, rows)
+            self._rows += len(rows)
         self._note_written(staged, len(payload))
 
     def _note_written(self, staged: Staged, size: int) -> None:
@@ -404,34 +411,40 @@ class _Frames:
         del buffer[:at]
 
 
-def _unpack_rows(payload: bytes) -> Iterator[tuple[Table, bytes, bytes]]:
-    at = 1
-    while at < len(payload):
-        if at + _ROW.size > len(payload):
-            raise StorageError("a snapshot frame ends inside a row")
-        number, key_length, value_length = _ROW.unpack_from(payload, at)
-        at += _ROW.size
-        middle, end = at + key_length, at + key_length + value_length
-        table = _TABLE.get(number)
-        if table is None or end > len(payload):
-            raise StorageError("a snapshot row is of no known table or too long")
-        yield table, payload[at:middle], payload[middle:end]
-        at = end
+def _unpack_rows(payload: bytes) -> list[tuple[Table, list[tuple[bytes, bytes]]]]:
+    """Return the rows of a frame, table by table."""
+    tables = []
+    unpack, header, size = _ROW.unpack_from, _ROW.size, len(payload)
+    at, current = 1, None
+    while at < size:
+        start = at + header
+        if start > size:
+            break
+        number, key_length, value_length = unpack(payload, at)
+        if number != current:
+            if number not in _TABLE:
+                raise StorageError("a snapshot row is of no known table")
+            rows: list[tuple[bytes, bytes]] = []
+            tables.append((_TABLE[number], rows))
+            current = number
+        middle = start + key_length
+        at = middle + value_length
+        rows.append((payload[start:middle], payload[middle:at]))
+    if at != size:
+        raise StorageError("a snapshot frame ends inside a row")
+    return tables
 
 
-def _rows(r: Reader, last_index: int, payload: bool) -> Iterator[tuple[Table, bytes, bytes]]:
-    for table in TABLE_NUMBERS:
-        if table is Table.JOURNAL:
-            if not payload:
-                continue
-            for key in r.scan_keys(Table.REFS):
-                if key > journal.row_key(last_index):
-                    raise StorageError(f"the state refers to a log entry that is not there: {key.hex()}")
-                # Check the CRC before sending, because the receiver trusts the row.
-                yield table, key, journal.verified_value(r, key)
-        else:
-            for key, value in r.scan(table):
-                yield table, key, value
+def _rows(r: Reader, table: Table, last_index: int, payload: bool) -> Iterable[tuple[bytes, bytes]]:
+    """Return a table's rows for the stream. They are checked here, because the receiver trusts them."""
+    if table is not Table.JOURNAL:
+        return r.scan(table)
+    if not payload:
+        return ()
+    last = r.last_key(Table.REFS)
+    if last is not None and last > journal.row_key(last_index):
+        raise StorageError(f"the state refers to a log entry that is not there: {last.hex()}")
+    return journal.referenced_rows(r)
 
 
 def _frame(parts: list[bytes]) -> bytes:

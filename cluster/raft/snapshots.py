@@ -56,7 +56,7 @@ class _Sending:
         self.progress_at = now
         #: When the unacknowledged chunks were last resent. Resending does not count as progress.
         self.resent_at = now
-        self._context: AbstractContextManager[Reader] | None = store.read()
+        self._context: AbstractContextManager[Reader] | None = store.read(whole_rows=True)
         reader = self._context.__enter__()
         #: Taken from the state and not acknowledged yet: (offset, data, last).
         self.kept: deque[tuple[int, bytes, bool]] = deque()

@@ -7,8 +7,9 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given, settings
@@ -30,6 +31,7 @@ from holdfast.storage import (
 )
 from holdfast.storage.access import GrantRow
 from holdfast.storage.configuration import StoredConfiguration
+from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.data_directory import DataDirectory
 from holdfast.storage.identity import open_store
 from holdfast.storage.lmdb_store import LmdbStore
@@ -111,7 +113,7 @@ def everything(r: Reader) -> dict[Table, list[tuple[bytes, bytes]]]:
 
 
 def exported(store: Store, chunk_bytes: int = 1 << 20) -> list[bytes]:
-    with store.read() as r:
+    with store.read(whole_rows=True) as r:
         return list(snapshot.export(r, chunk_bytes=chunk_bytes))
 
 
@@ -269,6 +271,83 @@ def test_a_missing_journal_row_stops_the_export(node_store: NodeStore) -> None:
     source.commit()
     with pytest.raises(StorageError, match="log entry 5 is missing"):
         exported(source)
+
+
+def fill_and_trim(store: Store, base: int = 21) -> list[bytes]:
+    """Fill a store, trim its log, and return the keys of the wanted entries."""
+    fill(store, size=2)
+    journal.trim_to(store.writer(), base, 3, limit=99)
+    store.commit()
+    return list(store.writer().scan_keys(Table.REFS))
+
+
+@pytest.mark.parametrize("base", [1, 12, 21])
+def test_only_entries_beyond_the_trimmed_log_are_looked_up(
+    node_store: NodeStore, monkeypatch: pytest.MonkeyPatch, base: int
+) -> None:
+    source = node_store("n1")
+    rows = [(key, source.writer().get(Table.JOURNAL, key)) for key in fill_and_trim(source, base)]
+    lookup = Mock(wraps=journal.verified_value)
+    monkeypatch.setattr(journal, "verified_value", lookup)
+    with source.read(whole_rows=True) as r:
+        assert list(journal.referenced_rows(r)) == rows
+        assert r.get_slice(Table.JOURNAL, rows[0][0], journal.ROW_HEADER, 1) == b"5"
+    assert all(journal.index_of(call.args[1]) > base for call in lookup.call_args_list)
+
+
+def test_any_damage_of_a_trimmed_log_stops_the_export() -> None:
+    source = MemoryStore()
+    keys = fill_and_trim(source)
+    w = source.writer()
+    for key in keys[0], keys[4], keys[-1]:
+        good = journal.verified_value(w, key)
+        flipped = [good[:at] + bytes([good[at] ^ 1]) + good[at + 1 :] for at in range(len(good))]
+        for bad in (*flipped, b"", good[:-1], journal.verified_value(w, keys[1]), None):
+            if bad is None:
+                w.delete(Table.JOURNAL, key)
+            else:
+                w.put(Table.JOURNAL, key, bad)
+            with pytest.raises(DamagedRowError, match=f"log entry {journal.index_of(key)} is"):
+                list(snapshot.export(w))
+        w.put(Table.JOURNAL, key, good)
+
+
+@pytest.mark.parametrize(("good", "bad"), [(b"VALUE", b"VALUe"), (b"key-1", b"key-9")])
+def test_a_broken_seal_stops_the_export(tmp_path: Path, good: bytes, bad: bytes) -> None:
+    with closing(LmdbStore(tmp_path, quota_bytes=MIB, map_size=8 * MIB)) as store:
+        for number in range(3):
+            store.writer().put(Table.GROUPS, b"the key-%d" % number, b"VALUE")
+        store.commit()
+    file = tmp_path / "data.mdb"
+    file.write_bytes(file.read_bytes().replace(good, bad))
+    with closing(LmdbStore(tmp_path, quota_bytes=MIB, map_size=8 * MIB)) as store:
+        store.writer().put(Table.GROUPS, b"the key-5", b"in the overlay")
+        store.show()
+        with pytest.raises(DamagedRowError):
+            exported(store)
+
+
+def row(key: bytes, table: int = 7) -> bytes:
+    return snapshot._ROW.pack(table, len(key), 1) + key + b"v"
+
+
+@pytest.mark.parametrize(
+    ("rows", "message"),
+    [
+        (row(b"c") + row(b"b"), "out of order"),
+        (row(b"a"), "out of order"),
+        (row(b"b" * 512), "key of 512 bytes"),
+        (row(b"b", table=255), "no known table"),
+        (row(b"b")[:-1], "ends inside a row"),
+        (row(b"b")[:3], "ends inside a row"),
+    ],
+    ids=["unordered", "repeated", "long key", "table", "short value", "short header"],
+)
+def test_wrong_rows_in_an_intact_frame_are_refused(node_store: NodeStore, rows: bytes, message: str) -> None:
+    importer = Importer(node_store("n2"))
+    importer.feed(exported(MemoryStore())[0])
+    with pytest.raises(StorageError, match=message):
+        importer.feed(snapshot._frame([b"R", row(b"a"), rows]))
 
 
 STREAM_SOURCE = MemoryStore()
