@@ -7,7 +7,13 @@ import time
 
 from holdfast import Client, ClusterHealth
 from holdfast.cli.output.printing import note
-from holdfast.errors import FailedPreconditionError, HoldfastError, UnavailableError
+from holdfast.errors import (
+    FailedPreconditionError,
+    HoldfastError,
+    PermissionDeniedError,
+    UnauthenticatedError,
+    UnavailableError,
+)
 
 #: The time that brokers have to answer one round of questions, and the pause between two rounds.
 _ANSWER_S = 3.0
@@ -17,21 +23,24 @@ _PAUSE_S = 0.25
 async def wait_until_ready(bus: Client, timeout: float, *, quiet: bool) -> tuple[ClusterHealth, str]:
     """Return the last view of the cluster, and what is still not ready after the timeout; else an empty text.
 
+    A round of questions always gets its full time, so that a slow broker is not reported as absent.
+
     Args:
         quiet: do not say on standard error what the command waits for.
 
     Raises:
-        UnavailableError: no broker answers when the timeout ends.
+        HoldfastError: no broker answers, or all refuse the caller, when the timeout ends.
     """
     deadline = time.monotonic() + timeout
     told = ""
     while True:
         try:
-            view = await bus.cluster_health(readiness=True, timeout=min(timeout, _ANSWER_S))
-        except UnavailableError:
+            view = await bus.cluster_health(readiness=True, timeout=_ANSWER_S)
+        except (UnavailableError, UnauthenticatedError, PermissionDeniedError) as error:
+            # A refusal may pass, because a broker learns of tokens and grants while it catches up.
             if time.monotonic() >= deadline:
                 raise
-            missing = "no broker answers"
+            missing = "no broker answers" if isinstance(error, UnavailableError) else error.message
         else:
             missing = ", ".join(f"{each.node_id} {each.unready}" for each in view.brokers if each.unready)
             if not missing or time.monotonic() >= deadline:
