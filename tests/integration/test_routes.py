@@ -143,7 +143,7 @@ def test_commands_and_the_sync_client(holdfast, endpoint):
             "none of its source topics exists",
         )
         again = ("route", "set", "rc", "--topic", "rc", "--to", "rc.all", "--where")
-        assert "--start was ignored" in holdfast(*again, "none", "--start", "earliest").stderr
+        assert holdfast(*again, "none", "--start", "earliest").stderr.count("ignored") == 1
         assert (bus.route("rc").state, bus.route("rc").where) == ("running", None)
         assert "it is empty" in holdfast(*again, "", status=2).stderr
         assert "column 5" in holdfast(*again, "key = 'a'", status=1).stderr

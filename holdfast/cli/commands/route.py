@@ -97,8 +97,7 @@ def set_route(
     condition = None if (where or "").lower() == "none" else where
 
     async def work(bus: holdfast.Client) -> holdfast.RouteInfo:
-        existed = start != "latest" and any(each.name == name for each in await bus.routes(timeout=timeout))
-        route = await bus.set_route(
+        return await bus.set_route(
             name,
             sources,
             to=to,
@@ -109,9 +108,6 @@ def set_route(
             exclude=exclude or (),
             timeout=timeout,
         )
-        if existed:
-            note(f"--start was ignored, because route {name} exists; `holdfast route seek` moves it")
-        return route
 
     route = with_client(endpoints, work)
     _show(route, as_json)

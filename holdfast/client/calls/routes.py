@@ -94,7 +94,8 @@ class RouteCalls(Calls):
             logger.warning("route %s: %s", name, warning)
         if answer.existed and not request.start.latest:
             logger.warning(
-                "route %s exists and keeps its position, so start=%r is ignored; seek_route moves it",
+                "route %s exists and keeps its position, so start=%r is ignored; seek_route moves it, "
+                "as does `holdfast route seek`",
                 name,
                 start,
             )
