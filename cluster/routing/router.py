@@ -29,6 +29,8 @@ _BUSY_WORK, _GATHER_S = TURN_WORK, 0.05
 #: A route that waits retries after this time, unless the refusal names another.
 _RETRY_S = 1.0
 _CONFLICT_RETRY_S = 0.01
+#: These refusals mean that the route or a topic has changed since the step was planned.
+CONFLICTS = (StaleGroupError, UnknownTopicError)
 
 
 class Router:
@@ -155,7 +157,7 @@ class Router:
     def refused(self, step: Step, error: HoldfastError, now: float) -> None:
         """Note that a step was refused, or that its outcome is unknown. The route reads its records again."""
         cursor = step.cursor
-        if isinstance(error, StaleGroupError | UnknownTopicError):
+        if isinstance(error, CONFLICTS):
             cursor.waiting_reason, cursor.not_before = "", now + _CONFLICT_RETRY_S
         else:
             # What follows the semicolon is advice for producers. A route retries by itself.

@@ -9,13 +9,13 @@ from collections import defaultdict
 
 from holdfast.cluster.routing.cursor import Step
 from holdfast.cluster.routing.events import RouteStepped
-from holdfast.cluster.routing.router import MAX_STEP_BYTES, Router
+from holdfast.cluster.routing.router import CONFLICTS, MAX_STEP_BYTES, Router
 from holdfast.common.log_limit import LogLimit
-from holdfast.errors import HoldfastError
+from holdfast.errors import HoldfastError, UnavailableError
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.node.watches import Watch
 from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S
+from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Refusals
 
 logger = logging.getLogger(__name__)
 
@@ -33,6 +33,7 @@ class Routing(Job):
         self._loaded: tuple[int, int] | None = None
         #: Limits the log to one line a minute for each route and kind of trouble.
         self._lines: dict[tuple[str, str], LogLimit] = defaultdict(lambda: LogLimit(1))
+        self._refusals = Refusals()
 
     def follow(self) -> None:
         """Free the router's memory on a broker that no longer leads."""
@@ -69,6 +70,7 @@ class Routing(Job):
         self._router.touch(keys, known.visible_index)
         self._loaded = progress.term, progress.topics_index
         self._lines.clear()
+        self._refusals = Refusals()
 
     async def _round(self) -> None:
         node, router = self.node, self._router
@@ -91,8 +93,12 @@ class Routing(Job):
         try:
             not_before = await self._propose(step)
         except HoldfastError as error:
-            self._router.refused(step, error, node.clock.monotonic())
+            # The router repeats a conflict at once. For any other error, it shows the route as waiting.
+            problem = self._refusals.add(step.op.name, error) if isinstance(error, CONFLICTS) else ""
+            cause = UnavailableError(problem, retry_after_ms=0) if problem else error
+            self._router.refused(step, cause, node.clock.monotonic())
             return
+        self._refusals.reset(step.op.name)
         self._router.stored(step, not_before)
         name, counts, binding = step.op.name, step.op.counts, step.cursor.binding
         if counts.missed:

@@ -14,7 +14,7 @@ from holdfast.errors import FencedError, HoldfastError, OverloadedError, Storage
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.node.steady_clock import SteadyClock
 from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Pace
+from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Pace, Refusals
 
 logger = logging.getLogger(__name__)
 
@@ -43,11 +43,13 @@ class Timers(Job):
         self._behind = False
         #: The ids of the topics whose present hold has been logged.
         self._late: set[int] = set()
+        self._refusals = Refusals()
         self._log_limits = {kind: LogLimit(6) for kind in ("late", "skipped", "dropped")}
 
     def follow(self) -> None:
         self._now_us()  # A follower reads the clock too, so that it knows of a jump when it leads.
         self._late.clear()
+        self._refusals = Refusals()
         self._watch.discard([TIMERS_CHANGED])
 
     def wake(self) -> None:
@@ -90,14 +92,18 @@ class Timers(Job):
         parts = [(step.topic, step.size, len(step.records))] if step.topic and step.records else []
         try:
             pause_ms = await self.node.steps.commit_records(lambda: self._planner.encode(step), parts, term)
-        except FencedError:
-            return  # A timer has changed since the plan, and the next plan reads it anew.
+        except FencedError as error:
+            # A timer has changed since the plan, and the next plan reads it anew.
+            pause_ms, step.problem = 0, self._refusals.add(step.topic_id, error)
         except HoldfastError as error:
             pause_ms = min(error.retry_after_ms, _RETRY_MS) or _RETRY_MS
             if isinstance(error, OverloadedError | StorageFullError) or not error.retriable:
                 # The advice behind the semicolon is for producers, and the job retries by itself.
                 step.problem = error.message.partition("; ")[0]
+            else:
+                step.problem = self._refusals.add(step.topic_id, error) or step.problem
         else:
+            self._refusals.reset(step.topic_id)
             self._behind |= step.full
             self._report(step)
             if not step.problem:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -29,7 +30,7 @@ from holdfast.v1 import log_pb2
 
 #: The seconds that each wait of a step may take: for a repair, for the guards, for the log, for the store.
 STEP_TIMEOUT_S = 10.0
-#: Work ends after this many refusals in a row.
+#: After this many refusals in a row, a job warns and pauses the work.
 MAX_REFUSALS = 16
 #: These refusals mean that the data has changed since the step was planned.
 _CONFLICTS = (AlreadySettledError, FailedPreconditionError, FencedError, UnknownTopicError)
@@ -47,6 +48,24 @@ class Pace(NamedTuple):
     def rest_after(self, busy_s: float) -> float:
         """Return the seconds to rest after a step that took ``busy_s``."""
         return min(max(self.factor * busy_s, self.minimum_s), self.maximum_s)
+
+
+class Refusals:
+    """Counts the steps that were refused in a row, for each subject of a job, such as a topic or a route."""
+
+    def __init__(self) -> None:
+        self._counts: Counter[Hashable] = Counter()
+
+    def add(self, subject: Hashable, error: HoldfastError) -> str:
+        """Count a refusal. Return the problem to report from ``MAX_REFUSALS`` on, or else an empty text."""
+        self._counts[subject] += 1
+        if self._counts[subject] < MAX_REFUSALS:
+            return ""
+        return f"{MAX_REFUSALS} steps in a row were refused, the last with: {error.message}"
+
+    def reset(self, subject: Hashable) -> None:
+        """Forget the refusals of a subject, because its step was stored."""
+        self._counts.pop(subject, None)
 
 
 class StepDriver:
@@ -105,7 +124,7 @@ class StepDriver:
             UnavailableError: ``MAX_REFUSALS`` steps in a row were refused.
             HoldfastError: this node does not lead any more, or an operation failed.
         """
-        bridge, refusals = self._bridge, 0
+        bridge, refusals = self._bridge, Refusals()
         term = bridge.progress.term
         expected: tuple[type[HoldfastError], ...] = (
             (*_CONFLICTS, StorageFullError) if frees_space else _CONFLICTS
@@ -121,14 +140,11 @@ class StepDriver:
                     await self.commit(framed, term)
                 except expected as error:
                     work.refused(no_room=isinstance(error, StorageFullError))
-                    refusals += 1
-                    if refusals >= MAX_REFUSALS:
-                        raise UnavailableError(
-                            f"{refusals} steps in a row were refused; the last cause: {error.message}"
-                        ) from error
+                    if problem := refusals.add(None, error):
+                        raise UnavailableError(problem) from error
                 else:
                     work.stored()
-                    refusals = 0
+                    refusals.reset(None)
             hurries = frees_space and not self._others_write(own_entries=int(framed is not None))
             await asyncio.sleep(0 if hurries else rest_s)
 
