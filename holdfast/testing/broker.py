@@ -79,19 +79,23 @@ class LocalBroker:
         with self.store.read() as reader:
             return topics.find(reader, name)
 
-    def create_topic(self, name: str, count: int = PARTITIONS, **limits: Any) -> None:
-        """
+    def create_topic(
+        self, name: str, count: int, limits: topics_pb2.TopicLimits, *, if_not_exists: bool = False
+    ) -> topics_pb2.Topic:
+        """Create a topic at once, and return it.
+
         Raises:
             HoldfastError: as ``Client.create_topic``.
         """
-        op = log_pb2.CreateTopicOp(name=name, partitions=count, limits=topics_pb2.TopicLimits(**limits))
-        unwrap(Completed(None, self.apply(encode_op(log_pb2.Op(create_topic=op))), None, self._index))
+        op = log_pb2.CreateTopicOp(name=name, partitions=count, limits=limits, if_not_exists=if_not_exists)
+        outcome = self.apply(encode_op(log_pb2.Op(create_topic=op)))
+        return unwrap(Completed(None, outcome, None, self._index))[0].topic
 
     def need_topic(self, name: str, count: int = PARTITIONS, **limits: Any) -> TopicRow:
         """A topic, made if it is not there."""
         row = self.topic(name)
         if row is None:
-            self.create_topic(name, count, **limits)
+            self.create_topic(name, count, topics_pb2.TopicLimits(**limits))
             row = self.topic(name)
             assert row is not None
         return row

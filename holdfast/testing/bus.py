@@ -28,7 +28,8 @@ from holdfast.client.calls.replays import NamedReplayCalls
 from holdfast.client.calls.routes import RouteCalls
 from holdfast.client.calls.schemas import SchemaCalls
 from holdfast.client.calls.timers import TimerCalls
-from holdfast.client.calls.topics import warn_of_kept_settings
+from holdfast.client.calls.topic_requests import to_topic_info
+from holdfast.client.calls.topics import new_topic_limits, warn_of_kept_settings
 from holdfast.client.client import Client
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.combining import combine
@@ -41,7 +42,7 @@ from holdfast.client.model.encoding import Value, to_value
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.parameters import method_like_function
-from holdfast.client.model.times import Duration, Milliseconds, Time, seconds_of, to_ms, to_wait
+from holdfast.client.model.times import Duration, Time, seconds_of, to_wait
 from holdfast.client.model.types import Ack, Batch, Record
 from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.transaction import Transaction
@@ -342,26 +343,21 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls)
         partitions: int = PARTITIONS,
         *,
         if_not_exists: bool = False,
-        **limits: Milliseconds,
+        **limits: Any,
     ) -> None:
         """Create a topic. A topic that is created on first use has three partitions and no limits.
 
         Args:
             if_not_exists: accept an existing topic with as many partitions.
-            limits: ``max_record_bytes``, ``retention_ms``, ``retention_bytes``, ``idempotency_ttl_ms``,
-                ``compact_after_ms``, ``tombstone_ttl_ms``.
+            limits: the settings of ``Client.create_topic``, such as ``retention_ms`` or ``backlog``.
 
         Raises:
             HoldfastError: the errors of ``Client.create_topic``.
         """
-        for setting in sorted(limits.keys() - topics_pb2.TopicLimits.DESCRIPTOR.fields_by_name.keys()):
-            raise InvalidArgumentError(f"a topic has no setting {setting}", metadata={"field": setting})
-        existing = self._broker.topic(name) if if_not_exists else None
-        numbers = {key: to_ms(value, key) for key, value in limits.items()}
-        if existing is None or existing.partitions != partitions:
-            self._broker.create_topic(name, partitions, **numbers)
-        else:
-            warn_of_kept_settings(name, existing, numbers)
+        asked = new_topic_limits(**{key: value for key, value in limits.items() if value is not None})
+        topic = self._broker.create_topic(name, partitions, asked, if_not_exists=if_not_exists)
+        if if_not_exists:
+            warn_of_kept_settings(to_topic_info(topic), asked)
 
     async def publish(
         self,

@@ -57,7 +57,7 @@ class Admin:
             name=name, partitions=partitions, limits=limits, if_not_exists=if_not_exists
         )
         try:
-            return _topic(await self._connection.call(CREATE_TOPIC, request, timeout, tries))
+            return to_topic_info(await self._connection.call(CREATE_TOPIC, request, timeout, tries))
         except TopicExistsError:
             if not tries.uncertain:
                 raise
@@ -68,18 +68,20 @@ class Admin:
             return found
 
     async def topic(self, name: str, timeout: Duration | None) -> TopicInfo:
-        return _topic(await self._connection.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=name), timeout))
+        return to_topic_info(
+            await self._connection.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=name), timeout)
+        )
 
     async def topics(self, timeout: Duration | None) -> list[TopicInfo]:
         answer = await self._connection.call(LIST_TOPICS, topics_pb2.ListTopicsRequest(), timeout)
-        return [_topic(topic) for topic in answer.topics]
+        return [to_topic_info(topic) for topic in answer.topics]
 
     async def update_topic(
         self, name: str, limits: topics_pb2.TopicLimits, timeout: Duration | None
     ) -> TopicInfo:
         await check_compaction_level(self._connection, limits, timeout)
         request = topics_pb2.UpdateTopicRequest(name=name, limits=limits)
-        return _topic(await self._connection.call(UPDATE_TOPIC, request, timeout))
+        return to_topic_info(await self._connection.call(UPDATE_TOPIC, request, timeout))
 
     async def change_topic(
         self,
@@ -94,7 +96,7 @@ class Admin:
         # Below feature level 4 brokers replace all limits, so the present values are sent along.
         present = await self._connection.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=name), timeout)
         FieldMask(paths=unchanged).MergeMessage(present.limits, request.limits, replace_repeated_field=True)
-        return _topic(await self._connection.call(UPDATE_TOPIC, request, timeout))
+        return to_topic_info(await self._connection.call(UPDATE_TOPIC, request, timeout))
 
     async def compact_topic(
         self,
@@ -157,7 +159,8 @@ async def _ask(endpoint: Endpoint, timeout: float) -> ClusterInfo | HoldfastErro
         return await endpoint.explain(failure)
 
 
-def _topic(topic: topics_pb2.Topic) -> TopicInfo:
+def to_topic_info(topic: topics_pb2.Topic) -> TopicInfo:
+    """Convert a topic from its wire form."""
     return TopicInfo(
         name=topic.name,
         partitions=topic.partitions,

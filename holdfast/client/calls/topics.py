@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from typing_extensions import deprecated
 
-from holdfast.client.calls.topic_requests import Admin
+from holdfast.client.calls.topic_requests import Admin, to_topic_info
 from holdfast.client.model.backlog import BacklogLimit, to_limits
 from holdfast.client.model.compaction import CompactionProgress
 from holdfast.client.model.inputs import I64, to_whole
@@ -16,7 +16,7 @@ from holdfast.client.model.times import Duration, Milliseconds, seconds_of, to_m
 from holdfast.client.model.types import ClusterInfo, PartitionDigest, TopicInfo
 from holdfast.client.options import ClientOptions
 from holdfast.common.priorities import Priority, parse_priority
-from holdfast.errors import HoldfastError
+from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.v1 import topics_pb2
 
 logger = logging.getLogger(__name__)
@@ -84,18 +84,21 @@ class TopicCalls:
             TopicExistsError: the topic exists already.
             InvalidArgumentError: name, partitions or limits are invalid.
         """
-        backlog = tuple(backlog) if isinstance(backlog, Iterator) else backlog
-        limits = _limits(
-            max_record_bytes, retention_ms, retention_bytes, idempotency_ttl_ms, backlog, priority
+        limits = new_topic_limits(
+            max_record_bytes=max_record_bytes,
+            retention_ms=retention_ms,
+            retention_bytes=retention_bytes,
+            idempotency_ttl_ms=idempotency_ttl_ms,
+            backlog=backlog,
+            priority=priority,
+            compact_after_ms=compact_after_ms,
+            tombstone_ttl_ms=tombstone_ttl_ms,
         )
-        _set_compaction(limits, compact_after_ms or None, tombstone_ttl_ms or None)
         number = to_whole(partitions, "partitions")
         created = await self._administrator.create_topic(name, number, limits, if_not_exists, timeout)
         self._forget(name)
         if if_not_exists:
-            asked = {field.name: value for field, value in limits.ListFields()}
-            asked |= {"backlog": tuple(backlog), "priority": priority}
-            warn_of_kept_settings(name, created, asked)
+            warn_of_kept_settings(created, limits)
         return created
 
     async def topic(self, name: str, *, timeout: Duration | None = None) -> TopicInfo:
@@ -257,11 +260,22 @@ class TopicCalls:
         return await self._administrator.digest(topic, min_applied_index, timeout)
 
 
-def warn_of_kept_settings(name: str, topic: object, asked: dict[str, Any]) -> None:
+def new_topic_limits(
+    compact_after_ms: Milliseconds = 0, tombstone_ttl_ms: Milliseconds = 0, **settings: Any
+) -> topics_pb2.TopicLimits:
+    """Check the settings of ``create_topic``, and return their wire form."""
+    for unknown in sorted(settings.keys() - _DEFAULTS.keys()):
+        raise InvalidArgumentError(f"a topic has no setting {unknown}", metadata={"field": unknown})
+    limits = _limits(**(_DEFAULTS | settings))
+    _set_compaction(limits, compact_after_ms or None, tombstone_ttl_ms or None)
+    return limits
+
+
+def warn_of_kept_settings(topic: TopicInfo, limits: topics_pb2.TopicLimits) -> None:
     """Log the settings that ``create_topic`` was given, and that the existing topic does not have."""
-    differences = []
-    for setting, wanted in asked.items():
-        has = getattr(topic, setting)
+    asked, differences = to_topic_info(topics_pb2.Topic(limits=limits)), []
+    for setting in (field.name for field, _ in limits.ListFields()):
+        has, wanted = getattr(topic, setting), getattr(asked, setting)
         same = set(has) == set(wanted) if setting == "backlog" else has == wanted
         if not same and wanted != _DEFAULTS.get(setting, 0):
             differences.append(f"{setting} is {has!r}, not {wanted!r}")
@@ -269,7 +283,7 @@ def warn_of_kept_settings(name: str, topic: object, asked: dict[str, Any]) -> No
         logger.warning(
             "topic %s exists and keeps its settings: %s. To change them, use change_topic or "
             "`holdfast topic update`",
-            name,
+            topic.name,
             "; ".join(differences),
         )
 

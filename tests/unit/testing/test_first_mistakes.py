@@ -70,3 +70,15 @@ def test_a_condition_says_that_timestamp_takes_no_field():
     with pytest.raises(InvalidArgumentError, match="takes only a literal"):
         Condition("timestamp(json.due) < timestamp")
     Condition("json.due < '2026-01-31T12:00:00Z'")
+
+
+async def test_a_testbus_takes_the_clients_settings_of_a_topic(caplog):
+    backlog = (holdfast.BacklogLimit("g", max_records=5),)
+    bus = holdfast.connect("127.0.0.1:1")
+    async with TestBus(bus) as test, bus:
+        for partitions in (2, 0):
+            test.create_topic("t", partitions, if_not_exists=True, priority="bulk", backlog=backlog)
+        topic = await bus.topic("t")
+        assert (topic.partitions, topic.priority, topic.backlog, caplog.text) == (2, "bulk", backlog, "")
+        with pytest.raises(holdfast.InvalidArgumentError, match="max_record_bytes"):
+            test.create_topic("other", max_record_bytes="1m")
