@@ -153,3 +153,11 @@ async def test_a_handler_with_a_relative_start_joins_again_later():
         test.include(handle)
         await test.advance("1s")
         assert [record.value for record in test.calls("g")] == [b"new", b"meanwhile"]
+
+
+async def test_a_date_is_the_start_of_its_day(bus):
+    await bus.publish_many("t", ["old", "new"], timestamps=[DAY - MINUTE, DAY])
+    assert [record.value async for record in bus.replay("t", start=DAY.date())] == [b"new"]
+    assert [record.value async for record in bus.replay(["t"], end=DAY.date())] == [b"old"]
+    group = await bus.create_group("g", GroupDefinition(topics="t", start=DAY.date()))
+    assert group.definition.start == DAY

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
 from holdfast.client.model.groups import GroupDefinition
-from holdfast.text.durations import human_duration
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
+from holdfast.text.rounding import duration
 from holdfast.text.sizes import counted
 from holdfast.v1 import groups_pb2
 
@@ -168,14 +168,10 @@ def _pace(found: GroupDiagnosis) -> str:
         return ""
     rate = found.records_per_second
     pace = f"{rate:,.0f}" if rate >= 10 else f"{rate:.2g}"
-    took = "" if found.seconds_per_record is None else f", {_duration(found.seconds_per_record)} for each"
+    each = found.seconds_per_record
+    took = "" if each is None else f", {duration(each, fine=True)} for each"
     left = found.lag / rate
     if found.bottleneck == "key":
         left = max(left, found.held_up * (found.seconds_per_record or 0.0))
-    return f"; {pace} records are handled in a second{took}: {_duration(left)} for those that are there"
-
-
-def _duration(seconds: float) -> str:
-    if seconds >= 120:
-        return f"{seconds / 60:,.0f} min"
-    return f"{seconds:.0f} s" if seconds >= 10 else human_duration(max(1, round(seconds * 1000)))
+    needed = duration(left, fine=True)
+    return f"; {pace} records are handled in a second{took}: {needed} for those that are there"

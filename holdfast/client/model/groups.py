@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import date, datetime
 from fnmatch import fnmatchcase
 from typing import Any, Literal, TypeAlias, cast
 
@@ -30,7 +30,7 @@ from holdfast.v1 import bus_pb2, groups_pb2
 Semantics: TypeAlias = Literal["at_least_once", "at_most_once", "exactly_once"]
 Ordering: TypeAlias = Literal["partition", "key", "none"]
 OnFilterError: TypeAlias = Literal["skip", "dead_letter"]
-Start: TypeAlias = str | datetime | Cut
+Start: TypeAlias = str | datetime | date | Cut
 
 _SEMANTICS = {
     "at_least_once": bus_pb2.SEMANTICS_AT_LEAST_ONCE,
@@ -574,7 +574,7 @@ def to_place(place: RecordPlace) -> groups_pb2.RetryPlace:
 
 def to_start(start: Start, now_us: int | None = None) -> bus_pb2.Position:
     """Convert the start of a group, which is any position but an offset, to its wire form."""
-    position = to_position(start, "start", now_us) if isinstance(start, str | datetime | Cut) else None
+    position = to_position(start, "start", now_us) if isinstance(start, str | date | Cut) else None
     if position is None or position.HasField("offset"):
         raise _invalid("start", f'must be "earliest", "latest", a time or a cut, not {start!r}')
     return position

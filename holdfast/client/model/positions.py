@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from time import time_ns
 from typing import Literal, TypeAlias
 
 from holdfast.client.model.cut import Cut, to_cut
-from holdfast.client.model.times import duration_us, moment, to_us
+from holdfast.client.model.times import day_as_time, duration_us, moment, to_us
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.arguments import read_position
 from holdfast.text.positions import is_relative
@@ -16,7 +16,7 @@ from holdfast.v1 import bus_pb2
 
 #: "earliest", "latest", an offset (of every partition read), offsets by
 #: partition, a time, how long ago, a cut, or the text of one of these, such as "-15m".
-Place: TypeAlias = str | int | datetime | timedelta | Cut | Mapping[int, int]
+Place: TypeAlias = str | int | datetime | date | timedelta | Cut | Mapping[int, int]
 TimeBasis: TypeAlias = Literal["record", "append"]
 
 _BASES = {"record": bus_pb2.TIME_BASIS_RECORD, "append": bus_pb2.TIME_BASIS_APPEND}
@@ -45,8 +45,8 @@ def to_position(place: Place, field: str, now_us: int | None = None) -> bus_pb2.
     if isinstance(place, timedelta):
         now_us = time_ns() // 1000 if now_us is None else now_us
         return bus_pb2.Position(time_us=max(now_us - duration_us(abs(place), field), 0))
-    if isinstance(place, datetime):
-        return bus_pb2.Position(time_us=to_us(place, field))
+    if isinstance(place, date):
+        return bus_pb2.Position(time_us=to_us(day_as_time(place), field))
     if isinstance(place, Mapping):
         for partition, offset in place.items():
             _check(partition, field)

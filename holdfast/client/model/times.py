@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from math import inf, isnan
 from numbers import Real
 from typing import TypeAlias, overload
@@ -27,12 +27,17 @@ _MILLISECOND = timedelta(milliseconds=1)
 _MIN, _MAX = -(1 << 63), (1 << 63) - 1
 
 
-def moment_us(time: Time, field: str, now_us: int, *, future: bool = False) -> int:
-    """Convert a time like ``to_us``, and also accept text that is relative to now or has no zone."""
+def day_as_time(day: date) -> datetime:
+    """Return the start of a day in UTC, as for the text of a date. A datetime stays as it is."""
+    return day if isinstance(day, datetime) else datetime(day.year, day.month, day.day, tzinfo=UTC)
+
+
+def moment_us(time: Time | date, field: str, now_us: int, *, future: bool = False) -> int:
+    """Convert like ``to_us``, and also accept a date, or text that is relative to now or has no zone."""
     if isinstance(time, str):
         with parsing(field):
             time = parse_moment(time, now_us, future=future)
-    return to_us(time, field)
+    return to_us(day_as_time(time) if isinstance(time, date) else time, field)
 
 
 def to_us(time: Time, field: str = "timestamp") -> int:
