@@ -1,5 +1,6 @@
 """One table of spellings holds for Python, the command line, the console's forms and HTTP."""
 
+import json
 from datetime import UTC, datetime, timedelta
 
 import httpx
@@ -15,7 +16,10 @@ from holdfast.client.model.positions import to_position
 from holdfast.client.model.times import to_us
 from holdfast.errors import InvalidArgumentError
 from holdfast.testing import TestBus
+from holdfast.web.api.bodies import decode
 from holdfast.web.api.cursors import parse_place
+from holdfast.web.api.groups import Definition, Extension, Nack, Receive
+from holdfast.web.api.records import NewRecord
 from holdfast.web.app import create_app
 from holdfast.web.pages.forms import Fields
 from holdfast.web.settings import Settings
@@ -111,10 +115,18 @@ async def test_a_delay_means_the_same_everywhere(bus):
             raise InvalidArgumentError(answer.text)
         return datetime.fromisoformat(answer.json()["due_at"])
 
+    async def body(option, text):
+        answer = await http.post(
+            "/v1/topics/t/records/batch", json={"records": [{"value": "v", option: text}]}
+        )
+        if answer.status_code == 400:
+            raise InvalidArgumentError(answer.text)
+        return datetime.fromisoformat(answer.json()["delayed"][0]["due_at"])
+
     transport = httpx.ASGITransport(create_app(Settings(endpoints=[]), lambda token: bus))
     async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as http:
         for option, text, expected in DELAYS:
-            for due in (python, command, request):
+            for due in (python, command, request, body):
                 if isinstance(expected, str):
                     with pytest.raises((InvalidArgumentError, typer.BadParameter), match=expected):
                         await due(option, text)
@@ -161,3 +173,24 @@ async def test_a_date_is_the_start_of_its_day(bus):
     assert [record.value async for record in bus.replay(["t"], end=DAY.date())] == [b"old"]
     group = await bus.create_group("g", GroupDefinition(topics="t", start=DAY.date()))
     assert group.definition.start == DAY
+
+
+@pytest.mark.parametrize(
+    ("kind", "others", "field", "text", "meaning"),
+    [
+        (Receive, {}, "wait", "1m", 60),
+        (Definition, {"topics": ["t"]}, "ack_timeout", "2 min", 120),
+        (Nack, {"token": "t"}, "delay", "1h", 3600),
+        (Extension, {"token": "t"}, "seconds", "1h", 3600),
+        (NewRecord, {"value": 1}, "timestamp", "1 Dec 2026 10:00 UTC", NOW),
+        (NewRecord, {"value": 1}, "timestamp", "2026-12-01T09:59:59.999999999Z", NOW),
+    ],
+)
+def test_a_json_body_takes_text_within_the_bounds_of_its_field(kind, others, field, text, meaning):
+    def read(given):
+        return getattr(decode(json.dumps(others | {field: given}).encode(), kind), field)
+
+    assert read(text) == meaning
+    for wrong in ("8d", "nan", "-1", "", "2026-12-01 10:00", 1_800_000_000, [text]):
+        with pytest.raises(InvalidArgumentError):
+            read(wrong)

@@ -29,6 +29,7 @@ from holdfast.web.api.cloud_events import CloudEvent
 from holdfast.web.api.ignored import name_ignored
 from holdfast.web.api.openapi import Problem, describe
 from holdfast.web.api.records import StoredRecord, fields_of
+from holdfast.web.api.times import DurationText, read_seconds
 from holdfast.web.streams import wait_for_disconnect
 from holdfast.web.visitors import Bus, wait_for_sign_out
 
@@ -37,6 +38,8 @@ _SEPARATOR = "~"
 _MAX_TOKENS = 10_000
 _MAX_RECORDS = 1000
 _MAX_WAIT = 60
+_MAX_DELAY = 7 * 86_400
+_MIN_LEASE, _MAX_LEASE = 5, 86_400
 _MAX_REQUEST_ID = 64
 _ANY_VALUE = WithJsonSchema(
     {"description": "As in the body. A value that is not valid is named in `ignored`."}
@@ -47,7 +50,7 @@ _R = TypeVar("_R")
 _Topic = Annotated[str, Meta(pattern=NAME_PATTERN)]
 #: JSON has one kind of number, so 10.0 is a whole one.
 _Whole = Annotated[float, Meta(multiple_of=1, extra_json_schema={"type": "integer"})]
-_Seconds = Annotated[float, Meta(ge=0, le=7 * 86_400, description="Seconds.")]
+_Seconds = Annotated[float, Meta(ge=0, le=_MAX_DELAY, description="Seconds.")] | DurationText
 
 router = APIRouter(tags=["consume"])
 
@@ -60,18 +63,30 @@ class Definition(Strict):
 
     topics: Annotated[list[_Topic], Meta(min_length=1)]
     ordering: Literal["partition", "key", "none"] | None = None
-    start: Literal["earliest", "latest"] | None = None
-    ack_timeout: Annotated[float, Meta(ge=5, le=86_400, description="Seconds.")] | None = None
+    start: Annotated[str, Meta(description="earliest, latest, an absolute time or a cut.")] | None = None
+    ack_timeout: (
+        Annotated[float, Meta(ge=_MIN_LEASE, le=_MAX_LEASE, description="Seconds.")] | DurationText | None
+    ) = None
+
+    def __post_init__(self) -> None:
+        if self.ack_timeout is not None:
+            self.ack_timeout = read_seconds(self.ack_timeout, "ack_timeout", _MIN_LEASE, _MAX_LEASE)
 
 
 class Receive(Strict):
     """Asks for records. A repeat with the same `request_id` gets the same records."""
 
     max_records: Annotated[_Whole, Meta(ge=1, le=_MAX_RECORDS)] = 1
-    wait: Annotated[float, Meta(ge=0, le=_MAX_WAIT, description="Seconds to wait for a first record.")] = 0
+    wait: (
+        Annotated[float, Meta(ge=0, le=_MAX_WAIT, description="Seconds to wait for a first record.")]
+        | DurationText
+    ) = 0
     definition: Definition | None = None
     request_id: Annotated[str, Meta(max_length=_MAX_REQUEST_ID)] | None = None
     format: Literal["json", "cloudevents"] = "json"
+
+    def __post_init__(self) -> None:
+        self.wait = read_seconds(self.wait, "wait", 0, _MAX_WAIT)
 
 
 class ReceiveQuery(BaseModel):
@@ -124,12 +139,19 @@ class Nack(Strict):
     kind: Literal["retry", "park", "reject", "release"] = "retry"
     delay: _Seconds | None = None
 
+    def __post_init__(self) -> None:
+        if self.delay is not None:
+            self.delay = read_seconds(self.delay, "delay", 0, _MAX_DELAY)
+
 
 class Extension(Strict):
     """A record whose lease is to end so many seconds from now."""
 
     token: str
     seconds: _Seconds
+
+    def __post_init__(self) -> None:
+        self.seconds = read_seconds(self.seconds, "seconds", 0, _MAX_DELAY)
 
 
 class Settle(Strict):

@@ -14,11 +14,10 @@ from pydantic import BaseModel, Field
 from holdfast.headers import TRACEPARENT, TRACESTATE
 from holdfast.text.arguments import parsing
 from holdfast.text.durations import parse_seconds
-from holdfast.text.positions import parse_due
-from holdfast.text.time_text import moment, parse_time
 from holdfast.web.api import counting
 from holdfast.web.api.bodies import invalid, with_plus
 from holdfast.web.api.records import Header, NewRecord
+from holdfast.web.api.times import read_due, read_timestamp
 from holdfast.web.refusals import check_limit
 
 #: The key and the headers of a request are copied into each record. This bounds all copies together.
@@ -120,7 +119,7 @@ def _add_headers(record: NewRecord, added: list[Header], kept: list[Header]) -> 
 
 def _parse_timestamp(text: str) -> datetime:
     with parsing("timestamp"):
-        return moment(parse_time(with_plus(text), require_zone=True))
+        return read_timestamp(with_plus(text))
 
 
 def _parse_when(query: PublishQuery) -> tuple[float | None, datetime | None]:
@@ -129,8 +128,7 @@ def _parse_when(query: PublishQuery) -> tuple[float | None, datetime | None]:
         raise invalid("delay", "cannot be given together with at")
     if query.at is not None:
         with parsing("at"):
-            kind, number = parse_due(with_plus(query.at))
-        return (number / 1e6, None) if kind == "delay" else (None, moment(number))
+            return read_due(with_plus(query.at))
     with parsing("delay"):
         delay = None if query.delay is None else parse_seconds(query.delay)
     if delay is not None and delay < 0:

@@ -9,7 +9,8 @@ import msgspec
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
 from holdfast import Record
-from holdfast.web.api.bodies import Strict, Time
+from holdfast.web.api.bodies import Strict
+from holdfast.web.api.times import DurationText, TimeText, read_due, read_seconds, read_timestamp
 
 #: Ten years, which is the brokers' limit.
 MAX_DELAY_SECONDS = 315_360_000
@@ -34,10 +35,12 @@ class NewRecord(Strict):
     value_base64: bytes | None = None
     key_base64: bytes | None = None
     headers: dict[str, str] | list[Header] | None = None
-    timestamp: Time | None = None
+    timestamp: TimeText = None
     idempotency_key: Annotated[str, Meta(min_length=1, max_length=256)] | None = None
-    delay: Annotated[float, Meta(ge=0, le=MAX_DELAY_SECONDS, description="Seconds.")] | None = None
-    at: Time | None = None
+    delay: (
+        Annotated[float, Meta(ge=0, le=MAX_DELAY_SECONDS, description="Seconds.")] | DurationText | None
+    ) = None
+    at: TimeText = None
     name: Annotated[str, Meta(max_length=256, description="Of a delayed record.")] | None = None
 
     def __post_init__(self) -> None:
@@ -46,6 +49,14 @@ class NewRecord(Strict):
             raise ValueError("A record needs either `value` or `value_base64`")
         if self.key is not None and self.key_base64 is not None:
             raise ValueError("A record cannot have both `key` and `key_base64`")
+        if self.timestamp is not None:
+            self.timestamp = read_timestamp(self.timestamp)
+        if self.at is not None:
+            if self.delay is not None:
+                raise ValueError("A record cannot have both `delay` and `at`")
+            self.delay, self.at = read_due(self.at)
+        if self.delay is not None:
+            self.delay = read_seconds(self.delay, "delay", 0, MAX_DELAY_SECONDS)
 
     def stored_value(self) -> bytes:
         """Return the bytes of the value."""

@@ -17,5 +17,5 @@ def before_call(context, case, kwargs):
     if isinstance(case.query, dict) and str(case.query.get("wait"))[:1].isdigit():
         case.query["wait"] = "0"
     wait = case.body.get("wait") if isinstance(case.body, dict) else None
-    if type(wait) in (int, float) and 0 < wait <= 60:
+    if (type(wait) in (int, float) and 0 < wait <= 60) or (type(wait) is str and wait[:1].isdigit()):
         case.body["wait"] = 0.01
