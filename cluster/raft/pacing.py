@@ -41,7 +41,11 @@ class Pacer:
         return follower.updated_at + LATEST * self._interval
 
     def may_wait(self, follower: Follower, next_index: int, now: float, *, appended: bool) -> bool:
-        """Tell whether news for a follower may wait; ``appended``: this turn has made a new entry."""
+        """Tell whether the leader may postpone its next message to a follower.
+
+        Args:
+            appended: the leader has appended an entry in this turn of the engine.
+        """
         core = self._core
         return (
             follower.unread

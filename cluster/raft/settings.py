@@ -90,9 +90,9 @@ class EngineSettings:
     snapshot_retry: float = 0.5
     snapshot_stall: float = 30.0
 
-    #: A damaged row is asked for again, of the next peer, after this long...
+    #: After this long without an answer, a node asks the next peer for a damaged row.
     repair_retry: float = 0.25
-    #: ...and given up after this long: a leader that cannot go on without it ends.
+    #: A node gives up a repair after this long. A leader that cannot go on without the row then stops.
     repair_deadline: float = 3.0
 
     # -- members and feature level

@@ -11,7 +11,7 @@ from holdfast.cluster.state.limits import StateLimits
 from holdfast.storage import references
 from holdfast.storage.port import Writer
 
-#: The references to a log entry say how much of it is unused.
+#: From this level on, the store also tracks how many bytes of each log entry are no longer used.
 MEASURING = Feature(5, "measuring log entries needs")
 #: Trims, deletions of topics and named replays store what a reader lacks because of them.
 WINDOWS = Feature(5, "complete windows need")

@@ -183,7 +183,7 @@ def _check_change(
 def _note_changes(
     context: EntryContext, about: log_pb2.GroupRow, wanted: Definition, has: Definition
 ) -> None:
-    """Note the changes after which the definition no longer tells what became of earlier records."""
+    """Record changes of the definition, because earlier records were handled under the old settings."""
     if context.level < CAVEATS_SINCE_LEVEL:
         return
     if wanted.where != has.where:

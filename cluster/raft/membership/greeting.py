@@ -1,7 +1,7 @@
 """Builds this node's handshake, and decides which peers to refuse.
 
-A broker of the first release says nothing of its data directory, level or history, and is linked with as long
-as the log is at the first feature level.
+The handshake of release 0.1 names no data directory, level or history. This node accepts such a peer only
+while the log is at the first feature level.
 """
 
 from __future__ import annotations
