@@ -117,15 +117,13 @@ async def test_a_token_proves_who_calls(tmp_path: Path) -> None:
         assert (code, f"token {token_id} was sent in plain text" in words) == ("UNAUTHENTICATED", True)
         assert text not in words
         soon = await admin.token("shop", expires_at_us=time.time_ns() // 1000 + 300_000)
-        while (
-            "has expired"
-            not in (
-                await refused(
-                    caller.bus.Publish(publish_request([b"1"], "none"), timeout=10, metadata=bearer(soon))
-                )
-            )[1]
-        ):
-            await asyncio.sleep(0.05)
+        await eventually(
+            lambda: refused(
+                caller.bus.Publish(publish_request([b"1"], "none"), timeout=10, metadata=bearer(soon))
+            ),
+            lambda found: "has expired" in found[1],
+            interval=0.05,
+        )
         await admin.revoke(text)
         assert "was revoked" in await said(text)
         for each in (admin.client, caller, plain):
@@ -212,8 +210,10 @@ async def test_members_lose_a_group_that_comes_to_read_more(tmp_path: Path) -> N
             refused(billing.bus.Receive(bus_pb2.ReceiveRequest(group="g", wait_ms=60_000)))
         )
         groups = groups_pb2_grpc.GroupsStub(admin.client.channel)
-        while len((await groups.GetGroup(groups_pb2.GetGroupRequest(name="g"), timeout=10)).members) < 2:
-            await asyncio.sleep(0.02)
+        await eventually(
+            lambda: groups.GetGroup(groups_pb2.GetGroupRequest(name="g"), timeout=10),
+            lambda found: len(found.members) >= 2,
+        )
         wider = groups_pb2.PutGroupRequest(
             name="g", definition=bus_pb2.GroupDefinition(topics=["t", "secret"])
         )
@@ -240,8 +240,7 @@ async def test_a_reader_that_does_not_read_is_ended_too(tmp_path: Path) -> None:
         assert services[ReplayService].active == 1
         await admin.revoke(text)
         async with asyncio.timeout(30):
-            while services[ReplayService].active:
-                await asyncio.sleep(0.02)
+            await eventually(lambda: not services[ReplayService].active)
         assert (await refused(call))[0] == "UNAUTHENTICATED"
         for each in (admin.client, caller):
             await each.close()

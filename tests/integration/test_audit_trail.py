@@ -171,8 +171,7 @@ async def test_a_retention_removes_everything_but_the_changes_of_the_trail(tmp_p
                 return [each["target"] for each in await cluster.trail()] == [f"topic:{TRAIL}"] * 2
 
         async with asyncio.timeout(20):
-            while not await is_trimmed():
-                await asyncio.sleep(0.02)
+            await eventually(is_trimmed)
         with cluster.broker.store.read() as reader:
             later = plan_trims(reader, 1 << 62)
             assert [frame_trim(reader, op) for op in later] == [[]]  # The two records do not circle.

@@ -13,6 +13,7 @@ from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.services.admin import backup
 from holdfast.v1 import cluster_pb2
 from tests.integration.brokers import error_of, single
+from tests.waiting import eventually
 
 
 async def parts(stub: object, **request: object) -> list[cluster_pb2.BackupPart]:
@@ -64,7 +65,6 @@ async def test_a_reader_that_stands_still_loses_its_transaction(
         assert await asyncio.to_thread(state.next) is not None
         with state.watched():
             async with asyncio.timeout(10):
-                while not state._over:
-                    await asyncio.sleep(0)
+                await eventually(lambda: state._over, interval=0)
         with pytest.raises(UnavailableError, match="nobody has read"):
             state.next()

@@ -21,6 +21,7 @@ from holdfast.rpc.telemetry.source import read_gauges
 from holdfast.storage.lmdb_store import LmdbStore
 from holdfast.testing import TestBus
 from holdfast.v1 import cluster_pb2, erasures_pb2, erasures_pb2_grpc
+from tests.waiting import eventually
 
 from .brokers import single, three
 from .conftest import command_line
@@ -112,8 +113,7 @@ async def test_an_erase_works_on_a_full_disk_and_through_plain_grpc(tmp_path, mo
         usage = LmdbStore.usage
         monkeypatch.setattr(LmdbStore, "usage", lambda store: replace(usage(store), disk_free=200 << 20))
         async with asyncio.timeout(30):
-            while (await bus.status()).accepting_writes:
-                await asyncio.sleep(0.01)
+            await eventually(bus.status, lambda found: not found.accepting_writes)
         with pytest.raises(Exception, match=StorageFullError.reason + "|RESOURCE_EXHAUSTED"):
             await client.publish(b"refused")
         request = erasures_pb2.EraseRequest(topics=["t"], keys=[KEY.encode()])

@@ -84,8 +84,7 @@ async def test_handlers_are_called_retried_and_given_up(tmp_path: Path) -> None:
 
         await until(lambda: len(calls) == 60 and calls[6] == 3, bus)
         async with asyncio.timeout(PATIENCE):
-            while len(await dead()) < 3:
-                await asyncio.sleep(0.01)
+            await eventually(dead, lambda found: len(found) >= 3)
         assert calls == Counter(dict.fromkeys(range(60), 1)) + Counter({5: 1, 6: 2})
         letters = {record.value: record for record in await dead()}
         assert set(letters) == {b'{"id": 6}', b'{"id": 7}', b"not json"}
@@ -280,12 +279,10 @@ async def test_batches_and_partitions_that_move_between_two_clients(tmp_path: Pa
             return [int(record.value) async for record in a.replay("billed")]
 
         async with asyncio.timeout(PATIENCE):
-            while len(await billed()) < 99:
-                await asyncio.sleep(0.02)
+            await eventually(billed, lambda found: len(found) >= 99)
         second = asyncio.ensure_future(b.run(signals=False))
         async with asyncio.timeout(PATIENCE):
-            while len(said) < 4:
-                await asyncio.sleep(0.02)
+            await eventually(lambda: len(said) >= 4)
             moved = said[2][2]
             assert said == [
                 ("a", "came", 0),
@@ -295,8 +292,7 @@ async def test_batches_and_partitions_that_move_between_two_clients(tmp_path: Pa
             ]
             b.stop()
             await second
-            while len(said) < 6:
-                await asyncio.sleep(0.02)
+            await eventually(lambda: len(said) >= 6)
             a.stop()
             await first
         assert said[4:6] == [("b", "went", moved), ("a", "came", moved)]
@@ -336,14 +332,12 @@ async def test_a_program_that_is_restarted_under_its_id_moves_nothing(tmp_path: 
             await second
         await publish_some(admin, 40)
         async with asyncio.timeout(PATIENCE):
-            while not handled["a"]:
-                await asyncio.sleep(0.01)
+            await eventually(lambda: handled["a"])
         assert await owners() == shared, "it is expected back"
         async with connect(node) as b:
             second = await program(b, "b")
             async with asyncio.timeout(PATIENCE):
-                while sum(handled.values()) < 40:
-                    await asyncio.sleep(0.01)
+                await eventually(lambda: sum(handled.values()) >= 40)
             assert handled["b"], "what came meanwhile has waited"
             assert await owners() == shared
             a.stop()
@@ -364,8 +358,7 @@ async def test_a_partition_that_stands_still_is_in_the_log(
 
         running = asyncio.create_task(bus.run(signals=False))
         async with asyncio.timeout(20):
-            while "is paused" not in caplog.text:
-                await asyncio.sleep(0.01)
+            await eventually(lambda: "is paused" in caplog.text)
         assert "group billing: orders[0] is paused: offset 0 is parked" in caplog.text
         bus.stop()
         await running

@@ -31,6 +31,7 @@ from holdfast.errors import (
 )
 from holdfast.rpc.node.clock import SystemClock
 from holdfast.v1 import bus_pb2
+from tests.waiting import eventually
 
 from .delivery_kit import PATIENCE, leader_of, single, three
 
@@ -69,8 +70,7 @@ async def test_everything_is_handled_once_and_settled(tmp_path: Path, ordering: 
         group = await bus.group("billing")
         assert sum(part.floor for part in group.partitions) == 500
         async with asyncio.timeout(PATIENCE):
-            while (await bus.group("billing")).members:
-                await asyncio.sleep(0.01)
+            await eventually(lambda: bus.group("billing"), lambda found: not found.members)
 
 
 @pytest.mark.slow
@@ -226,8 +226,7 @@ async def test_what_is_not_there_or_otherwise_is_said(tmp_path: Path) -> None:
             await bus.join("billing", GroupDefinition(topics=["nothing"])).take(1)
         first = bus.join("shipping", GroupDefinition(topics=["orders"], ordering="key"))
         async with asyncio.timeout(PATIENCE):
-            while not first.assignment:
-                await asyncio.sleep(0.01)
+            await eventually(lambda: first.assignment)
         with pytest.raises(GroupConflictError) as caught:
             await bus.join("shipping", GroupDefinition(topics=["orders"], ordering="none")).take(1)
         assert caught.value.metadata["field"] == "ordering"
@@ -293,8 +292,7 @@ async def test_what_a_member_had_begun_when_it_vanished_is_charged(tmp_path: Pat
         async with asyncio.timeout(PATIENCE):
             (begun,) = await first.take(10)  # the other one of its key waits
             second = bus.join("billing", definition)
-            while not second.assignment:
-                await asyncio.sleep(0.01)
+            await eventually(lambda: second.assignment)
             vanished = asyncio.get_running_loop().time()
             await first.abandon()
             (again,) = await second.take(10)
@@ -359,8 +357,7 @@ async def test_a_topic_deleted_under_its_members(tmp_path: Path, caplog: pytest.
             while len(taken) < 2:
                 taken += await member.take(2)
             await bus.delete_topic("gone")
-            while not any(isinstance(event, TopicMissing) for event in events):
-                await asyncio.sleep(0.01)
+            await eventually(lambda: any(isinstance(event, TopicMissing) for event in events))
             await bus.publish("kept", b"second")
             for record in taken:
                 record.ack()
@@ -387,8 +384,7 @@ async def test_a_stream_that_ends_without_a_leave_is_broken(tmp_path: Path) -> N
             while (await call.read()).WhichOneof("kind") != "delivery":
                 pass
             second = bus.join("billing")
-            while not second.assignment:
-                await asyncio.sleep(0.01)
+            await eventually(lambda: second.assignment)
             await call.done_writing()
             (again,) = await second.take(10)
         assert again.attempt == 2
@@ -476,8 +472,7 @@ async def test_what_a_killed_process_had_begun_is_charged(tmp_path: Path) -> Non
         async with asyncio.timeout(PATIENCE):
             assert await process.stdout.readline() == b"begun 0\n"
             second = bus.join("billing")
-            while not second.assignment:
-                await asyncio.sleep(0.01)
+            await eventually(lambda: second.assignment)
             process.kill()
             await process.wait()
             (again,) = await second.take(10)
@@ -677,9 +672,7 @@ async def test_a_record_handled_after_its_lease_had_ended_is_not_handled_again(
         await fill(bus, 1, partitions=1)
         async with asyncio.timeout(PATIENCE), bus.join("billing", definition) as member:
             (record,) = await member.take(1)
-            while not await bus.retries("billing"):
-                await asyncio.sleep(0.01)
+            await eventually(lambda: bus.retries("billing"))
             record.ack()
-            while any(lag.records for lag in await bus.lag("billing")):
-                await asyncio.sleep(0.01)
+            await eventually(lambda: bus.lag("billing"), lambda found: not any(lag.records for lag in found))
             assert member.take_one() is None

@@ -103,8 +103,7 @@ async def test_one_broker_becomes_three_and_two_again(tmp_path: Path) -> None:
             found = [record.value async for record in bus.replay("t", linearizable=True)]
             assert found == [b"%d" % number for number in range(12)]
             async with asyncio.timeout(PATIENCE):
-                while brokers.brokers["n1"].failed is None:
-                    await asyncio.sleep(0.05)
+                await eventually(lambda: brokers.brokers["n1"].failed is not None, interval=0.05)
             assert isinstance(brokers.brokers["n1"].failed, RemovedError)
 
 

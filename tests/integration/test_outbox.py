@@ -166,8 +166,9 @@ async def test_postgres_and_its_one_relay(clean: postgres.Postgres, watch: psyco
         with psycopg.connect(clean.dsn) as connection_2:
             outbox.put(connection_2, "orders", b"after the crash")
         async with asyncio.timeout(60):
-            while (await stored(bus, "orders"))[-1] != b"after the crash":
-                await asyncio.sleep(0.05)
+            await eventually(
+                lambda: stored(bus, "orders"), lambda found: found[-1] == b"after the crash", interval=0.05
+            )
         standby.stop()
         await task
 

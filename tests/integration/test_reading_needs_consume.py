@@ -13,6 +13,7 @@ from holdfast.errors import PermissionDeniedError
 from holdfast.rpc.access import open_calls
 from holdfast.rpc.node.caller import Port
 from holdfast.v1 import bus_pb2
+from tests.waiting import eventually
 
 from .secure import AUTHORITY, client
 from .secure_clients import forge_letter, secured
@@ -162,8 +163,7 @@ async def test_a_member_gets_no_record_of_a_topic_that_its_group_gains(tmp_path,
 
         reading = asyncio.create_task(read())
         async with asyncio.timeout(20):
-            while not (await cluster.admin.group("g")).members:
-                await asyncio.sleep(0.02)
+            await eventually(lambda: cluster.admin.group("g"), lambda found: found.members)
             await cluster.admin.put_group("g", holdfast.GroupDefinition(topics=["orders", "pay"]))
             with pytest.raises(grpc.aio.AioRpcError, match=NO_CONSUME):
                 await reading

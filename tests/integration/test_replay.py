@@ -15,6 +15,7 @@ from holdfast.storage import journal, partitions
 from holdfast.storage.identity import open_store
 from holdfast.storage.port import Table
 from holdfast.v1 import bus_pb2, log_pb2, topics_pb2
+from tests.waiting import eventually
 
 from .delivery_kit import PATIENCE, Node, error_of, leader_of, records_of, single, three
 
@@ -244,8 +245,7 @@ async def test_deadline_and_cancellation_are_clean(tmp_path: Path) -> None:
         of_replays = set(watches._of_key[partition])
         follower.cancel()
         async with asyncio.timeout(PATIENCE):
-            while watches.reads([partition]) or of_replays & watches._open.keys():
-                await asyncio.sleep(0.01)
+            await eventually(lambda: not (watches.reads([partition]) or of_replays & watches._open.keys()))
 
 
 async def test_bad_requests_are_named(tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ from holdfast.rpc.process import server
 from holdfast.rpc.services.consume.subscribe import SubscribeService
 from holdfast.rpc.settings import make
 from holdfast.v1 import bus_pb2, cluster_pb2, groups_pb2, groups_pb2_grpc
+from tests.waiting import eventually
 
 from .brokers import Client, error_of
 from .secure import AUTHORITY, BILLING, client, credentials, single, three, tls
@@ -159,8 +160,7 @@ async def test_calls_that_are_passed_on_outlive_a_renewed_certificate(tmp_path: 
             pass
         assert message.delivery.records[0].value == b"1"
         call.cancel()
-        while pipe._retired:
-            await asyncio.sleep(0.01)
+        await eventually(lambda: not pipe._retired)
         other.cancel()
         await caller.close()
 

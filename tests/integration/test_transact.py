@@ -17,6 +17,7 @@ from holdfast.errors import AlreadySettledError, TransactionRefusedError
 from holdfast.rpc.broker import Broker
 from holdfast.storage import topics
 from holdfast.v1 import bus_pb2, cluster_pb2, log_pb2, records_pb2
+from tests.waiting import eventually
 
 from .brokers import Client, error_of, single, three
 
@@ -314,8 +315,7 @@ async def test_members_over_a_change_of_leader(tmp_path: Path) -> None:
             seen: set[bytes] = set()
             async with bus.join("copy", ONCE) as member, asyncio.timeout(60):
                 copying = [asyncio.create_task(copy(bus, member, 200, seen)) for _ in range(10)]
-                while len(seen) < 40:
-                    await asyncio.sleep(0.01)
+                await eventually(lambda: len(seen) >= 40)
                 await brokers[leader].stop()
                 await asyncio.wait(copying, return_when=asyncio.FIRST_COMPLETED)
                 for task in copying:

@@ -77,8 +77,7 @@ async def test_one_that_dies_by_itself_is_started_again_and_told_of(tmp_path: Pa
         pid = running.pid("a")
         os.kill(pid, signal.SIGKILL)
         async with asyncio.timeout(10.0):
-            while running.pid("a") == pid:
-                await asyncio.sleep(0.005)
+            await eventually(lambda: running.pid("a") != pid, interval=0.005)
         assert running.died == [("a", pid, -signal.SIGKILL)]
         assert state(running.pid("a"))
     finally:

@@ -146,8 +146,9 @@ async def test_a_refused_ack_is_an_event() -> None:
         subscription._first_protocol.partitions[("t", 0)].deliver(100, 100)
         subscription._handed.deliver(1, 0, [100])
         subscription.ack(first._replace(offset=100))
-        while not any(isinstance(event, holdfast.AckRefused) for event in events):
-            await asyncio.sleep(0.001)
+        await eventually(
+            lambda: any(isinstance(event, holdfast.AckRefused) for event in events), interval=0.001
+        )
         refused = next(event for event in events if isinstance(event, holdfast.AckRefused))
         assert (refused.first_offset, refused.error.reason) == (100, "NOT_DELIVERED")
         assert len(await subscription.take(2)) == 2

@@ -18,6 +18,7 @@ from holdfast.errors import (
     UnknownTopicError,
 )
 from tests.clocks import skip_time
+from tests.waiting import eventually
 
 from ..fake_bus import FakeCluster
 
@@ -125,8 +126,7 @@ async def test_a_replica_that_lags_is_waited_for_and_a_wrong_offset_is_not() -> 
         await anext(records)
         hidden, log[:] = log[5:], log[:5]
         rest = asyncio.ensure_future(collect(records))
-        while len(cluster.replays) < 3:
-            await asyncio.sleep(0.001)
+        await eventually(lambda: len(cluster.replays) >= 3, interval=0.001)
         log.extend(hidden)
         assert len(await rest) == len(log) - 1
 

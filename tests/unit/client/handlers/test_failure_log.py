@@ -24,6 +24,7 @@ from holdfast.client.model.retry import Retry
 from holdfast.client.model.types import Record
 from holdfast.errors import OutcomeUnknownError, TransactionRefusedError, UnavailableError
 from holdfast.testing.clock import VirtualClock
+from tests.waiting import eventually
 
 from .kit import FakeConnection, record
 
@@ -153,8 +154,7 @@ async def test_a_thread_that_hangs(start: Run, caplog: pytest.LogCaptureFixture)
     await connection.until(1)
     gate.set()
     async with asyncio.timeout(20):
-        while len(said(caplog)) < 2:
-            await asyncio.sleep(0.001)
+        await eventually(lambda: len(said(caplog)) >= 2, interval=0.001)
     assert said(caplog) == [
         "WARNING the call for orders[0]@5 is given up: a thread cannot be stopped; what it had is handed "
         "back, and its place stays taken (1 of 1); nothing more is begun until one ends",
@@ -193,8 +193,7 @@ async def test_a_call_that_the_end_cancels(start: Run, caplog: pytest.LogCapture
 
     connection = FakeConnection([record(5)])
     runner = await start(decorate(handle), connection)
-    while not runner.busy:
-        await asyncio.sleep(0)
+    await eventually(lambda: runner.busy, interval=0)
     runner.stop(0.05)
     await connection.until(1)
     assert said(caplog) == [
@@ -214,13 +213,11 @@ async def test_the_breaker(start: Run, caplog: pytest.LogCaptureFixture) -> None
     await start(decorate(handle, breaker=breaker), connection)
     await connection.until(1)
     async with asyncio.timeout(20):
-        while "resume 1" not in connection.flow:
-            await asyncio.sleep(0.001)
+        await eventually(lambda: "resume 1" in connection.flow, interval=0.001)
         connection.deliver(record(2))
         await connection.until(2)
         down[0] = False
-        while connection.flow.count("resume 1") < 2:
-            await asyncio.sleep(0.001)
+        await eventually(lambda: connection.flow.count("resume 1") >= 2, interval=0.001)
         connection.deliver(record(3))
         await connection.until(3)
     texts = [text for text in said(caplog) if "breaker" in text]
@@ -281,12 +278,10 @@ async def test_a_record_that_was_taken_away(start: Run, caplog: pytest.LogCaptur
 
     connection = FakeConnection([record(5)])
     runner = await start(decorate(handle), connection)
-    while not runner.busy:
-        await asyncio.sleep(0)
+    await eventually(lambda: runner.busy, interval=0)
     runner.lost("orders", 0, 5)
     gate.set()
-    while not said(caplog):
-        await asyncio.sleep(0)
+    await eventually(lambda: said(caplog), interval=0)
     assert said(caplog) == [
         "INFO orders[0]@5 was taken away meanwhile: what became of it here does not count"
     ]

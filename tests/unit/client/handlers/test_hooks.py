@@ -20,6 +20,7 @@ from holdfast.client.handlers.subscriber import Handler, subscriber
 from holdfast.client.model.types import Record
 from holdfast.errors import InvalidArgumentError
 from holdfast.testing.clock import VirtualClock
+from tests.waiting import eventually
 
 from .kit import FakeConnection, begun, options, outcomes, record, turns
 
@@ -186,8 +187,7 @@ async def test_hooks_are_called_around_the_records(kind: str, start: Run) -> Non
     await connection.until(2)
     runner.revoke(*P1, 30.0)
     async with asyncio.timeout(20):
-        while not connection.gone:
-            await asyncio.sleep(0.001)
+        await eventually(lambda: connection.gone, interval=0.001)
     assert connection.gone == [P1]
     runner.stop()
     async with asyncio.timeout(20):
@@ -466,8 +466,7 @@ async def test_what_comes_in_a_thread_while_the_group_is_left_goes_again(start: 
     runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), connection)
     runner.assigned({P0: 1})
     async with asyncio.timeout(20):
-        while not begun.is_set():
-            await asyncio.sleep(0.001)
+        await eventually(begun.is_set, interval=0.001)
     runner.stop()
     await turns()
     assert not connection.closed
@@ -500,8 +499,7 @@ async def test_a_thread_that_fails_while_the_group_is_left_is_not_asked_again(
     runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), FakeConnection())
     runner.assigned({P0: 1})
     async with asyncio.timeout(20):
-        while not begun.is_set():
-            await asyncio.sleep(0.001)
+        await eventually(begun.is_set, interval=0.001)
     runner.stop()
     await turns()
     if failing:

@@ -36,6 +36,7 @@ from holdfast.errors import (
     UnknownTopicError,
 )
 from holdfast.testing.clock import VirtualClock
+from tests.waiting import eventually
 
 from .kit import FakeConnection, record, turns
 
@@ -138,8 +139,7 @@ async def test_what_a_handler_is_given(start: Run) -> None:
     first = record(5, value=b'{"id": 9}')
     assert seen == [(Order(9), first, first, "billing", 1, False, False)]
     async with asyncio.timeout(20):
-        while not connection.extended:
-            await asyncio.sleep(0)
+        await eventually(lambda: connection.extended, interval=0)
     assert connection.extended == [(5, 30.0)]
 
 
@@ -346,8 +346,7 @@ async def test_no_more_is_taken_than_there_is_room_for(start: Run) -> None:
     connection = FakeConnection([record(n) for n in range(20)])
     await start(decorate(handle, concurrency=2, prefetch=5), connection)
     async with asyncio.timeout(20):
-        while len(connection.coming) > 15:
-            await asyncio.sleep(0)
+        await eventually(lambda: len(connection.coming) <= 15, interval=0)
     for _ in range(10):
         await asyncio.sleep(0)
     assert len(connection.coming) == 15
@@ -454,8 +453,7 @@ async def test_a_thread_past_its_time_keeps_its_place(start: Run) -> None:
     assert connection.flow == ["pause"]
     gate.set()
     async with asyncio.timeout(20):
-        while connection.flow != ["pause", "resume"]:
-            await asyncio.sleep(0)
+        await eventually(lambda: connection.flow == ["pause", "resume"], interval=0)
     assert given_up.is_set()
     connection.deliver(record(3))
     assert (await connection.until(4))[3] == (3, "ack", ""), "what the first one said late is dropped"
@@ -502,8 +500,7 @@ async def test_a_breaker_pauses_the_link_and_tries_again(start: Run) -> None:
     assert [what for _, what, _ in told[:2]] == ["retry", "retry"]
     assert {what for _, what, _ in told[2:]} == {"release"}
     async with asyncio.timeout(20):
-        while connection.flow != ["pause", "resume 1"]:
-            await asyncio.sleep(0.01)
+        await eventually(lambda: connection.flow == ["pause", "resume 1"])
     healthy = True
     connection.deliver(record(9))
     assert (await connection.until(len(connection.told) + 1))[-1] == (9, "ack", "")
@@ -529,8 +526,7 @@ async def test_shutdown_drains_and_releases(kind: str, start: Run) -> None:
     connection = FakeConnection([record(1), record(2)])
     runner = await start(decorate(in_task if kind == "async" else in_thread), connection)
     async with asyncio.timeout(20):
-        while not begun.is_set():
-            await asyncio.sleep(0.001)
+        await eventually(begun.is_set, interval=0.001)
     runner.stop(20.0)
     assert connection.outcomes == {2: "release"}
     assert connection.flow == ["pause"]
@@ -552,8 +548,7 @@ async def test_past_the_grace_calls_are_cancelled_and_released(start: Run) -> No
 
     connection = FakeConnection([record(1), record(2)])
     runner = await start(decorate(handle, concurrency=2), connection)
-    while len(runner._at) < 2:
-        await asyncio.sleep(0)
+    await eventually(lambda: len(runner._at) >= 2, interval=0)
     await finish(runner, 0.05)
     assert connection.outcomes == {1: "release", 2: "release"}
 
@@ -578,8 +573,7 @@ async def test_a_cancelled_runner_gives_everything_back() -> None:
     connection = FakeConnection([record(1), record(2), record(3)])
     runner = Runner(decorate(handle, concurrency=2), connection)
     task = asyncio.create_task(runner.run())
-    while len(runner._at) < 2:
-        await asyncio.sleep(0)
+    await eventually(lambda: len(runner._at) >= 2, interval=0)
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
@@ -637,8 +631,7 @@ async def test_leaving_at_once(start: Run) -> None:
 
     connection = FakeConnection([record(1)])
     runner = await start(decorate(handle), connection)
-    while not runner._core.busy:
-        await asyncio.sleep(0)
+    await eventually(lambda: runner._core.busy, interval=0)
     runner.abort()
     assert connection.outcomes == {1: "release"}
     gate.set()
@@ -649,8 +642,7 @@ async def test_a_hung_thread_keeps_nobody_waiting(start: Run) -> None:
     connection = FakeConnection([record(1)])
     runner = Runner(decorate(lambda record: gate.wait(60)), connection)
     task = asyncio.create_task(runner.run())
-    while not runner._core.busy:
-        await asyncio.sleep(0)
+    await eventually(lambda: runner._core.busy, interval=0)
     runner.abort()
     async with asyncio.timeout(10):
         await task
@@ -673,8 +665,7 @@ async def test_a_link_that_fails_ends_the_run() -> None:
     connection = FakeConnection([record(1)])
     runner = Runner(decorate(handle), connection)
     task = asyncio.create_task(runner.run())
-    while not runner._at:
-        await asyncio.sleep(0)
+    await eventually(lambda: runner._at, interval=0)
     connection.fail(UnknownTopicError("no topic orders"))
     with pytest.raises(UnknownTopicError):
         await task
@@ -789,8 +780,7 @@ async def test_a_transaction_for_each_record(start: Run) -> None:
     runner = await start(handler, connection, transaction=ledger.open)
     await connection.until(2)
     async with asyncio.timeout(20):
-        while len(ledger.ended) < 4:
-            await asyncio.sleep(0)
+        await eventually(lambda: len(ledger.ended) >= 4, interval=0)
     await finish(runner)
     assert ledger.ended == ["1 committed", "2 dropped", "4 committed", "5 committed"]
     assert connection.outcomes == {2: "retry", 3: "reject"}, "a commit settles by itself"
@@ -838,8 +828,7 @@ async def test_lost_and_revoked_records(start: Run) -> None:
 
     connection = FakeConnection([record(1), record(2), record(3), record(4, partition=1)])
     runner = await start(decorate(handle, prefetch=10), connection)
-    while not runner._at:
-        await asyncio.sleep(0)
+    await eventually(lambda: runner._at, interval=0)
     runner.lost("orders", 0, 1)
     runner.lost("orders", 0, 2)
     runner.revoke("orders", 0)
@@ -972,8 +961,7 @@ async def test_a_batch_is_one_transaction(start: Run) -> None:
     runner = await start(handler, connection, transaction=ledger.open)
     await connection.until(2)
     async with asyncio.timeout(20):
-        while len(ledger.ended) < 5:
-            await asyncio.sleep(0)
+        await eventually(lambda: len(ledger.ended) >= 5, interval=0)
     await finish(runner)
     assert ledger.ended == ["1,2,4 dropped", "1,2 dropped", "1 committed", "2 dropped", "4 committed"]
     assert connection.outcomes == {2: "retry", 3: "reject"}, "a commit settles by itself"

@@ -22,6 +22,7 @@ from holdfast.errors import (
     RecordTooLargeError,
     UnknownTopicError,
 )
+from tests.waiting import eventually
 
 from ..fake_bus import FakeCluster
 from ..model_broker import POISON
@@ -179,8 +180,7 @@ async def test_what_is_late_before_it_could_leave_is_not_sent() -> None:
         await bus.publish("t", b"0", idempotency_key="a", timeout=PATIENCE)
         cluster.faults.append("silent")
         first = bus.publish("t", b"1", idempotency_key="b", timeout=2.0)
-        while len(cluster.calls) < 2:
-            await asyncio.sleep(0.001)
+        await eventually(lambda: len(cluster.calls) >= 2, interval=0.001)
         second = bus.publish("t", b"2", idempotency_key="c")
         last = bus.publish("t", b"3", idempotency_key="d", timeout=PATIENCE)
         for future in (first, second):

@@ -8,6 +8,7 @@ import pytest
 
 import holdfast
 from holdfast.errors import InvalidArgumentError, OverloadedError
+from tests.waiting import eventually
 
 from ..fake_bus import FakeCluster
 
@@ -21,8 +22,7 @@ async def test_each_priority_has_a_stream_of_its_own() -> None:
         bulk = bus.publish("t", b"bulk", priority="bulk")
         bus.send("t", b"sent", priority="bulk")
         many = asyncio.ensure_future(bus.publish_many("t", [b"many"], priority="bulk"))
-        while not cluster.published:
-            await asyncio.sleep(0)
+        await eventually(lambda: cluster.published, interval=0)
         assert (await bus.publish("t", b"critical", priority="critical")).offset == 0
         assert (await bus.publish("t", b"as the topic")).offset == 1
         assert not bulk.done()

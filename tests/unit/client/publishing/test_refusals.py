@@ -11,6 +11,7 @@ from holdfast.client.publishing.reservations import Reservations
 from holdfast.client.transport.backoff import Backoff
 from holdfast.common.reservations import LARGE_BYTES
 from holdfast.errors import OverloadedError, PermissionDeniedError, QuotaExceededError, StorageFullError
+from tests.waiting import eventually
 
 from ..fake_bus import FakeCluster
 
@@ -33,8 +34,7 @@ async def test_other_topics_go_on(key: str | None) -> None:
             # Behind the first one in its stream: refused with it, and sent again without it.
             for number in range(20):
                 await bus.publish("free", b"%d" % number)
-            while not bus.health().refusals:
-                await asyncio.sleep(0.001)
+            await eventually(lambda: bus.health().refusals, interval=0.001)
         assert not waits.done()
         assert cluster.takes_refusals
         assert bus.health().waiting_records == 1
@@ -51,8 +51,7 @@ async def test_what_was_refused_is_stored_after_its_time(may_resume: bool) -> No
         cluster.refusals["t"] = refusal("t", retry_after_ms=20)
         futures = [bus.publish("t", b"%d" % number) for number in range(10)]
         async with asyncio.timeout(PATIENCE):
-            while bus.health().refusals < 3:
-                await asyncio.sleep(0.001)
+            await eventually(lambda: bus.health().refusals >= 3, interval=0.001)
             cluster.refusals.clear()
             acks = await asyncio.gather(*futures)
         assert [ack.offset for ack in acks] == list(range(10))

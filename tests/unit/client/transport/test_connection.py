@@ -35,6 +35,7 @@ from holdfast.errors import (
     UnknownTopicError,
 )
 from holdfast.v1.cluster_pb2 import ROLE_LEADER, ClusterStatus, GetStatusRequest
+from tests.waiting import eventually
 
 from ..fake_bus import FakeCluster
 
@@ -173,8 +174,7 @@ async def test_no_leader() -> None:
         assert not await connection.newer_leader(cluster.term)
         cluster.move_leader()
         async with asyncio.timeout(20):
-            while not await connection.newer_leader(cluster.term - 1):
-                await asyncio.sleep(0.05)  # what was seen a moment ago counts for a moment
+            await eventually(lambda: connection.newer_leader(cluster.term - 1), interval=0.05)
         await asyncio.gather(*[node.stop() for node in cluster.nodes])
         with pytest.raises(NoLeaderError):
             await connection.leader(0.1)

@@ -36,6 +36,7 @@ from holdfast.rpc.services.groups.dead_letter_steps import Time
 from holdfast.rpc.services.groups.dead_letters import DeadLetterService
 from holdfast.storage import configuration, erasures, groups, partitions, topics
 from holdfast.v1 import bus_pb2, erasures_pb2, groups_pb2, log_pb2
+from tests.waiting import eventually
 
 T0 = 1_700_000_000_000_000
 DEATH = Death(
@@ -448,8 +449,7 @@ async def test_the_same_redrive_twice_at_once_does_it_once(node: Node) -> None:
     await node.die(*[(0, letter(b"%d" % n)) for n in range(6)])
     node.engine.hold = True
     both = [asyncio.create_task(node.redrive()) for _ in range(2)]
-    while node.engine.held < 2:
-        await asyncio.sleep(0)
+    await eventually(lambda: node.engine.held >= 2, interval=0)
     node.engine.hold = False
     node.engine.release()
     counts = sorted([(await each)[-1].redriven for each in both])

@@ -28,6 +28,7 @@ from holdfast.storage import journal, partitions, topics
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2, log_pb2, records_pb2, topics_pb2
+from tests.waiting import eventually
 
 HOUR_MS = 3_600_000
 PARTITIONS = 3
@@ -246,11 +247,9 @@ async def test_a_failure_in_the_second_round_is_the_answer() -> None:
         await served.bus.Publish(plain("a", partition=0))
         engine.hold = True
         call = asyncio.ensure_future(served.bus.Publish(plain("ab", partition=0)))
-        while not engine.held:
-            await asyncio.sleep(0)
+        await eventually(lambda: engine.held, interval=0)
         engine.release()
-        while not engine.held:
-            await asyncio.sleep(0)
+        await eventually(lambda: engine.held, interval=0)
         engine.fail = NoLeaderError("moved")
         engine.release()
         with pytest.raises(grpc.aio.AioRpcError) as caught:

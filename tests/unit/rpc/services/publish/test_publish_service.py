@@ -18,6 +18,7 @@ from holdfast.rpc.settings import Limits
 from holdfast.storage import partitions, topics
 from holdfast.storage import quotas as quota_rows
 from holdfast.v1 import bus_pb2, quotas_pb2, records_pb2, topics_pb2
+from tests.waiting import eventually
 
 PUBLISH = "/holdfast.v1.EventBus/Publish"
 
@@ -264,8 +265,7 @@ async def test_ready_results_travel_together() -> None:
         call = served.bus.PublishStream()
         for i in range(10):
             await call.write(batch_request(request_id=i))
-        while served.engine.held < 10:
-            await asyncio.sleep(0)
+        await eventually(lambda: served.engine.held >= 10, interval=0)
         served.engine.release()
         message = await call.read()
         assert [r.request_id for r in message.results] == list(range(10))
@@ -280,8 +280,7 @@ async def test_stream_in_flight_is_bounded() -> None:
         call = served.bus.PublishStream()
         for i in range(8):
             await call.write(batch_request(request_id=i))
-        while served.engine.held < 3:
-            await asyncio.sleep(0)
+        await eventually(lambda: served.engine.held >= 3, interval=0)
         # A unary call overtakes: what it shows is that the stream was not read on.
         with pytest.raises(grpc.aio.AioRpcError):
             await served.bus.Publish(batch_request(topic="none"))
@@ -301,8 +300,7 @@ async def test_after_an_early_refusal_a_stream_refuses_until_its_client_resumes(
         await with_topic(served)
         served.engine.hold = True
         first = [asyncio.ensure_future(served.bus.Publish(batch_request())) for _ in range(4)]
-        while served.engine.held < 4:
-            await asyncio.sleep(0)
+        await eventually(lambda: served.engine.held >= 4, interval=0)
         held = served.bus.PublishStream()
         await held.write(batch_request(request_id=1, priority=records_pb2.PRIORITY_BULK))
         call = served.bus.PublishStream()
@@ -334,15 +332,13 @@ async def test_critical_records_find_room_on_a_full_node() -> None:
         served.engine.hold = True
         normal = batch_request(priority=records_pb2.PRIORITY_NORMAL)
         calls = [asyncio.ensure_future(served.bus.Publish(normal)) for _ in range(8)]
-        while served.admission.calls < 8:
-            await asyncio.sleep(0)
+        await eventually(lambda: served.admission.calls >= 8, interval=0)
         with pytest.raises(grpc.aio.AioRpcError):
             await served.bus.Publish(normal)
         before = served.engine.held
         assert before < 8, "normal records leave room"
         calls.append(asyncio.ensure_future(served.bus.Publish(batch_request())))
-        while served.engine.held == before:
-            await asyncio.sleep(0)
+        await eventually(lambda: served.engine.held != before, interval=0)
         served.engine.hold = False
         served.engine.release()
         await asyncio.gather(*calls)
@@ -354,8 +350,7 @@ async def test_stream_waits_while_the_engine_is_full() -> None:
         served.engine.refuse = OverloadedError("full")
         call = served.bus.PublishStream()
         await call.write(batch_request(request_id=1))
-        while served.admission.calls == 0:
-            await asyncio.sleep(0)
+        await eventually(lambda: served.admission.calls != 0, interval=0)
         served.engine.refuse = None
         message = await call.read()
         assert message.results[0].response.acks[0].base_offset == 0
@@ -369,11 +364,9 @@ async def test_an_abandoned_stream_gives_back_what_it_held() -> None:
         call = served.bus.PublishStream()
         for i in range(4):
             await call.write(batch_request(request_id=i))
-        while served.engine.held < 4:
-            await asyncio.sleep(0)
+        await eventually(lambda: served.engine.held >= 4, interval=0)
         call.cancel()
-        while served.admission.calls:
-            await asyncio.sleep(0.001)
+        await eventually(lambda: not served.admission.calls, interval=0.001)
         assert served.admission.bytes == 0
         served.engine.hold = False
         served.engine.release()  # they commit all the same

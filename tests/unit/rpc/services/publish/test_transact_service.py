@@ -28,6 +28,7 @@ from holdfast.storage import flows, groups, partitions, topics
 from holdfast.storage import quotas as quota_rows
 from holdfast.storage.flows import FlowRow
 from holdfast.v1 import bus_pb2, log_pb2, quotas_pb2, records_pb2, topics_pb2
+from tests.waiting import eventually
 
 GROUP = "g"
 
@@ -258,8 +259,7 @@ async def test_a_seek_fences_out_what_was_on_its_way(node: Node) -> None:
     node.engine.store.commit()
     node.engine.hold = True
     task = asyncio.create_task(node.refused(consume=[places(0, partition=node.partition)]))
-    while not node.engine.held:
-        await asyncio.sleep(0)
+    await eventually(lambda: node.engine.held, interval=0)
     flows.write(writer, GROUP, node.topic_id, node.partition, FlowRow(fence=10))
     node.engine.release()
     assert (await task)[0] == "FENCED"
@@ -316,8 +316,7 @@ async def test_a_caller_that_goes_away_leaves_its_claim_open(node: Node) -> None
     node.shared.groups = sessions = Sessions(node.topic_id)
     node.engine.hold = True
     task = asyncio.create_task(node.transact(consume=[session(0, slot=node.partition)]))
-    while not node.engine.held:
-        await asyncio.sleep(0)
+    await eventually(lambda: node.engine.held, interval=0)
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
@@ -353,8 +352,7 @@ async def test_one_that_nobody_waits_for_is_decided_before_its_repeat_is_refused
     }
     node.engine.hold = True
     first = asyncio.create_task(node.transact(**request))
-    while not node.engine.held:
-        await asyncio.sleep(0)
+    await eventually(lambda: node.engine.held, interval=0)
     first.cancel()
     with pytest.raises(asyncio.CancelledError):
         await first
@@ -373,8 +371,7 @@ async def test_one_that_is_under_way_is_not_refused(node: Node) -> None:
     request: dict[str, Any] = {"transaction_id": b"r" * 16, "consume": [session(0, slot=node.partition)]}
     node.engine.hold = True
     first = asyncio.create_task(node.transact(**request))
-    while not node.engine.held:
-        await asyncio.sleep(0)
+    await eventually(lambda: node.engine.held, interval=0)
     sessions.refuse = LeaseExpiredError("a transaction has it")
     assert (await node.refused(**request))[0] == "OUTCOME_UNKNOWN"
     node.engine.hold = False
