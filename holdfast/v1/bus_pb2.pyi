@@ -669,20 +669,22 @@ class LetGo(_message.Message):
     def __init__(self, slots: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("batches", "records", "lease", "sparse", "settled", "committed")
+    __slots__ = ("batches", "records", "lease", "sparse", "settled", "committed", "ack_interval_ms")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     SPARSE_FIELD_NUMBER: _ClassVar[int]
     SETTLED_FIELD_NUMBER: _ClassVar[int]
     COMMITTED_FIELD_NUMBER: _ClassVar[int]
+    ACK_INTERVAL_MS_FIELD_NUMBER: _ClassVar[int]
     batches: _containers.RepeatedCompositeFieldContainer[_records_pb2.StoredBatch]
     records: _containers.RepeatedCompositeFieldContainer[_records_pb2.Record]
     lease: int
     sparse: _containers.RepeatedCompositeFieldContainer[SparseBatch]
     settled: Settled
     committed: Committed
-    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., lease: _Optional[int] = ..., sparse: _Optional[_Iterable[_Union[SparseBatch, _Mapping]]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ...) -> None: ...
+    ack_interval_ms: int
+    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., lease: _Optional[int] = ..., sparse: _Optional[_Iterable[_Union[SparseBatch, _Mapping]]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., ack_interval_ms: _Optional[int] = ...) -> None: ...
 
 class SparseBatch(_message.Message):
     __slots__ = ("slot", "base", "runs", "append_time_us", "append_time_deltas_us", "attempts", "batch")

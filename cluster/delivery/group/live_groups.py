@@ -225,7 +225,7 @@ class LiveGroups:
         return session.take() if group is None else group.notifications.next_message(session, news=news)
 
     def carry_news(self, session: Session, delivery: bus_pb2.Delivery) -> None:
-        """Attach a member's confirmed acks and committed offsets to a delivery."""
+        """Attach a member's confirmed acks, committed offsets and ack interval to a delivery."""
         group = self._of.get(session)
         if group is not None:
             group.notifications.carry_news(session, delivery)

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from holdfast.cluster.delivery.events import DeliveryPaused, DeliveryResumed
 from holdfast.cluster.delivery.group import messages
+from holdfast.cluster.delivery.group.ack_interval import ack_interval_ms
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
@@ -42,7 +43,8 @@ class Notifications:
         return None
 
     def carry_news(self, session: Session, delivery: bus_pb2.Delivery) -> None:
-        """Attach a member's confirmed acks and committed offsets to a delivery."""
+        """Attach a member's confirmed acks, committed offsets and ack interval to a delivery."""
+        delivery.ack_interval_ms = ack_interval_ms(self._state, session.holder)
         if session.confirmed:
             delivery.settled.CopyFrom(_confirmed(session))
         if session.committed:

@@ -41,8 +41,9 @@ class Progress:
     # -- leases and attempts ------------------------------------------------
 
     def lease_ended(self, partition: GroupPartition) -> None:
-        """Mark a partition as busy after a lease ended, and ask for a rebalance if it can move now."""
-        self._state.partitions.stir(partition)
+        """Mark a partition as busy if it has records to deliver, and ask for a rebalance if it can move."""
+        if not partition.flow.idle:
+            self._state.partitions.stir(partition)
         self._state.rebalance_due |= partition.key in self._state.rebalance.draining and not partition.held
 
     def charge(

@@ -33,7 +33,7 @@ ENOUGH_CHUNKS = 1_024
 ENOUGH_CHARGES = 256
 
 #: Acks that nobody waits for get one operation in so many delays. An entry costs three brokers as much as
-#: it does to deliver a few hundred records.
+#: it does to deliver a few hundred records. All groups use the same times, so that they share the entry.
 SPACING = 10
 
 #: Pauses after a failure, in seconds: the first, and the longest of those that double from it.
@@ -277,7 +277,7 @@ class Settling:
         portions = self._take_portions(skip, len({charge.key for charge, _ in charges}))
         self._restart(now)
         self._hurried = False
-        self._spaced_until = now + SPACING * self._delay
+        self._spaced_until = _next_multiple(now, SPACING * self._delay)
         if not portions and not charges:
             self._not_before = now + FIRST_PAUSE
             return None
@@ -446,3 +446,9 @@ def _item(charge: Charge, letter: DeadLetter | None) -> log_pb2.RetryItem:
         traceback=charge.traceback if letter is None else "",
         dead=letter is not None,
     )
+
+
+def _next_multiple(now: float, period: float) -> float:
+    """Return the first multiple of ``period`` after ``now``, or ``now`` if there is no period."""
+    # The small addend keeps a time that is itself a multiple from being rounded down.
+    return (int(now / period + 1e-6) + 1) * period if period else now

@@ -498,12 +498,12 @@ class InFlightRecords:
     @property
     def due(self) -> bool:
         """Tell whether outcomes or extensions wait to be sent."""
-        return bool(
-            self._nacks
-            or self._releases
-            or self._extensions
-            or any(slot.acked for slot in self.slots.values())
-        )
+        return self.urgent or any(slot.acked for slot in self.slots.values())
+
+    @property
+    def urgent(self) -> bool:
+        """Tell whether anything other than acks waits to be sent."""
+        return bool(self._nacks or self._releases or self._extensions)
 
     @property
     def unconfirmed(self) -> bool:

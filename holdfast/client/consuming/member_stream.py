@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TypeAlias
@@ -121,6 +122,10 @@ class MemberStream(GroupStream):
         self._progress = asyncio.Event()
         self._flush_now = asyncio.Event()
         self._flush_planned = False
+        #: The broker allows acks to be collected for so many seconds after the last Settle.
+        self._ack_interval = 0.0
+        self._last_settle_at = -math.inf
+        self._flush_alarm = Alarm(self._flush_now.set)
         #: Callers that wait until what was said is durable.
         self._awaiting = 0
         #: The last Settle said that nobody waits for it.
@@ -162,7 +167,11 @@ class MemberStream(GroupStream):
 
     def _plan(self) -> None:
         """Flush the pending messages now if few records are in flight; otherwise linger to batch them."""
-        if 0 < self._hello.replay.rate * 4 * _REPLAY_LINGER_SECONDS <= self._max_in_flight:
+        if self._collects_acks():
+            # A nack that follows must be planned anew, because it does not wait.
+            self._flush_planned = False
+            self._flush_alarm.ring_by(self._last_settle_at + self._ack_interval)
+        elif 0 < self._hello.replay.rate * 4 * _REPLAY_LINGER_SECONDS <= self._max_in_flight:
             # The replay waits for its rate and not for credits, so fewer messages cost it no speed.
             self._loop.call_later(_REPLAY_LINGER_SECONDS, self._flush_now.set)
         elif 2 * self._handed.open < self._max_in_flight:
@@ -171,6 +180,18 @@ class MemberStream(GroupStream):
         else:
             self._loop.call_later(_LINGER_SECONDS, self._flush_now.set)
 
+    def _collects_acks(self) -> bool:
+        """Tell whether the pending messages can wait for the end of the broker's ack interval."""
+        if not self._ack_interval or self._awaiting or self._all_handed.urgent:
+            return False
+        return self._loop.time() < self._last_settle_at + self._ack_interval
+
+    def _set_ack_interval(self, seconds: float) -> None:
+        """Adopt an ack interval, and send the collected acks if it is shorter than the last one."""
+        if seconds < self._ack_interval:
+            self._flush_now.set()
+        self._ack_interval = seconds
+
     async def _write(self, call: Stream) -> None:
         await self._send(call, self._greeting())
         heartbeat = Alarm(self._flush_now.set)
@@ -178,6 +199,7 @@ class MemberStream(GroupStream):
             await self._keep_writing(call, heartbeat)
         finally:
             heartbeat.cancel()
+            self._flush_alarm.cancel()
 
     async def _keep_writing(self, call: Stream, heartbeat: Alarm) -> None:
         while True:
@@ -190,7 +212,7 @@ class MemberStream(GroupStream):
                 continue  # before the assignment there are no slots to speak of
             for request in self._messages():
                 await self._send(call, request)
-            if self._handed.due:
+            if self._handed.due and not self._collects_acks():
                 self._flush_now.set()
             if self._leaving:
                 await self._send(call, bus_pb2.SubscribeRequest(leave=bus_pb2.Leave()))
@@ -230,6 +252,8 @@ class MemberStream(GroupStream):
         settles = handed.collect(even_empty=self._awaiting > 0 and self._said_may_wait and handed.unconfirmed)
         if settles:
             settles[-1].credits = self._grant()
+            self._last_settle_at = self._loop.time()
+            self._flush_alarm.cancel()
         for message in settles:
             message.may_wait = self._said_may_wait = not self._awaiting
             yield bus_pb2.SubscribeRequest(settle=message)
@@ -369,6 +393,7 @@ class MemberStream(GroupStream):
             self._tell(Welcomed(welcome.member_id, welcome.note))
 
     def _assign(self, assignment: bus_pb2.Assignment) -> None:
+        self._set_ack_interval(0.0)
         if assignment.heartbeat_ms:  # brokers of before do not say it here
             self._heartbeat_s = assignment.heartbeat_ms / 1000
         self.compacted_topics = frozenset(assignment.compacted_topics)
@@ -387,6 +412,7 @@ class MemberStream(GroupStream):
         self._tell(Assigned(assignment.generation, starts, fences))
 
     def _revoke(self, revoking: bus_pb2.Revoking) -> None:
+        self._set_ack_interval(0.0)
         numbers = set(revoking.slots)
         released = Nack(bus_pb2.NACK_KIND_RELEASE)
         for slot, offset in list(self._handed.waiting()):
@@ -397,6 +423,7 @@ class MemberStream(GroupStream):
         self._tell(Revoking(places, revoking.within_ms / 1000))
 
     def _take(self, delivery: bus_pb2.Delivery) -> None:
+        self._set_ack_interval(delivery.ack_interval_ms / 1000)
         # Floors first: whoever waits for an ack is told where they are.
         if delivery.HasField("committed"):
             self._commit(delivery.committed)

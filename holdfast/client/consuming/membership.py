@@ -268,7 +268,7 @@ class Membership(MemberStream):
             raise self._failure
         if self._closing:
             return False
-        if self._ahead.waits() or (self._flush_planned and not self._handed.open):
+        if self._ahead.waits() or (self._flush_planned and not (self._handed.open or self._collects_acks())):
             self._flush_now.set()
         self._arrived.clear()
         await self._arrived.wait()

@@ -1,0 +1,29 @@
+"""Decides whether a member may collect its acks, which cost a leader nearly as much as deliveries."""
+
+from __future__ import annotations
+
+from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.partition.leases import Holder
+from holdfast.cluster.group_definition import Ordering, Semantics
+
+#: A member may collect acks for this many settle delays, and never for longer than the maximum.
+_DELAYS = 3
+_MAX_MS = 30
+#: A member must have room for this many times its records in flight.
+_HEADROOM = 8
+
+
+def ack_interval_ms(state: GroupState, holder: Holder) -> int:
+    """Return the interval for the delivery that was just leased; 0 if anything depends on prompt acks."""
+    definition = state.definition
+    # In other groups, an ack can free a key, a tenant or the window for another member.
+    if definition.ordering != Ordering.PARTITION or definition.semantics != Semantics.AT_LEAST_ONCE:
+        return 0
+    # A handled record must not use up its last attempt or its lease because its ack was still collected.
+    if definition.max_attempts or definition.max_lease_ms:
+        return 0
+    if state.holds_up_producers or state.rebalance.draining or state.partitions.busy or holder.alone:
+        return 0
+    if not holder.takes or _HEADROOM * holder.in_flight > min(holder.credits, definition.max_unacked):
+        return 0
+    return min(round(_DELAYS * state.context.settings.settle_delay * 1_000), _MAX_MS)
