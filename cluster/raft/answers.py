@@ -12,7 +12,7 @@ from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, NoLeaderError, OutcomeUnknownError
 from holdfast.v1 import log_pb2, peer_pb2
 
-#: A deadline that passed before anything was appended, and one that passed after.
+#: The messages for a deadline that passed before the operation was appended, and for one that passed later.
 TOO_LATE = "the deadline passed; nothing was done"
 UNKNOWN_BY_NOW = "the deadline passed; the outcome is not known"
 

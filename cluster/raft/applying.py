@@ -47,7 +47,10 @@ class Applying(RaftParts):
             self.journal.setRaftCommitIndex(floor)
 
     def _SyncObj__applyLogEntries(self) -> bool:
-        """Apply what is committed, a bounded amount a tick; effects and applied index in one transaction."""
+        """Apply a bounded number of committed entries.
+
+        Their effects and the applied index are written in one transaction.
+        """
         # A leader may raise the commit index and step down in the same tick.
         if self._SyncObj__raftState == LEADER or self._SyncObj__raftCommitIndex > self._commit_floor:
             self._cap_commit()
@@ -99,10 +102,10 @@ class Applying(RaftParts):
         return False
 
     def _apply_configuration(self, index: int) -> bool:
-        """Make a configuration part of the state; False when it has to wait, see ``Roster.may_apply``.
+        """Apply a configuration. Return False if ``Roster.may_apply`` makes it wait.
 
         Raises:
-            RemovedError: it removes this node.
+            RemovedError: the configuration removes this node.
         """
         writer = self.store.writer()
         before = configuration.read_applied(writer)
@@ -115,7 +118,7 @@ class Applying(RaftParts):
             # This makes groups check their topics again, and stores the groups that level 1 kept in memory.
             self.topics_index = index
         configuration.write_applied(writer, entry)
-        self.machine.reset()  # it reads its feature level anew
+        self.machine.reset()  # The state machine must read the feature level again.
         # Handshakes rest on the committed members and history, so a restart must not forget the commit.
         self.journal.needs_commit = True
         return True
@@ -151,7 +154,7 @@ class Applying(RaftParts):
         applied = min(journal.stored_applied, journal.durable_index)
         target = max(applied - settings.keep_entries, journal.index_behind(settings.keep_bytes))
         target = min(target, applied)
-        # In steps, so that the base is not written with every turn.
+        # Trim in steps, so that not every turn has to write a new base index.
         step = min(settings.keep_entries, _TRIM_STEP)
         if self._SyncObj__raftState == LEADER and target - base >= step:
             floor = max(

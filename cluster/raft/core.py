@@ -209,12 +209,12 @@ class RaftCore(Following, Leading, Voting, Applying):
         if self.rejoin.joining:
             return self.rejoin.next_wakeup()
         if not self.roster.votes:
-            return now + self.settings.election_min  # it stands in no election
+            return now + self.settings.election_min  # A node without a vote never starts an election.
         due = self._SyncObj__raftElectionDeadline
         if due <= now and self.pre_vote.retry_at > now:
             return self.pre_vote.retry_at
         if due <= now and not self._majority_connected():
-            return now + self.settings.election_min  # a connection wakes the engine
+            return now + self.settings.election_min  # A new connection wakes the engine sooner.
         return due
 
     # -- inbound ---------------------------------------------------------------
@@ -312,7 +312,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.host.link_lost(event.node_id)
         self.roster.forget_stranger(follower)
         if event.refused and event.node_id == self.last_leader_id and not self.leading:
-            # A broken connection is news: no need to wait for silence.
+            # The leader's process is gone, so there is no need to wait for the full election timeout.
             settings = self.settings
             delay = settings.broken_link_min
             delay += (settings.broken_link_max - delay) * self.rng.random()
@@ -325,7 +325,8 @@ class RaftCore(Following, Leading, Voting, Applying):
         """Handle a peer's refusal to connect to this node.
 
         Raises:
-            DataDirectoryError: the node cannot go on with what it has; says what to do.
+            DataDirectoryError: this node's data directory is an outdated copy.
+            RemovedError: this node was removed from the cluster.
         """
         if event.reason == OLD_COPY:
             # With a new name, the directory is not bound by the votes and acks that it has forgotten.

@@ -77,7 +77,7 @@ class Follower:
         self.boot_id = 0
         self.link_fresh = True
         self.answered_round = 0
-        #: It lost its disk and does not vote yet.
+        #: The peer started with an empty store and does not vote yet.
         self.joining = False
         self.paused_until = 0.0
         self.inflight: deque[tuple[int, int]] = deque()
@@ -108,16 +108,17 @@ class Follower:
         self.sent_round = 0
         self.told_commit = 0
         self.paused_until = 0.0
-        #: How far it has applied the log, as it last said.
+        #: The applied index that the peer last reported.
         self.applied_index = 0
-        #: It said that it has no room for records.
+        #: The peer has reported that it has no room for records.
         self.storage_low = False
-        #: It said that none of its clients waits for new entries.
+        #: The peer has reported that none of its clients waits for new entries.
         self.unread = False
-        #: The newest entry that it confirmed before that entry was committed: the fastest voters have the
-        #: highest.
+        #: The newest entry that the peer confirmed before it was committed. The fastest voters have the
+        #: highest values.
         self.decisive_index = 0
-        #: The time, last index and appended bytes when nothing was last held back from the peer.
+        #: The time, and the log's last index and appended bytes, when the leader last held nothing back
+        #: from the peer.
         self.updated_at = float("-inf")
         self.updated_index = 0
         self.updated_bytes = 0

@@ -79,7 +79,7 @@ class Forwarding:
     def on_reply(self, reply: peer_pb2.ForwardReply, now: float) -> None:
         item = self._forwarded.pop(reply.id, None)
         if item is None:
-            return  # its deadline passed
+            return  # The proposal has already failed, for example at its deadline.
         answer = self._answers.answer
         proposal = item[0]
         if not reply.HasField("error"):

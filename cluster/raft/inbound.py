@@ -102,7 +102,7 @@ def examine(
 
 
 def _heartbeat(journal: StoreJournal, success: bool, match: int, commit: int, last: int) -> Verdict:
-    # An append that changes nothing: PySyncObj takes note of the leader, no more.
+    # Build an append without entries, so that PySyncObj notes the leader and leaves the log alone.
     return Verdict(
         prev_index=journal.last_index,
         prev_term=journal.last_term,

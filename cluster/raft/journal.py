@@ -108,7 +108,7 @@ class StoreJournal:
         self._cache_low = self.last_index + 1
         self.last_term = self._terms[-1]
         self._last = (_BASE, self.last_index, self.last_term)
-        # (index, bytes of the log up to it since the start), about one per MiB.
+        # About once per MiB, a mark records an entry's index and ``appended_bytes`` at that entry.
         self._marks: deque[tuple[int, int]] = deque()
         #: Bytes of the commands that were appended since the journal was loaded.
         self.appended_bytes = 0
@@ -119,7 +119,7 @@ class StoreJournal:
 
     def _take_configuration(self) -> None:
         """Decode the newest configuration of the log."""
-        #: None below feature level 2: the settings name the members.
+        #: This is None below feature level 2, where the settings name the members.
         self.configuration: Configuration | None = None
         self.configuration_index = 0
         if self._notes:

@@ -39,7 +39,7 @@ class Leading(RaftParts):
         follower.joining = reply.joining
         follower.applied_index = reply.applied_index
         if follower.unread and not reply.unread:
-            self.stirred = True  # its new reader may wait for what was held back
+            self.stirred = True  # The follower's new reader may be waiting for entries that were held back.
         follower.unread = reply.unread
         counts = follower.trusted and not reply.uncounted
         if counts:
@@ -93,7 +93,7 @@ class Leading(RaftParts):
             self.set_next_index(follower, min(next_index, max(match, reply.last_index) + 1))
             return
         if reply.rejected_prev <= match or (follower.probing and reply.rejected_prev != next_index - 1):
-            return  # an answer to something sent before the last refusal
+            return  # This refusal is outdated: it answers an earlier append.
         hint = max(match, min(reply.last_index, reply.rejected_prev - 1))
         self.set_next_index(follower, hint + 1)
         follower.refused()

@@ -22,14 +22,14 @@ class LogClock:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        #: The last stamp, in microseconds, and when it was noted. Replaced as a whole: other threads
-        #: read it.
+        #: The last timestamp in microseconds, and the monotonic time at which it was noted. The pair is
+        #: replaced as a whole, because other threads read it.
         self._last = (0, 0.0)
         self._rewinds = False
 
     @property
     def last_us(self) -> int:
-        """Return the newest stamp that this node made or met; 0: none. From any thread."""
+        """Return the last timestamp that this node made or saw, or 0. Any thread may call this."""
         return self._last[0]
 
     def rewind(self) -> None:

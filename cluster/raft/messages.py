@@ -27,7 +27,7 @@ class Command(NamedTuple):
     data: bytes
 
 
-#: As PySyncObj's journal has them: command, index, term.
+#: An entry in the layout of PySyncObj's journal: command, index and term.
 Entry = tuple[Command, int, int]
 
 

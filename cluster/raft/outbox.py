@@ -19,7 +19,8 @@ class Outbox:
         self._transport = transport
         self._hold = hold
         self._held: list[tuple[str, PeerFrame] | None] = []
-        #: Node -> where its last success ack is held, and the index that it confirms.
+        #: For each node, the position of its last success ack in ``_held``, and the index that the ack
+        #: confirms.
         self._last_ack: dict[str, tuple[int, int]] = {}
 
     def send(self, node_id: str, frame: PeerFrame) -> bool:

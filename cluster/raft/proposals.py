@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from holdfast.cluster.commands import is_publish
 from holdfast.errors import OverloadedError
 
-#: What an entry costs on disk beside its operations, in bytes: a page not filled, tree pages.
+#: The bytes that an entry needs on disk beyond its operations, for a partly filled page and tree pages.
 ENTRY_OVERHEAD = 16 * 1024
 
 

@@ -72,14 +72,14 @@ class ReadRequests:
             self.check_rounds = True
 
     def on_request(self, node_id: str, request_id: int, now: float) -> None:
-        # The peer keeps the deadline of its callers; this one only bounds our memory.
+        # The peer enforces its callers' deadlines. This deadline only bounds the leader's memory.
         deadline = now + 4 * self._settings.leader_wait
         self._reads.fresh.append(Read(None, deadline, now, node_id, request_id))
 
     # -- a follower's side ---------------------------------------------------------
 
     def ask(self, leader: str, request_id: int) -> bool:
-        """Ask the leader for the index of all reads that wait; False when the link takes nothing."""
+        """Ask the leader for a read index for all waiting reads. Return False if sending fails."""
         reads = self._own()
         if not reads:
             return True

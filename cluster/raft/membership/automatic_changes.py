@@ -61,7 +61,7 @@ class AutomaticChanges:
         self._own = own
         self._next_look = 0.0
         with core.store.read() as reader:
-            #: Wall time since when all members can follow the next level; 0: not yet.
+            #: The wall time since which all members have supported the next level, or 0 if they do not yet.
             self._able_since_us = incarnation.read_able_since(reader)
         #: Monotonic time at which this process read or noted ``_able_since_us``.
         self._able_known_at = core.clock.monotonic()
@@ -152,7 +152,7 @@ class AutomaticChanges:
         for member in self._roster.configuration.members:
             follower = core.followers.get(member.node_id)
             if follower is None:
-                continue  # this node
+                continue  # This member is the local node.
             if not follower.connected:
                 yield member.node_id, "is away"
             elif max(follower.hello.max_level, FIRST) < wanted:

@@ -56,10 +56,10 @@ class Changes:
         self._ended: list[Completed] = []
 
     def ask(self, change: Change, token: object, deadline: float) -> None:
-        """Queue a change; from any thread.
+        """Queue a change. Any thread may call this.
 
         Raises:
-            OverloadedError: too many wait.
+            OverloadedError: too many changes are waiting.
         """
         if len(self._waiting) >= MAX_WAITING:
             raise OverloadedError(f"{MAX_WAITING} changes of the cluster are already waiting")
@@ -100,10 +100,11 @@ class Changes:
             self._begin(self._waiting.popleft())
 
     def append(self, new: Configuration) -> int:
-        """Append a configuration that may follow the present one; returns its log index. Leader only.
+        """Append a configuration to the leader's log, and return its index.
 
         Raises:
-            HoldfastError: it may not, a connected peer could not follow it, or it could not be committed.
+            HoldfastError: the change is not a valid step, a connected peer does not support the feature
+                level, or no majority of the new voters is reachable.
         """
         core = self._core
         check_step(self._roster.configuration, new)
@@ -150,7 +151,7 @@ class Changes:
         core = self._core
         index, term, asked = self._appended
         if core.journal.term(index) not in (term, None) or core.journal.last_index < index:
-            self._fail(asked, self._no_leader())  # another leader's entry took its place
+            self._fail(asked, self._no_leader())  # Another leader has truncated or replaced the entry.
         elif core.applied_index >= index:
             self._ended.append(Completed(asked.token, log_pb2.OpResult(), None, index))
         elif now < asked.deadline and core.leading:

@@ -54,7 +54,7 @@ class Founding:
         #: This node leads a log that has to get its first configuration before any operation.
         self.holds_appends = False
         self._has_operations = False
-        #: Until when founders that are connected are waited for.
+        #: The time until which the leader waits for connected founders to confirm its log.
         self._waits_until: float | None = None
         self._requests: deque[object] = deque()
         self._ended: list[Completed] = []

@@ -34,7 +34,7 @@ class HandOver:
     def __init__(self, core: RaftState, roster: Roster) -> None:
         self._core = core
         self._roster = roster
-        # Both belong to one term, and nobody leads in term 0.
+        # A request or attempt is valid only in its term. Term 0 has no leader, so these two are inactive.
         self._request = _Request(0, 0.0, "")
         self._attempt = _Attempt(0, 0.0)
         #: The ``node_id`` of the request for which the last attempt began.

@@ -30,7 +30,7 @@ from holdfast.storage import incarnation
 from holdfast.storage.journal import FIRST_BASE_INDEX
 from holdfast.v1 import peer_pb2
 
-#: A link is made anew at most this often to hear a leader's id, seconds.
+#: The minimum number of seconds between two reconnections that ask for a peer's history id.
 _ASK_AGAIN_AFTER = 1.0
 
 
@@ -72,8 +72,8 @@ class Histories:
         log = self._core.journal
         if self.shown and hello.history:
             return self.shown != hello.history
-        # Data of the first feature level has no id. It is foreign if it is committed past the place where
-        # the other log has a configuration, for it would have that configuration and its id otherwise.
+        # A log at feature level 1 has no history id. If it is committed up to the index of the other log's
+        # configuration, the histories differ: otherwise it would contain that configuration too.
         if log.history:
             return hello.commit_index >= log.configuration_index
         return bool(hello.history) and 0 < hello.configuration_index <= self.commit_without_id
@@ -152,7 +152,8 @@ class Histories:
         if shown == self._checked_with:
             return
         self._checked_with = shown
-        # A directory that turns out to be an older copy gets a new name, which no configuration has.
+        # Store the id now. If this directory turns out to be an older copy, it gets a name that no
+        # configuration lists, and the log then no longer yields the id.
         self._note_source(shown)
         for peer in core.followers.values():
             if peer.connected and self.differs(peer.hello):

@@ -6,12 +6,12 @@ from collections.abc import Collection
 
 
 def majority(voters: int) -> int:
-    """Return how many of so many voters decide. Any two sets of that size share a voter."""
+    """Return the size of a majority of ``voters``. Any two majorities share a voter."""
     return voters // 2 + 1
 
 
 def is_majority(agreeing: int, voters: int) -> bool:
-    """Tell whether so many of the voters decide."""
+    """Tell whether ``agreeing`` voters are a majority of ``voters``."""
     return agreeing >= majority(voters)
 
 

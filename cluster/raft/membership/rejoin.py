@@ -1,71 +1,81 @@
 """Restricts a node that started with an empty store, because it may have lost an earlier disk.
 
-It may have confirmed entries and given votes, and has forgotten both. Until it
-is known that this can do no harm, it is *joining*: it takes appends and
-snapshots, and neither votes nor stands. The steps are:
+Such a node may have acknowledged entries and cast votes, and has forgotten both. Until that can do no harm,
+the node is *joining*: it accepts appends and snapshots, but neither votes nor stands for election.
 
-1. It asks every member for its term. Before all have answered (and enough of
-   them are full voters) its replies to a leader are marked *uncounted*: no
-   entry is committed, no read round confirmed, no leader kept in office by
-   them, because it might have promised itself to a newer term.
-2. Then it has adopted the highest term, and its replies count.
-3. Once it has everything up to a commit index that the leader of its term
-   named after step 2, it is a full voter; in its present term it votes for
-   nobody, because it may have voted in it.
+* Step 1: The node asks every member for its term. Until all have answered, and the full voters among them
+  are a majority of the cluster, the node marks its replies as *uncounted*. A leader does not use such
+  replies to commit entries, confirm reads or stay leader, because the node may have taken part in a newer
+  term.
+* Step 2: The node has now adopted the highest term, and its replies count.
+* Step 3: The node asks the leader of its term for the commit index, and becomes a full voter once it has
+  all entries up to that index. It casts no vote in that term, because it may already have voted in it.
 
-At the birth of a cluster there is no past: when everybody says so, or a
-majority does and the rest is silent for a while, a node is a voter at once.
-Without ``auto_found`` an operator has to ask one node for that, and all members
-have to say so. The other nodes then follow the one that was asked.
+A new cluster skips these steps. A node votes at once if all members report that they are *fresh* (they know
+of no term and no entry), or if a majority does and the rest stay silent for ``birth_wait``. Without
+``auto_found``, an operator must ask one node to found the cluster, and all members must be fresh. The other
+nodes then follow that node.
 
-**Why this is safe.** Let W be the node, n the number of voters and m a majority of them. Fewer than m nodes
-have forgotten at a time; with more, records may be gone whatever is done.
+**Why this is safe.** Let W be the joining node, n the number of voters and m the size of a majority. Assume
+that fewer than m nodes have lost their data at a time. Otherwise no protocol could save every record.
 
-*Why W is not counted at first.* Say W had voted for a leader B of term t' and confirmed B's entries. An older
-leader A, still at t < t', could now collect W's acks: another entry would be committed at the same index, or
-a read confirmed that misses B's. So nothing W says may count before it knows every term it may have taken
-part in (``test_without_the_cure_a_leader_of_old_goes_on`` shows it).
+*Why W is not counted at first.* Suppose that W voted for a leader B and acknowledged B's entries before it
+lost its disk. A leader A of an older term could now collect W's acks. A could then commit a different entry
+at the same index, or confirm a read that misses B's entries. So W's replies must not count until W knows
+every term in which it may have taken part (see ``test_without_the_cure_a_leader_of_old_goes_on``).
 
-*Step 2 knows them all.* W took part in term t by a vote for, or an ack to, some X, and X wrote t down before
-W heard of it. X answers with a term of at least t, also after a restart, and also when it was a candidate
-that does not lead yet. If X has lost its disk as well, its candidacy is over; and if it ever led in t, one of
-its m voters has forgotten nothing, and answers at least t. No crash takes an answer back, for it waits for
-the commit. With the highest term adopted, W refuses everything older, and its acks and round answers are
-those of any follower: that it has forgotten *entries* does not matter to them. In the highest term itself W
-may have voted, so that vote is blocked: it is stored as one for itself, and W does not stand.
+*At step 2, W knows all those terms.* If W took part in term t, it sent a vote or an ack to some node X, and
+X stored t before W heard of t. So X answers with a term of at least t, even if X has restarted or is still
+a candidate. If X has lost its disk too, its candidacy is over. If X ever led in t, then one of the m nodes
+that elected X still has its data, and answers with at least t. A crash cannot undo an answer, because a
+node answers only after its term is durable.
 
-*Entries are safe while W does not vote.* An entry was committed by a majority Q, with W's lost copy in it. A
-new leader has m votes, all of nodes that remember. If k nodes have forgotten, at least m - k of Q are among
-the n - k that remember. Since m + m > n, the two meet: the new leader has the entry.
+W adopts the highest term, and so refuses all older leaders. Its acks and its answers to read rounds are
+then as good as any follower's, because they do not depend on the entries that W lost. W may have voted in
+the highest term itself. To block a second vote, W stores a vote for itself without standing for election.
 
-*Entries are safe once W votes.* W must hold all that its lost copies helped to commit, or it would elect a
-log without them. Step 3 asks for all up to a commit index c of W's present term. A leader of a later term
-than any W took part in has all of them, below its first own commit, so at or below c. A leader of the same
-term may have counted W's old acks. But it heard of W's new run before it answered, which sets W's match index
-to 0 (``_same_run``): what it counted is at or below c, and old acks count no more. A leader of an older term
-is refused.
+*Entries are safe while W does not vote.* Suppose that a majority Q committed an entry, and that Q included
+W's lost copy. If k nodes have lost their data, n - k nodes are intact, and at least m - k of those are in
+Q. A new leader needs m votes, all from intact nodes. Since m + (m - k) > n - k, one of its voters is in Q.
+That voter has the entry, so the new leader has it too.
 
-*What that means.* Of three nodes both others must answer, and remember. With one of them down the cluster
-stands until it is back; W is fed meanwhile. Of five all four answer, and three of them remember. With one
-down W is fed, and the other three go on; W votes when the missing one is back, or has itself been replaced.
-Two disks lost at once mend together. Of two nodes the other one is no majority, so the cluster stops: the
-lost directory may return, and both nodes would then have gone on without each other.
+*Entries are safe once W votes.* W must hold every entry that its lost copies helped to commit, or it could
+elect a leader that lacks one. Step 3 gives W all entries up to a leader's commit index c. Compare that
+leader's term with the last term in which W took part:
 
-*Birth.* A node that is not fresh ends it: W then knows of a past, and stores that. No term grows before a
-majority of voters has been born (pre-vote), so one that is born late is not locked out. A majority of empty
-disks, with every other node out of reach, cannot be told from a birth. That is the loss of a majority in any
-case; the wait is there so that a survivor that is up is heard.
+* A leader of a later term has all those entries before its own first committed entry, so c covers them.
+* A leader of the same term may have counted W's old acks. But it noticed W's restart before it answered,
+  and reset W's match index to 0 (``_same_run``). So c covers all that those acks committed, and they count
+  no more.
+* W refuses a leader of an older term.
 
-A store of an earlier version, with a term or a log, has joined. A peer of an earlier version answers no
-query: W stays joining until that is upgraded.
+*Consequences.* W receives the log while it waits for answers.
 
-*Feature level.* All of this is for logs of feature level 1, where the voters are those of the settings. From
-level 2 on a voter is known by its data directory: a node that lost its own is another one. It is removed as a
-voter, gets the log, and is added again (``automatic_changes.py``), for which a majority of the others is
-enough. W stops joining when its log names its new directory. An earlier configuration is not enough: it may
-be uncommitted, and then a candidate at level 1 would still count W's vote. A configuration without W's id is
-enough, though. Either W was no voter at level 1, or it was removed after the rise was committed, and then its
-log is ahead of that of every candidate at level 1.
+* With three nodes, both others must answer and have their data. If one is down, the cluster stops until
+  that node returns.
+* With five nodes, all four others must answer, and three must have their data. If one is down, the other
+  three continue, and W votes once the missing node returns or is replaced. Two nodes that lose their disks
+  at once can rejoin together.
+* With two nodes, the other node is no majority, so the cluster stops. Otherwise the lost directory could
+  return, and each node would have continued without the other.
+
+*Birth of a cluster.* If any member is not fresh, W stores that the cluster already exists. The pre-vote
+keeps the term at 0 until a majority have become voters, so a founder that starts late is not locked out. A
+majority of empty nodes that reach no other node cannot tell that the cluster existed. A majority has then
+lost its data anyway; ``birth_wait`` gives a running survivor time to answer.
+
+*Earlier versions.* A store of an earlier version counts as joined if it has a term or a log. A peer of an
+earlier version answers no query, so W keeps joining until that peer is upgraded.
+
+*Feature level.* All of this applies at feature level 1, where the settings name the voters. From level 2
+on, the data directory identifies a voter, so a node that lost its directory counts as a new node. The
+leader makes it a learner, sends it the log and promotes it again (``automatic_changes.py``). That needs
+only a majority, not an answer from every member.
+
+W stops joining when its log names its new directory. A configuration that names the lost directory is not
+enough: it may be uncommitted, and a candidate at level 1 would then still count W's vote. A configuration
+without W's id is enough. Either W was no voter at level 1, or W was removed after the higher level was
+committed. In the second case, W's log is ahead of that of every candidate at level 1, so W refuses them.
 """
 
 from __future__ import annotations
@@ -101,7 +111,7 @@ class Rejoin:
         self._roster = roster
         with core.store.read() as reader:
             found = membership.read(reader)
-        #: The mark is written with the first transaction of the engine's thread.
+        #: True until the first transaction on the engine's thread stores the membership state.
         self._unmarked = found is None
         self._membership = found or Membership.NEW
         self._forgets = core.cures.joining_does_not_vote
@@ -127,7 +137,7 @@ class Rejoin:
 
     @property
     def waits_for_founding(self) -> bool:
-        """Tell whether this node is empty and may not be born before an operator asks for it."""
+        """Tell whether this node is empty and must wait for an operator to found the cluster."""
         core = self._core
         return not core.settings.auto_found and self.joining and self.fresh and not self._roster.waits
 

@@ -54,7 +54,7 @@ class Roster:
 
     @property
     def majority(self) -> int:
-        """Return how many voters decide, as a node that votes counts them."""
+        """Return the size of a majority, assuming that this node is a voter."""
         return quorum.majority(len(self.voters) + 1)
 
     @property
@@ -105,10 +105,10 @@ class Roster:
         with another data directory, or remove it before a later one adds it again.
 
         Returns:
-            False: it removes this node, and no leader has said yet whether more follows.
+            False if the configuration removes this node and no leader has reported its commit index yet.
 
         Raises:
-            RemovedError: nothing follows by which it could have been added again.
+            RemovedError: this node is removed, and no later committed entry could add it again.
         """
         core = self._core
         former = before.member(core.node_id) if before else None
@@ -124,10 +124,10 @@ class Roster:
         return True
 
     def check_removal(self, applied_index: int) -> None:
-        """End a node that was removed once it is sure that it was not added again.
+        """Stop a removed node once it has applied all entries that could have added it again.
 
         Raises:
-            RemovedError: it was not.
+            RemovedError: none of those entries added the node again.
         """
         if self._removed_until and applied_index >= self._removed_until:
             self._removed_until = 0
