@@ -242,6 +242,15 @@ def encode_parts(
     return _envelope(count, int(compression), payload)
 
 
+def encode_records(records: records_pb2.Records, timestamps_us: Sequence[int]) -> bytes:
+    """Replace the event times in a message of records, and serialise the message as a RecordBatch."""
+    count = len(records.values)
+    records.base_timestamp_us, deltas = _encode_times(timestamps_us, count)
+    records.ClearField("timestamp_deltas_us")
+    records.timestamp_deltas_us.extend(deltas or ())
+    return b"".join(_envelope(count, Compression.NONE, records.SerializeToString()))
+
+
 class BatchCutter:
     """Makes batches of consecutive records of a decoded one, from slices of its encoded columns."""
 

@@ -50,8 +50,8 @@ _TIME_SCAN_LIMIT = 10_000
 _HASH_MASK = (1 << 128) - 1
 _CHECK_MASK = (1 << 64) - 1
 
-# Python 3.11 is slow to look up a member of an enum, and every appended batch needs these two.
-_INDEX, _PARTITIONS = Table.INDEX, Table.PARTITIONS
+# Python 3.11 is slow to look up a member of an enum, and every batch needs these.
+_INDEX, _JOURNAL, _PARTITIONS = Table.INDEX, Table.JOURNAL, Table.PARTITIONS
 
 _Bytes = bytes  # PartitionState has a field of that name
 
@@ -260,9 +260,14 @@ def index_scan(r: Reader, topic_id: int, partition: int, from_offset: int) -> It
     """
     first = index_at(r, topic_id, partition, from_offset)
     start = max(from_offset, 0) if first is None else first.base_offset
-    for key, value in r.scan(Table.INDEX, *_range(topic_id, partition, start)):
-        base = int.from_bytes(key[8:], "big")
-        yield _decode(topic_id, partition, base, value)
+    yield from rows_from(r, topic_id, partition, start)
+
+
+def rows_from(r: Reader, topic_id: int, partition: int, base_offset: int) -> Iterator[IndexRow]:
+    """Yield the index rows of the batches that begin at an offset or later, in order."""
+    unpack_key = _KEY.unpack
+    for key, value in r.scan(_INDEX, *_range(topic_id, partition, base_offset)):
+        yield _decode(topic_id, partition, unpack_key(key)[2], value)
 
 
 def rewind(w: Writer, key: bytes, now_us: int) -> bool:
@@ -375,7 +380,7 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
     """
     if not row.length:
         return b""
-    data = r.get_slice(Table.JOURNAL, journal.row_key(row.log_index), row.position, row.length)
+    data = r.get_slice(_JOURNAL, journal.row_key(row.log_index), row.position, row.length)
     if data is None:
         raise _damaged(row, f"log entry {row.log_index} is missing")
     if len(data) != row.length:

@@ -24,6 +24,10 @@ from holdfast.v1 import log_pb2
 
 #: The work of a record that gets a closer look, of one that is copied, of a batch, and of a KiB.
 _LOOKED_AT, _COPIED, _BATCH, _KIB = 10, 40, 100, 5
+#: The work of reading a record of a small batch that is joined with others.
+_JOINED = 16
+#: A route joins small batches up to this many records, in all of its partitions together.
+_AHEAD = 512
 _MAX_STEP_RECORDS = 8_192
 _MAX_CACHED_RESULTS = 1_024
 
@@ -115,8 +119,11 @@ class Cursor:
                     self.draft.move(key, row.next_offset)
                     budget.spend(_BATCH)
                 elif row is not None and row.appended_at == appended_at:
-                    batch = sources.batch(reader, self._topics[key[0]].name, row)
-                    self._judge(batch, key, now_us, budget)
+                    batch = sources.batch(reader, self._topics[key[0]].name, row, _AHEAD // len(self._heads))
+                    # Joined batches are read only up to the next batch of another partition.
+                    last_entry = min([horizon, *[at - 1 for at, _ in self._heads[1:3]]])
+                    stop = max(row.next_offset, batch.offset_after(last_entry))
+                    self._judge(batch, key, stop, now_us, budget)
                 heappop(self._heads)
                 self._queued.remove(key)
                 self._touched.add(key)
@@ -181,12 +188,12 @@ class Cursor:
     def _offset(self, key: Key) -> int:
         return self.draft.reached.get(key, self._stored[key[0]][key[1]])
 
-    def _judge(self, batch: SourceBatch, key: Key, now_us: int, budget: Budget) -> None:
-        """Judge records of a batch until the budget is spent or the draft is full."""
+    def _judge(self, batch: SourceBatch, key: Key, stop: int, now_us: int, budget: Budget) -> None:
+        """Judge records of a batch below an offset, until the budget is spent or the draft is full."""
         row = batch.row
         first = self._offset(key) - row.base_offset
-        record_work = max(1, _KIB * batch.size // row.count // 1024)
-        end = min(row.count, first + max(1, TURN_WORK // record_work))
+        record_work = max(1, _KIB * batch.size // row.count // 1024) + _JOINED * (len(batch.rows) > 1)
+        end = min(stop - row.base_offset, first + max(1, TURN_WORK // record_work))
         column = self._header_values(batch)
         candidates: Iterable[int] = range(first, end)
         if column is not None:

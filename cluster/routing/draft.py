@@ -79,7 +79,7 @@ class Draft:
         except EvaluationError as failure:
             error = failure
         if error is not None:
-            self._fail(record, origin, batch.row.append_time_us, str(error), now_us)
+            self._fail(record, origin, batch.append_time_at(origin[2]), str(error), now_us)
         if len(self.traced) < _MAX_TRACED and (context := sampled_context(record.headers)) is not None:
             self.traced.append(TracedCopy(context, origin, "" if error is None else cut(str(error))))
         return True

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections import OrderedDict
 from collections.abc import Hashable, Sequence
+from operator import attrgetter
 
 from holdfast.cluster.delivery.dead_letters.copies import find_copies
+from holdfast.cluster.delivery.log.slices import Slice, join_following, read_slice
 from holdfast.common.redrives import may_have_copies
 from holdfast.conditions import Subject
 from holdfast.records import decode_batch
 from holdfast.storage import partitions
-from holdfast.storage.partitions import IndexRow
+from holdfast.storage.partitions import IndexRow, PartitionState
 from holdfast.storage.port import Reader
 
 #: A topic's id and a partition.
@@ -19,19 +23,37 @@ _CACHE_BYTES = 16 << 20
 #: The memory that a decoded record takes beside its value.
 _RECORD_OVERHEAD = 300
 
+_BASE_OFFSET, _APPENDED_AT = attrgetter("base_offset"), attrgetter("appended_at")
+
 
 class SourceBatch:
-    """Holds a decoded batch, and what conditions have worked out about its records."""
+    """Holds a decoded batch, and what conditions have worked out about its records.
 
-    def __init__(self, topic: str, row: IndexRow, data: bytes) -> None:
+    Attributes:
+        rows: of the stored batches that it holds; several if small ones were joined.
+        rewritten_at: the log index of the partition's last rewrite before the batch was read.
+    """
+
+    def __init__(self, topic: str, stored: Slice, rewritten_at: int) -> None:
         self.topic = topic
-        self.row = row
-        self.columns = decode_batch(data)
+        self.row = row = stored.row
+        self.rows = stored.joined or (row,)
+        self.rewritten_at = rewritten_at
+        self.columns = decode_batch(stored.data)
         self.size = sum(map(len, self.columns.values)) + _RECORD_OVERHEAD * row.count
         #: The indexes of the redriven copies whose originals compaction may have removed.
         self.compacted: set[int] = set()
         self._subjects: list[Subject | None] = [None] * row.count
         self._header_values: dict[frozenset[str], Sequence[Hashable]] = {}
+
+    def append_time_at(self, offset: int) -> int:
+        """Return when a record was appended, in microseconds since the Unix epoch."""
+        return self.rows[bisect_right(self.rows, offset, key=_BASE_OFFSET) - 1].append_time_us
+
+    def offset_after(self, log_index: int) -> int:
+        """Return the first offset that an entry after a log index appended, or else the batch's end."""
+        place = bisect_right(self.rows, log_index, key=_APPENDED_AT)
+        return self.rows[place].base_offset if place < len(self.rows) else self.row.next_offset
 
     def subject(self, index: int) -> Subject:
         """Return a record as conditions see it. All routes share it, so its JSON is parsed once."""
@@ -63,19 +85,22 @@ class Sources:
     """Caches decoded batches up to a size, and index rows for the length of one snapshot."""
 
     def __init__(self) -> None:
-        self._batches: dict[tuple[int, int, int], SourceBatch] = {}
+        #: A joined batch stands under the base offset of each of its rows.
+        self._batches: OrderedDict[tuple[Key, int], SourceBatch] = OrderedDict()
+        self._states: dict[Key, PartitionState | None] = {}
         self._bytes = 0
         self._heads: dict[tuple[Key, int], IndexRow | int] = {}
 
     def clear(self) -> None:
         """Free the cache."""
         self._batches.clear()
-        self._heads.clear()
         self._bytes = 0
+        self.begin()
 
     def begin(self) -> None:
         """Forget what an earlier snapshot said about the ends of partitions."""
         self._heads.clear()
+        self._states.clear()
 
     def head(self, reader: Reader, key: Key, offset: int) -> IndexRow | int:
         """Return the row of the batch that has an offset, or else the nearest offset that may still come.
@@ -87,7 +112,9 @@ class Sources:
         """
         found = self._heads.get((key, offset))
         if found is None:
-            state = partitions.read_state(reader, *key)
+            if key not in self._states:
+                self._states[key] = partitions.read_state(reader, *key)
+            state = self._states[key]
             if state is None or not state.start_offset <= offset < state.next_offset:
                 found = offset if state is None else max(offset, state.start_offset)
             elif (found := partitions.index_at(reader, *key, offset)) is None:
@@ -95,26 +122,42 @@ class Sources:
             self._heads[key, offset] = found
         return found
 
-    def batch(self, reader: Reader, topic: str, row: IndexRow) -> SourceBatch:
-        """Return a decoded batch. One that is larger than the cache is kept alone.
+    def batch(self, reader: Reader, topic: str, row: IndexRow, ahead: int) -> SourceBatch:
+        """Return the decoded batch of a row from ``head``. One that is larger than the cache is kept alone.
+
+        Args:
+            ahead: small batches are joined up to this many records.
 
         Raises:
             DamagedRowError: it is damaged.
         """
-        place = row.topic_id, row.partition, row.base_offset
-        found = self._batches.get(place)
-        if found is not None and found.row.changed_at != row.changed_at:
-            self._bytes -= self._batches.pop(place).size
-            found = None
-        if found is None:
-            found = SourceBatch(topic, row, partitions.read_batch(reader, row, verify=True))
+        key = row.topic_id, row.partition
+        state = self._states[key]
+        assert state is not None, "the snapshot has a row of the partition"
+        found = self._batches.get((key, row.base_offset))
+        if found is None or found.rewritten_at != state.rewrites.changed_at:
+            stop = min(row.base_offset + ahead, state.next_offset)
+            stored = join_following(reader, read_slice(reader, row), stop)
+            found = SourceBatch(topic, stored, state.rewrites.changed_at)
             if may_have_copies(found.columns):
                 copies = find_copies(
                     reader, topic, row, found.columns, range(row.base_offset, row.next_offset)
                 )
                 found.compacted = {copy.offset - row.base_offset for copy in copies if copy.compacted}
-            self._bytes += found.size
-            while self._batches and self._bytes > _CACHE_BYTES:
-                self._bytes -= self._batches.pop(next(iter(self._batches))).size
-            self._batches[place] = found
+            self._add(key, found)
         return found
+
+    def _add(self, key: Key, batch: SourceBatch) -> None:
+        for row in batch.rows:
+            if (overlapped := self._batches.get((key, row.base_offset))) is not None:
+                self._drop(overlapped)
+        self._bytes += batch.size
+        while self._batches and self._bytes > _CACHE_BYTES:
+            self._drop(next(iter(self._batches.values())))
+        for row in batch.rows:
+            self._batches[key, row.base_offset] = batch
+
+    def _drop(self, batch: SourceBatch) -> None:
+        self._bytes -= batch.size
+        for row in batch.rows:
+            del self._batches[(row.topic_id, row.partition), row.base_offset]

@@ -90,7 +90,7 @@ class RecordBatch(_message.Message):
     def __init__(self, count: _Optional[int] = ..., compression: _Optional[_Union[Compression, str]] = ..., crc32c: _Optional[int] = ..., records: _Optional[bytes] = ...) -> None: ...
 
 class StoredBatch(_message.Message):
-    __slots__ = ("topic", "partition", "base_offset", "append_time_us", "first_offset", "last_offset", "batch")
+    __slots__ = ("topic", "partition", "base_offset", "append_time_us", "first_offset", "last_offset", "batch", "append_time_deltas_us")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -98,6 +98,7 @@ class StoredBatch(_message.Message):
     FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
     LAST_OFFSET_FIELD_NUMBER: _ClassVar[int]
     BATCH_FIELD_NUMBER: _ClassVar[int]
+    APPEND_TIME_DELTAS_US_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     base_offset: int
@@ -105,4 +106,5 @@ class StoredBatch(_message.Message):
     first_offset: int
     last_offset: int
     batch: bytes
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., base_offset: _Optional[int] = ..., append_time_us: _Optional[int] = ..., first_offset: _Optional[int] = ..., last_offset: _Optional[int] = ..., batch: _Optional[bytes] = ...) -> None: ...
+    append_time_deltas_us: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., base_offset: _Optional[int] = ..., append_time_us: _Optional[int] = ..., first_offset: _Optional[int] = ..., last_offset: _Optional[int] = ..., batch: _Optional[bytes] = ..., append_time_deltas_us: _Optional[_Iterable[int]] = ...) -> None: ...

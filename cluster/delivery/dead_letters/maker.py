@@ -62,7 +62,7 @@ class DeadLetterMaker:
             topic=origin,
             partition=partition,
             offset=charge.offset,
-            append_time_us=columns.row.append_time_us,
+            append_time_us=columns.append_time_at(charge.offset),
             attempts=attempts,
             first_failed_us=stamp_us if row is None else row.first_failed_us,
             generation=0 if about is None else about.generation,

@@ -14,7 +14,8 @@ import xxhash
 
 from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
 from holdfast.cluster.delivery.dead_letters.record_format import Letter
-from holdfast.cluster.delivery.log.reading import PartitionRef, Slice, read_step
+from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
+from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.headers import DEAD, REDRIVE_GROUP
 from holdfast.records import decode_batch
 from holdfast.storage import acks, bits, flow_keys, groups, partitions, topics

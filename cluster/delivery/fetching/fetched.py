@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from, runs_of
-from holdfast.cluster.delivery.log.reading import Slice
+from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.records import encode_batch
 from holdfast.storage.partitions import IndexRow
@@ -76,11 +76,10 @@ def cut(flow: Flow, picks: list[Pick]) -> Picked:
     offsets = list(map(_OFFSET, picks))
     first = picks[0][1]
     deltas: list[int] = []
-    if picks[-1][1] is first:
-        batch = _of_one(first, offsets)
-    else:
-        batch = _of_several(picks)
-        deltas = [columns.row.append_time_us - first.row.append_time_us for _, columns in picks]
+    is_of_one = picks[-1][1] is first
+    batch = _of_one(first, offsets) if is_of_one else _of_several(picks)
+    if first.is_joined or not is_of_one:
+        deltas = [columns.append_time_at(offset) - first.row.append_time_us for offset, columns in picks]
     attempts: list[int] = []
     if len(flow.retrying):
         rows = [flow.retrying.get(offset) for offset in offsets]

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cached_property
 from itertools import repeat, takewhile
 from typing import Protocol
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Pick, as_slices, cut, is_small_part
 from holdfast.cluster.delivery.log.batch_cache import BatchCache, Columns
-from holdfast.cluster.delivery.log.reading import PartitionRef, Slice, read_step
+from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
+from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import (
@@ -37,6 +39,8 @@ MOST_LOOKED_AT = 16_384
 _TENANT_LOOKS = 4
 #: Released runs shorter than this are sent together, in a cut batch.
 _SHORT_RUN = 64
+#: Small batches are joined up to this many records even for a member that has fewer credits.
+_MIN_AHEAD = 32
 
 
 class Skips(Protocol):
@@ -362,10 +366,21 @@ class Selection:
         Raises:
             DamagedRowError: it is damaged.
         """
+        if not self._holder.whole_only:
+            # Records behind the cursor are wanted one by one, so their neighbours are not read.
+            ahead = max(self._holder.credits, _MIN_AHEAD) if offset >= flow.cursor else 0
+            return self._cache.at(self._reader, *flow.key, offset, ahead)
         columns = self._cache.at(self._reader, *flow.key, offset)
-        if self._holder.whole_only and columns not in self._stored:
+        if columns.is_joined:
+            columns = self._unjoined.at(self._reader, *flow.key, offset)
+        if columns not in self._stored:
             self._stored[columns] = partitions.read_batch(self._reader, columns.row, verify=True)
         return columns
+
+    @cached_property
+    def _unjoined(self) -> BatchCache:
+        """Return a cache without joined batches, for a client that takes only stored ones."""
+        return BatchCache()
 
     def _send(self, flow: Flow, picks: list[Pick]) -> None:
         self._holder.credits -= len(picks)
@@ -390,7 +405,7 @@ class Selection:
             return
         # A part that is cut out needs no stored batch, which would be read and checked for each part.
         columns = None if holder.whole_only else self._cache.cached(*flow.key, run.first)
-        if columns is not None and not columns.has_copies:
+        if columns is not None and not columns.has_copies and not columns.is_joined:
             end = min(columns.end, run.first + most, columns.end if run.stop is None else run.stop)
             if end > run.first and is_small_part(columns.row, end - run.first):
                 if end == columns.end or not self._waits_for_credits(end - run.first, batches=1):
@@ -438,6 +453,7 @@ class Selection:
             max_bytes=self._left,
             max_records=most,
             max_rows=self._group.settings.max_rows_per_read,
+            joins=not self._holder.whole_only,
         )
         if step is None or not step.slices:
             return
@@ -455,6 +471,9 @@ class Selection:
                         self._cut_out(flow, it.first, it.last + 1)
                     slices = slices[:place]
                     break
+        if any(it.joined for it in slices):
+            # These slices travel as sparse batches, which cannot name a part of a batch.
+            slices = list(takewhile(lambda it: it.is_whole, slices)) or slices[:1]
         if slices:
             self._take(flow, slices[0].first, slices[-1].last + 1)
             self._fetched.add_whole(flow, slices)
@@ -491,4 +510,4 @@ class Selection:
 
 def _lacks_copies(stored: Slice) -> bool:
     # Redrives and imports do not compress their batches. Only the removal of records does.
-    return not stored.row.removed and redrives.MARK not in stored.data
+    return bool(stored.joined) or (not stored.row.removed and redrives.MARK not in stored.data)

@@ -35,6 +35,10 @@ STEP = 2_048
 #: The work of one step, and the bytes of a decoded batch for which reading it costs one more unit.
 _BATCH_COST = 64
 _BYTES_PER_COST = 512
+#: The work of reading a record of a small batch that is joined with others.
+_JOINED_COST = 16
+#: Reading so many of those records takes only a part of a turn.
+_AHEAD = 256
 #: The work of judging a redriven copy.
 _COPY_COST = 100
 
@@ -87,8 +91,8 @@ class Skipping:
             row = partitions.index_at(reader, *flow.key, first)
             if row is not None and row.is_hole:
                 return self._pass_hole(flow, row, now)
-            columns = cache.at(reader, *flow.key, first)
-            reading = columns.size // _BYTES_PER_COST
+            columns = cache.at(reader, *flow.key, first, min(flow.room, _AHEAD))
+            reading = columns.size // _BYTES_PER_COST + _JOINED_COST * len(columns.append_deltas_us)
         end = min(columns.end, first + flow.room, first + STEP, flow.stop)
         flow.notice_gaps(end)
         verdicts = self._judge(reader, flow, columns, first, end, budget)

@@ -9,6 +9,7 @@ from operator import add
 from msgspec.structs import replace
 
 from holdfast.cluster.delivery.log.keys import queue_id_of, queue_id_within, queue_ids_of, tenant_of
+from holdfast.cluster.delivery.log.slices import Slice, join_following, read_slice
 from holdfast.cluster.group_definition import BY_KEY
 from holdfast.common.redrives import may_have_copies
 from holdfast.records import BatchCutter, DecodedBatch, Headers, decode_batch, encode_batch
@@ -68,6 +69,7 @@ class Columns:
         "_queue_ids",
         "_sizes",
         "_tenants",
+        "append_deltas_us",
         "base",
         "batch",
         "end",
@@ -77,8 +79,10 @@ class Columns:
         "values",
     )
 
-    def __init__(self, row: partitions.IndexRow, batch: DecodedBatch) -> None:
+    def __init__(self, stored: Slice) -> None:
+        row, batch = stored.row, decode_batch(stored.data)
         self.row = row
+        self.append_deltas_us = stored.append_deltas_us()
         self.base = row.base_offset
         self.end = row.next_offset
         self.batch = batch
@@ -96,6 +100,16 @@ class Columns:
         self.size = (3 if self._is_small else 2) * content + _RECORD_OVERHEAD * batch.count
         if (headers := batch.header_column) is not None:
             self.size += 3 * sum(map(len, headers.bodies)) + _RECORD_OVERHEAD * len(headers.bodies)
+
+    @property
+    def is_joined(self) -> bool:
+        """Tell whether the records are those of several stored batches."""
+        return bool(self.append_deltas_us)
+
+    def append_time_at(self, offset: int) -> int:
+        """Return when a record was appended, in microseconds since the Unix epoch."""
+        deltas = self.append_deltas_us
+        return self.row.append_time_us + (deltas[offset - self.base] if deltas else 0)
 
     @property
     def cutter(self) -> BatchCutter | None:
@@ -174,15 +188,23 @@ class BatchCache:
                 self.bytes -= self._entries.pop((*key, base)).size
             self._rewritten_at[key] = rewritten_at
 
-    def at(self, reader: Reader, topic_id: int, partition: int, offset: int) -> Columns:
+    def at(self, reader: Reader, topic_id: int, partition: int, offset: int, ahead: int = 0) -> Columns:
         """Return the batch that holds a record, reading and decoding it if it is not cached.
+
+        Args:
+            ahead: how many records the caller expects to need from ``offset`` on. Small batches are joined
+                up to that number.
 
         Raises:
             DamagedRowError: it is missing or damaged.
         """
         columns = self.cached(topic_id, partition, offset)
         if columns is None:
-            columns = Columns(*_read(reader, topic_id, partition, offset))
+            # A join ends at the next entry, so that entries never overlap.
+            bases = self._bases.get((topic_id, partition), [])
+            place = bisect_right(bases, offset)
+            stop = min([offset + ahead, *bases[place : place + 1]])
+            columns = Columns(_read(reader, topic_id, partition, offset, stop))
             if not columns.row.is_hole:
                 self._add((topic_id, partition, columns.base), columns)
         return columns
@@ -214,23 +236,26 @@ class BatchCache:
                 self._rewritten_at.pop((topic_id, partition), None)
 
 
-def read_tenants(reader: Reader, topic_id: int, partition: int, offset: int, fair_by: str) -> TenantColumn:
+def read_tenants(
+    reader: Reader, topic_id: int, partition: int, offset: int, fair_by: str, ahead: int = 0
+) -> TenantColumn:
     """Read the tenants of a batch without caching it, for callers that look far ahead.
+
+    Args:
+        ahead: as for ``BatchCache.at``.
 
     Raises:
         DamagedRowError: it is missing or damaged.
     """
-    row, batch = _read(reader, topic_id, partition, offset)
-    return TenantColumn(row.base_offset, batch, fair_by)
+    stored = _read(reader, topic_id, partition, offset, offset + ahead)
+    return TenantColumn(stored.first, decode_batch(stored.data), fair_by)
 
 
-def _read(
-    reader: Reader, topic_id: int, partition: int, offset: int
-) -> tuple[partitions.IndexRow, DecodedBatch]:
+def _read(reader: Reader, topic_id: int, partition: int, offset: int, stop: int) -> Slice:
     row = partitions.index_at(reader, topic_id, partition, offset)
     if row is None:
         raise partitions.missing_batch(reader, topic_id, partition, offset)
     if row.is_hole:
         part = replace(row, base_offset=offset, count=min(_HOLE_PART, row.next_offset - offset))
-        return part, decode_batch(encode_batch([b""] * part.count))
-    return row, decode_batch(partitions.read_batch(reader, row, verify=True))
+        return Slice(part, offset, part.next_offset - 1, encode_batch([b""] * part.count))
+    return join_following(reader, read_slice(reader, row), stop)

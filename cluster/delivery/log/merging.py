@@ -7,18 +7,13 @@ index row of each partition is held.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from operator import itemgetter
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.log.reading import (
-    PartitionRef,
-    Slice,
-    may_lie_in,
-    read_step,
-    size_when_read,
-    topic_deleted,
-)
+from holdfast.cluster.delivery.log.reading import PartitionRef, read_step, size_when_read, topic_deleted
+from holdfast.cluster.delivery.log.slices import Slice, may_lie_in
 from holdfast.cluster.delivery.log.windows import out_of_range
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import HoldfastError
@@ -52,10 +47,35 @@ def log_order(row: IndexRow) -> tuple[int, int, int]:
     return row.appended_at, row.topic_id, row.partition
 
 
-class MergedLog:
-    """Merges spans of partitions, step by step. A call that raises changes nothing."""
+def interleaving(slices: Sequence[Slice]) -> list[int]:
+    """Return the order of the log among the slices of a step, as ``ReplayResponse.order``."""
+    if not any(item.joined for item in slices):
+        return []
+    batches = [
+        (log_order(row), index, row.count if item.joined else item.records)
+        for index, item in enumerate(slices)
+        for row in item.joined or (item.row,)
+    ]
+    batches.sort(key=itemgetter(0))
+    order: list[int] = []
+    for _, index, count in batches:
+        if order and order[-2] == index:
+            order[-1] += count
+        else:
+            order += (index, count)
+    return order
 
-    def __init__(self, window: TimeWindow | None) -> None:
+
+class MergedLog:
+    """Merges spans of partitions, step by step. A call that raises changes nothing.
+
+    Args:
+        joins: join the small batches of each partition. Slices are then ordered by their first batches, and
+            ``interleaving`` gives the order of all records.
+    """
+
+    def __init__(self, window: TimeWindow | None, *, joins: bool = False) -> None:
+        self._joins = joins
         self._window = window
         #: The next batch of each span that has one.
         self._heads: list[tuple[tuple[int, int, int], IndexRow, Span]] = []
@@ -127,6 +147,7 @@ class MergedLog:
                 max_records=_UNLIMITED,
                 max_rows=_UNLIMITED,
                 window=self._window,
+                joins=self._joins,
             )
             if step is None or (step.next_offset == offset and not step.finished):
                 raise _missing(reader, span.ref, offset)

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from holdfast.cluster.delivery.log.slices import Slice, join_following, may_lie_in
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import UnknownTopicError
 from holdfast.records import BatchCutter, decode_batch, uncompressed_size
@@ -29,29 +30,6 @@ class PartitionRef:
     topic: str
     topic_id: int
     partition: int
-
-
-def may_lie_in(window: TimeWindow, row: partitions.IndexRow) -> bool:
-    """Tell whether a record of a batch can lie in a window."""
-    if window.basis == "append":
-        return window.contains(row.append_time_us)
-    return window.overlaps(row.min_timestamp_us, row.max_timestamp_us)
-
-
-class Slice(msgspec.Struct, frozen=True, gc=False):
-    """Holds a stored batch and the range of it that was asked for.
-
-    For a run of a batch that has lost records, ``row`` describes the run and ``data`` holds only the run.
-    """
-
-    row: partitions.IndexRow
-    first: int
-    last: int  # inclusive
-    data: bytes
-
-    @property
-    def records(self) -> int:
-        return self.last - self.first + 1
 
 
 @dataclass(slots=True)
@@ -80,6 +58,7 @@ def read_step(
     max_rows: int,
     window: TimeWindow | None = None,
     with_blanks: bool = False,
+    joins: bool = False,
 ) -> Step | None:
     """Read the next batches from ``offset`` on; return None if the partition does not exist.
 
@@ -92,6 +71,7 @@ def read_step(
         max_records: bound on records; at least 1.
         max_rows: bound on index rows looked at.
         with_blanks: give a batch that has lost records as it is stored, with blank records in their place.
+        joins: give consecutive small batches as one slice.
 
     Raises:
         DamagedRowError: the batch at ``offset`` is damaged. Batches before a
@@ -106,7 +86,8 @@ def read_step(
     if offset >= limit or offset < state.start_offset:
         return step
     expected = offset
-    for row in partitions.index_scan(reader, ref.topic_id, ref.partition, offset):
+    rows = partitions.index_scan(reader, ref.topic_id, ref.partition, offset)
+    while (row := next(rows, None)) is not None:
         if row.base_offset > expected:
             break  # a gap in the index: reported below
         expected = row.next_offset
@@ -126,20 +107,35 @@ def read_step(
         if step.slices and step.bytes + row.length > max_bytes:
             return step
         first = max(offset, row.base_offset)
-        last = min(row.next_offset, limit, first + max_records - step.records) - 1
+        wanted = min(limit, first + max_records - step.records)
+        last = min(row.next_offset, wanted) - 1
         try:
             data = partitions.read_batch(reader, row, verify=True)
         except DamagedRowError as error:
             if step.slices:
                 return step
             raise _damaged(ref, row.base_offset, error) from error
+        item = Slice(row, first, last, data)
+        if joins:
+            item = join_following(
+                reader,
+                item,
+                wanted,
+                max_bytes=max_bytes - step.bytes,
+                max_rows=max_rows - step.rows + 1,
+                window=window,
+            )
+        if item.joined:
+            step.rows += len(item.joined) - 1
+            expected = item.last + 1
+            rows = partitions.rows_from(reader, ref.topic_id, ref.partition, expected)
         if row.removed and not with_blanks:
-            _add_runs(step, Slice(row, first, last, data), max_bytes)
+            _add_runs(step, item, max_bytes)
         else:
-            step.slices.append(Slice(row, first, last, data))
-            step.next_offset = last + 1
-            step.bytes += row.length
-            step.records += last - first + 1
+            step.slices.append(item)
+            step.next_offset = item.last + 1
+            step.bytes += item.row.length
+            step.records += item.records
         if step.records >= max_records or step.bytes >= max_bytes or step.next_offset < row.next_offset:
             return step
     if expected < limit and not step.slices:

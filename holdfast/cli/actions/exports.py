@@ -112,7 +112,9 @@ async def export_parquet(
     lacks_delayed = request.end is None and await _has_delayed(bus, request.topic)
     rows = Rows(headers=True)
     with ParquetWriter(file, rows.schema, compression="zstd") as writer:
-        async with aclosing(bus.replay_batches(request.topic, **replay_options(request, bar))) as batches:
+        async with aclosing(
+            bus.replay_batches(request.topic, join=True, **replay_options(request, bar))
+        ) as batches:
             async for batch in batches:
                 if rows.full:
                     writer.write_batch(rows.take())

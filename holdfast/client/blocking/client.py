@@ -165,7 +165,7 @@ class SyncClient(BlockingCalls):
     ) -> Iterator[Record]:
         """Yield the records of one topic or of several. See ``Client.replay``."""
         decode = chosen_decoder(payload, decode)
-        for batch in self.replay_batches(topic, **options):
+        for batch in self.replay_batches(topic, join=True, **options):
             yield from records_of(batch, decode)
 
     @overload

@@ -923,6 +923,7 @@ class BlockingCalls:
         on_progress: Callable[[int, int], object] | None = None,
         resume: Mapping[int, int] | Bookmark | str | None = None,
         on_missed: Callable[[int], object] | None = None,
+        join: bool = False,
     ) -> Iterator[Batch]:
         """Like ``replay``, batch by batch and column by column: several times faster.
 
@@ -934,6 +935,9 @@ class BlockingCalls:
 
         ``on_missed`` is called instead of the warning if retention has removed records from a start time on.
         It gets an upper bound of their number, and may raise an exception to end the replay.
+
+        With ``join``, records that were published one at a time also come in large batches, which is faster.
+        The records of such a batch have different append times, so read ``Batch.append_times_us``.
 
         Raises:
             HoldfastError: the errors of ``replay``.
@@ -954,6 +958,7 @@ class BlockingCalls:
                 on_progress=on_progress,
                 resume=resume,
                 on_missed=on_missed,
+                join=join,
             )
         )
 

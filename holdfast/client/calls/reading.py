@@ -127,6 +127,7 @@ class ReadingCalls(Calls):
                 timeout=timeout,
                 on_progress=on_progress,
                 resume=resume,
+                join=True,
             )
         ) as batches:
             async for batch in batches:
@@ -150,6 +151,7 @@ class ReadingCalls(Calls):
         on_progress: Callable[[int, int], object] | None = None,
         resume: Mapping[int, int] | Bookmark | str | None = None,
         on_missed: Callable[[int], object] | None = None,
+        join: bool = False,
     ) -> AsyncGenerator[Batch, None]:
         """Like ``replay``, batch by batch and column by column: several times faster.
 
@@ -161,6 +163,9 @@ class ReadingCalls(Calls):
 
         ``on_missed`` is called instead of the warning if retention has removed records from a start time on.
         It gets an upper bound of their number, and may raise an exception to end the replay.
+
+        With ``join``, records that were published one at a time also come in large batches, which is faster.
+        The records of such a batch have different append times, so read ``Batch.append_times_us``.
 
         Raises:
             HoldfastError: the errors of ``replay``.
@@ -220,7 +225,8 @@ class ReadingCalls(Calls):
                     if chosen is not None:
                         batch = await chosen.apply(batch)
                     if batch:
-                        yield batch
+                        for part in (batch,) if join else batch.by_append_time():
+                            yield part
         finally:
             if chosen is not None:
                 chosen.close()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from holdfast.client.consuming.bookmark_trail import BookmarkTrail
+from holdfast.client.consuming.replayed import Replayed
 from holdfast.client.consuming.resuming import ResumingReplay
 from holdfast.client.model.bookmark import Bookmark
 from holdfast.client.model.positions import Place, TimeBasis, to_basis, to_position
@@ -46,6 +47,7 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
             time_basis=to_basis(time_basis),
             linearizable=linearizable,
             format=bus_pb2.FORMAT_BATCHES,
+            joins=True,
             follow=follow,
         )
         if resume is not None and resume != Bookmark():
@@ -74,14 +76,13 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
             self._trail = BookmarkTrail(Bookmark(self._connection.history.id.hex(), start_us=start_us))
 
     def _take(self, response: ReplayMessage) -> Iterator[Batch]:
-        for stored in response.batches:
-            facts = stored.facts
-            batch = self._decode(stored, facts.first_offset, facts.last_offset)
-            at = self._progress[facts.topic, facts.partition]
+        for replayed, count in self._in_order(response):
+            batch = replayed.take(count)
+            at = self._progress[replayed.place]
             if batch is not None and self._trail is not None:
                 batch.bookmark_after = self._trail.within((at.topic, at.topic_id, at.partition))
             # A later batch of the message may be damaged, and the retry must not repeat this batch.
-            self._move(at, facts.last_offset + 1)
+            self._move(at, replayed.next_offset)
             if batch is not None:
                 yield batch
         for each in response.rest.progress:
@@ -89,6 +90,19 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
                 # The progress counts only the records that existed at the time of the call.
                 each.log_end_offset = 0
             self._move(self._progress.setdefault((each.topic, each.partition), each), each.next_offset)
+
+    def _in_order(self, response: ReplayMessage) -> Iterator[tuple[Replayed, int]]:
+        """Yield the batch that comes next in the log, and how many of its offsets do."""
+        left = [each.facts.last_offset + 1 - each.facts.first_offset for each in response.batches]
+        order = response.rest.order[:]
+        # A batch stays decoded only until its last record, because it may be far larger than the message.
+        begun: dict[int, Replayed] = {}
+        for index, count in zip(order[::2], order[1::2], strict=True) if order else enumerate(left):
+            if index not in begun:
+                stored = response.batches[index]
+                begun[index] = Replayed(stored, stored.facts.first_offset, self._window)
+            left[index] -= count
+            yield begun[index] if left[index] else begun.pop(index), count
 
     def _move(self, at: bus_pb2.PartitionProgress, next_offset: int) -> None:
         at.next_offset = next_offset

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+from holdfast.client.consuming.replayed import Replayed
 from holdfast.client.consuming.resuming import ResumingReplay
 from holdfast.client.model.positions import Place, TimeBasis, to_basis, to_partitions, to_position
 from holdfast.client.model.types import Batch
@@ -44,6 +45,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
             follow=follow,
             linearizable=linearizable,
             format=bus_pb2.FORMAT_BATCHES,
+            joins=True,
             heartbeat_ms=heartbeat_ms,
             skips_blanks=skips_blanks,
         )
@@ -130,7 +132,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
             last = min(last, self._stops[partition] - 1)
         if first > last:
             return None
-        batch = self._decode(stored, first, last)
+        batch = Replayed(stored, first, self._window).take(last + 1 - first)
         self._next[partition] = last + 1
         return batch
 

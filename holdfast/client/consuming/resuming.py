@@ -13,17 +13,15 @@ import grpc
 
 from holdfast.client.model.types import Batch
 from holdfast.client.transport.connection import Connection
-from holdfast.client.transport.stored import ReplayMessage, Stored
+from holdfast.client.transport.stored import ReplayMessage
 from holdfast.common.time_window import event_window, missed_in_words
 from holdfast.errors import (
     ClosedError,
-    CorruptBatchError,
     DeadlineExceededError,
     HoldfastError,
     NoLeaderError,
     UnavailableError,
 )
-from holdfast.records import decode_batch
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
@@ -187,24 +185,6 @@ class ResumingReplay(ABC, Generic[_Request]):
     def _lags(self, error: HoldfastError) -> bool:
         """Tell whether a replica merely lacks records that another replica has served."""
         return False
-
-    def _decode(self, stored: Stored, first: int, last: int) -> Batch | None:
-        """Return those records from ``first`` to ``last`` of a stored batch that lie in the time window."""
-        facts = stored.facts
-        base = facts.base_offset
-        columns = decode_batch(stored.batch)
-        if not base <= first <= last < base + columns.count:
-            raise CorruptBatchError(
-                f"{facts.topic}[{facts.partition}]: {first}..{last} of a batch of {columns.count} at {base}"
-            )
-        pick: range | list[int] = range(first - base, last - base + 1)
-        if self._window is not None:
-            chosen = self._window.select(columns.timestamps_us, pick)
-            if not chosen:
-                return None
-            if len(chosen) != len(pick):
-                pick = chosen
-        return Batch(facts.topic, facts.partition, base, facts.append_time_us, columns, pick)
 
     def _check_history(self) -> None:
         """Check that the replay's offsets belong to the client's present history.

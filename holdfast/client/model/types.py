@@ -6,7 +6,8 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
-from itertools import repeat
+from itertools import compress, repeat
+from operator import ne
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
 
 from holdfast.client.model import trace_headers as tracing
@@ -255,24 +256,37 @@ class Batch:
     Attributes:
         topic: the topic's name.
         partition: the partition's number.
-        append_time_us: when the leader appended the batch.
+        append_time_us: when the leader appended the batch; with ``join``, its first record.
         offsets: one per record, ascending.
     """
 
-    __slots__ = ("_columns", "_pick", "append_time_us", "bookmark_after", "offsets", "partition", "topic")
+    __slots__ = (
+        "_append_times",
+        "_columns",
+        "_pick",
+        "append_time_us",
+        "bookmark_after",
+        "offsets",
+        "partition",
+        "topic",
+    )
 
     def __init__(
         self,
         topic: str,
         partition: int,
         base_offset: int,
-        append_time_us: int,
+        append_time_us: int | list[int],
         columns: DecodedBatch,
         pick: range | list[int],
     ) -> None:
         self.topic = topic
         self.partition = partition
-        self.append_time_us = append_time_us
+        # A list has a time for each record of the columns.
+        self._append_times = append_time_us
+        self.append_time_us = (
+            append_time_us if isinstance(append_time_us, int) else append_time_us[pick[0] if pick else 0]
+        )
         self._columns = columns
         self._pick = pick
         self.bookmark_after: BookmarkAfter | None = None
@@ -319,6 +333,12 @@ class Batch:
         return self._picked(self._columns.timestamps_us)
 
     @property
+    def append_times_us(self) -> list[int]:
+        """Return when the leader appended each record, in microseconds since the Unix epoch."""
+        times = self._append_times
+        return [times] * len(self._pick) if isinstance(times, int) else self._picked(times)
+
+    @property
     def headers(self) -> list[Headers]:
         """One sequence of (name, value) pairs per record; empty for most."""
         if not self._columns.has_headers:
@@ -329,6 +349,7 @@ class Batch:
         """The records one by one, made as they are asked for."""
         keys = self.keys if self._columns.has_keys else repeat(None)
         headers = self.headers if self._columns.has_headers else repeat(())
+        times = self._append_times
         return map(
             make_record,
             zip(
@@ -338,7 +359,7 @@ class Batch:
                 keys,
                 self.values,
                 self.timestamps_us,
-                repeat(self.append_time_us),
+                repeat(times) if isinstance(times, int) else self._picked(times),
                 headers,
                 repeat(subscription),
                 repeat(1),
@@ -350,9 +371,23 @@ class Batch:
         """Return a batch of the records at these indexes of this batch."""
         base_offset = self.offsets[0] - self._pick[0] if self._pick else 0
         pick = [self._pick[index] for index in indexes]
-        chosen = Batch(self.topic, self.partition, base_offset, self.append_time_us, self._columns, pick)
+        chosen = Batch(self.topic, self.partition, base_offset, self._append_times, self._columns, pick)
         chosen.bookmark_after = self.bookmark_after
         return chosen
+
+    def by_append_time(self) -> Iterator[Batch]:
+        """Yield the records in order, as batches in which all records have the same append time."""
+        if isinstance(self._append_times, int) or len(self._pick) <= 1:
+            yield self
+            return
+        times, pick, first = self.append_times_us, self._pick, 0
+        base_offset = self.offsets[0] - pick[0]
+        for end in (*compress(range(1, len(times)), map(ne, times, times[1:])), len(times)):
+            part = Batch(
+                self.topic, self.partition, base_offset, times[first], self._columns, pick[first:end]
+            )
+            part.bookmark_after, first = self.bookmark_after, end
+            yield part
 
     def __iter__(self) -> Iterator[Record]:
         return self.records()

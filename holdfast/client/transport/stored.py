@@ -12,6 +12,8 @@ from holdfast.v1 import bus_pb2, records_pb2
 _OPEN_BYTES = 16 << 10
 
 _TEXT = 0x0A
+#: The tags of the topic and of the append times, which a length follows.
+_SIZED = frozenset((_TEXT, 0x42))
 _NUMBERS = frozenset((0x10, 0x18, 0x20, 0x28, 0x30))
 
 
@@ -71,10 +73,10 @@ def open_replay(raw: bytes, least: int = _OPEN_BYTES) -> ReplayMessage | None:
 
 def _open_stored(raw: bytes, start: int, end: int) -> Stored | None:
     at = start
-    while raw[at] in _NUMBERS or raw[at] == _TEXT:
-        text = raw[at] == _TEXT
+    while raw[at] in _NUMBERS or raw[at] in _SIZED:
+        is_sized = raw[at] in _SIZED
         value, at = read_varint(raw, at + 1)
-        at += value if text else 0
+        at += value if is_sized else 0
     if raw[at] != 0x3A:
         return None
     size, batch = read_varint(raw, at + 1)

@@ -100,7 +100,9 @@ def scan(
     start, end = _absolute(start, "start", now), _absolute(end, "end", now)
     start = cut if start == "latest" else start
     end = cut if end in (None, "latest") else end
-    replay = partial(bus.replay_batches, topic, start=start, end=end, skip_redriven=skip_redriven, **options)
+    replay = partial(
+        bus.replay_batches, topic, start=start, end=end, skip_redriven=skip_redriven, join=True, **options
+    )
     # Query engines wrap the errors of a stream, so a wrong topic or position is better reported here.
     next(replay(where=None, on_progress=None, on_caught_up=None), None)
     if end is cut:

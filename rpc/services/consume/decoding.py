@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.log.reading import Slice
+from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.common.time_window import TimeWindow
 from holdfast.records import DecodedBatch, decode_batch
 from holdfast.storage.partitions import IndexRow
@@ -24,7 +24,8 @@ class BatchDecoder:
         self._last: tuple[IndexRow, DecodedBatch] | None = None
 
     def decode(self, item: Slice) -> DecodedBatch:
-        if self._last is None or self._last[0] != item.row:
+        # The row of joined batches does not show a rewrite of the later ones.
+        if self._last is None or self._last[0] != item.row or item.joined:
             self._last = (item.row, decode_batch(item.data))
         return self._last[1]
 
@@ -59,6 +60,7 @@ def add_records(
     low, high = item.first - base, item.last - base + 1
     headers = batch.headers if batch.has_headers else None
     wanted = _record_filter(window)
+    deltas = item.append_deltas_us()
     used = count = 0
     fixed = len(topic) + _RECORD_OVERHEAD
     columns = zip(
@@ -80,7 +82,7 @@ def add_records(
             topic=topic,
             partition=partition,
             offset=offset,
-            append_time_us=append_time,
+            append_time_us=append_time + deltas[offset - base] if deltas else append_time,
         )
         if headers is not None and headers[offset - base]:
             for name, content in headers[offset - base]:

@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterable
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched, Picked
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.reading import Slice
+from holdfast.cluster.delivery.log.offset_ranges import runs_of
+from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.common.wire_format import varint
 from holdfast.records import decode_batch
 from holdfast.rpc.services.consume.decoding import add_records
@@ -26,7 +27,7 @@ def batches_field(topic: str, slices: Iterable[Slice]) -> tuple[Parts, int]:
     for item in slices:
         row = item.row
         data = item.data
-        # The batch has the highest field number, so it ends the encoding.
+        # The batch ends the encoding, where clients find it without copying it.
         head = records_pb2.StoredBatch(
             topic=topic,
             partition=row.partition,
@@ -34,6 +35,7 @@ def batches_field(topic: str, slices: Iterable[Slice]) -> tuple[Parts, int]:
             append_time_us=row.append_time_us,
             first_offset=item.first,
             last_offset=item.last,
+            append_time_deltas_us=item.append_deltas_us() if item.joined else None,
         ).SerializeToString()
         length = varint(len(data))
         size = len(head) + 1 + len(length) + len(data)
@@ -81,6 +83,9 @@ def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, slot_of: SlotOf) 
     parts: Parts = []
     length = 0
     for flow, slices in fetched.whole:
+        if any(item.joined for item in slices):
+            _add_as_sparse(rest, slot_of(flow.key), slices)
+            continue
         more, size = batches_field(flow.topic, slices)
         parts += more
         length += size
@@ -99,6 +104,20 @@ def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, slot_of: SlotOf) 
     tail = rest.SerializeToString()
     parts.append(tail)
     return delivery_response(parts, length + len(tail))
+
+
+def _add_as_sparse(delivery: bus_pb2.Delivery, slot: int, slices: list[Slice]) -> None:
+    """Add whole slices as sparse batches, in which released clients take an append time for each record."""
+    for item in slices:
+        base, runs = runs_of([(item.first, item.last + 1)])
+        delivery.sparse.add(
+            slot=slot,
+            base=base,
+            runs=runs,
+            append_time_us=item.row.append_time_us,
+            append_time_deltas_us=item.append_deltas_us(),
+            batch=item.data,
+        )
 
 
 def plain_response(fetched: Fetched, rest: bus_pb2.Delivery) -> bytes:

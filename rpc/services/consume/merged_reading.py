@@ -7,8 +7,9 @@ from collections import Counter, deque
 from msgspec.structs import replace
 
 from holdfast.cluster.cuts import applied_history, check_cut
-from holdfast.cluster.delivery.log.merging import MergedLog, Span
-from holdfast.cluster.delivery.log.reading import PartitionRef, Slice, topic_deleted
+from holdfast.cluster.delivery.log.merging import MergedLog, Span, interleaving
+from holdfast.cluster.delivery.log.reading import PartitionRef, topic_deleted
+from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.group_definition import fits_pattern
 from holdfast.errors import LimitExceededError, NoLeaderError, UnknownTopicError
@@ -51,7 +52,7 @@ class MergedReading:
         self._confirmed = confirmed
         self._names, self._patterns = _sources(request)
         self._window, self.max_bytes, self._decoder = check_options(request, settings, now_us)
-        self._log = MergedLog(self._window.times)
+        self._log = MergedLog(self._window.times, joins=request.joins and self._decoder is None)
         self._spans: dict[tuple[int, int], Span] = {}
         self._end_index = 0
         self._resume = {(each.topic_id, each.partition): each for each in request.resume}
@@ -139,6 +140,7 @@ class MergedReading:
         parts: Parts = []
         offsets: dict[Span, int] = {}
         if self._decoder is None:
+            response.order.extend(interleaving(self._unsent))
             while self._unsent:
                 item = self._unsent.popleft()
                 topic_id = item.row.topic_id

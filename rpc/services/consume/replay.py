@@ -405,6 +405,7 @@ class _Reading:
             max_rows=rows,
             window=self._window.times,
             with_blanks=self._request.skips_blanks,
+            joins=self._request.joins or self._decoder is not None,
         )
         if step is None:
             raise topic_deleted(cursor.ref)

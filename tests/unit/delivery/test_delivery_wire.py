@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from holdfast.cluster.delivery.log.reading import Slice
+from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.rpc.services.consume.delivery_wire import batches_field, delivery_response, replay_response
 from holdfast.storage.partitions import IndexRow
 from holdfast.v1 import bus_pb2, records_pb2

@@ -795,7 +795,7 @@ def test_at_most_once_is_settled_before_it_is_sent() -> None:
 def test_whole_batches_go_byte_for_byte(make: type) -> None:
     w = make()
     a = w.member("a")
-    stored = [w.append(b"k", b"", size=5_000), w.append(b"x"), w.append(*[b"y"] * 9)]
+    stored = [w.append(b"k", b"", size=5_000), w.append(b"x"), w.append(*[b"y"] * 17)]
     fetched = w.fetched(a)
     assert fetched is not None
     assert fetched.sparse == []
@@ -986,3 +986,13 @@ def test_key_queues_of_a_batch_are_the_hashes_of_its_keys() -> None:
 def test_each_ordering_has_its_flow() -> None:
     assert isinstance(in_order().flow, OrderedFlow)
     assert isinstance(keyed().flow, KeyedFlow)
+
+
+def test_a_client_of_the_first_protocol_gets_stored_batches_although_the_cache_has_joined_them():
+    world = World(defined(Ordering.KEY))
+    stored = [world.append(b"k%d" % n) for n in range(4)]
+    assert world.offsets(world.member("new", credits=1)) == [0]
+    assert world.cache.cached(1, 0, 3).is_joined
+    fetched = world.fetched(world.member("old", whole_only=True))
+    assert [it.data for it in fetched.whole[0][1]] == stored[1:]
+    assert [it.offset for it in unpack(fetched)] == [1, 2, 3]

@@ -1,0 +1,118 @@
+"""Defines the slice, in which readers get stored records, and joins small batches into one slice.
+
+Most of a reader's work is done once for each batch, in the broker and in the client. A joined slice holds an
+ordinary batch, so readers treat records that were published one at a time like those of one large batch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import islice
+
+import msgspec
+
+from holdfast.common.joined_batches import SMALL_BYTES, can_join, join_batches
+from holdfast.common.redrives import MARK
+from holdfast.common.time_window import TimeWindow
+from holdfast.storage import partitions
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.partitions import IndexRow
+from holdfast.storage.port import Reader
+
+#: These limits keep one join to a few milliseconds.
+MAX_JOINED_RECORDS, MAX_JOINED_BYTES = 512, 256 << 10
+
+
+class Slice(msgspec.Struct, frozen=True, gc=False):
+    """Holds a stored batch and the range of it that was asked for.
+
+    For a run of a batch that has lost records, ``row`` describes the run and ``data`` holds only the run.
+    For joined batches, ``row`` has the offsets, length and event times of all, and the rest of the first.
+    """
+
+    row: IndexRow
+    first: int
+    last: int  # inclusive
+    data: bytes
+    #: The rows of the batches that were joined; empty if the slice is of one batch.
+    joined: Sequence[IndexRow] = ()
+
+    @property
+    def records(self) -> int:
+        return self.last - self.first + 1
+
+    @property
+    def is_whole(self) -> bool:
+        """Tell whether all records of ``data`` were asked for."""
+        return self.records == self.row.count
+
+    def append_deltas_us(self) -> list[int]:
+        """Return how long after ``row.append_time_us`` each record was appended; empty unless joined."""
+        base_us = self.row.append_time_us
+        if len(self.joined) == self.row.count:
+            return [row.append_time_us - base_us for row in self.joined]
+        return [row.append_time_us - base_us for row in self.joined for _ in range(row.count)]
+
+
+def may_lie_in(window: TimeWindow, row: IndexRow) -> bool:
+    """Tell whether a record of a batch can lie in a window."""
+    if window.basis == "append":
+        return window.contains(row.append_time_us)
+    return window.overlaps(row.min_timestamp_us, row.max_timestamp_us)
+
+
+def read_slice(reader: Reader, row: IndexRow) -> Slice:
+    """Read all of one stored batch.
+
+    Raises:
+        DamagedRowError: the batch is damaged.
+    """
+    return Slice(row, row.base_offset, row.next_offset - 1, partitions.read_batch(reader, row, verify=True))
+
+
+def join_following(
+    reader: Reader,
+    start: Slice,
+    stop: int,
+    *,
+    max_bytes: int = MAX_JOINED_BYTES,
+    max_rows: int = MAX_JOINED_RECORDS,
+    window: TimeWindow | None = None,
+) -> Slice:
+    """Join a small batch with the small batches that follow it below offset ``stop``, or else return it.
+
+    The join ends before whatever needs a decision of the reader: removed records, redriven copies, a batch
+    outside the window, and damage. The reader meets those one batch at a time. The limits include ``start``.
+    """
+    head, data = start.row, start.data
+    end, stop = head.next_offset, min(stop, head.base_offset + MAX_JOINED_RECORDS)
+    if end >= stop or not can_join(data) or head.removed or MARK in data or not start.is_whole:
+        return start
+    rows, batches = [head], [data]
+    room = min(max_bytes, MAX_JOINED_BYTES) - head.length
+    # The read that begins at the damaged row raises the error, after the records before it were served.
+    with suppress(DamagedRowError):
+        for row in islice(partitions.rows_from(reader, head.topic_id, head.partition, end), max_rows - 1):
+            room -= row.length
+            if row.base_offset != end or end + row.count > stop or room < 0:
+                break
+            if row.length > SMALL_BYTES or row.removed or (window and not may_lie_in(window, row)):
+                break
+            data = partitions.read_batch(reader, row, verify=True)
+            if not can_join(data) or data.find(MARK) >= 0:
+                break
+            rows.append(row)
+            batches.append(data)
+            end += row.count
+    if len(rows) == 1:
+        return start
+    data = join_batches(batches)
+    whole = msgspec.structs.replace(
+        head,
+        count=end - head.base_offset,
+        length=len(data),
+        min_timestamp_us=min([row.min_timestamp_us for row in rows]),
+        max_timestamp_us=max([row.max_timestamp_us for row in rows]),
+    )
+    return Slice(whole, head.base_offset, end - 1, data, rows)
