@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from holdfast.errors import StorageError
 from holdfast.storage.port import Table
 
-#: What helps when a replica's own bytes cannot be trusted any more.
+#: The advice for operators when a replica's stored data can no longer be trusted.
 START_OVER = (
     "stop this broker, empty its data directory and start it again: it catches up from the others; then "
     "check its disk"
@@ -18,13 +18,13 @@ REPAIRABLE = frozenset((Table.JOURNAL, Table.INDEX))
 
 
 class DamagedRowError(StorageError):
-    """A stored row is not what was written: it is never served, shipped or applied.
+    """Reports a row that differs from what was written. It is never served, shipped or applied.
 
-    Log entries, and index rows, can be fetched from another replica.
+    Log entries and index rows can be fetched again from another replica.
 
     Attributes:
-        table: where it is.
-        key: of the row.
+        table: the table of the damaged row.
+        key: the key of the damaged row.
     """
 
     def __init__(

@@ -130,13 +130,12 @@ class DataDirectory(Housing):
         return path
 
     def switch(self, path: Path) -> None:
-        """Name ``path`` in CURRENT: atomic, and durable on return.
+        """Point CURRENT to ``path``, atomically and durably.
 
-        The environment's own files reach the disk first: LMDB syncs their
-        content, not the directory entries.
+        The directories are flushed first, because LMDB syncs its files but not their directory entries.
 
         Raises:
-            StorageError: it could not be done; CURRENT may name either.
+            StorageError: the switch failed, and CURRENT may name the old or the new environment.
         """
         try:
             flush_directory(path)

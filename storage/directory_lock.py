@@ -1,16 +1,15 @@
-"""The file LOCK of a data directory: who uses it, and whether the directory is whole.
+"""Manages the file LOCK, which says who uses a data directory and whether the directory is complete.
 
-A copy of a directory whose broker was running holds pages of different moments. LMDB opens most such copies,
-and records are missing then. So the file also says what is going on, and which inode it has itself: a copy of
-it has another one. The inode's generation is noted too, where the file system has one, because fresh disks
-tend to give the same numbers to the same files.
+A copy made while the broker runs mixes pages from different moments. LMDB opens most such copies, but
+records are missing. To detect a copy, LOCK records its own inode number, which copying changes. It also
+records the inode's generation if there is one, because fresh disks tend to assign the same inode numbers.
 
-First comes the process id, in 32 bytes. Releases before 0.2.0 write nothing else, and drop what follows: then
-nothing is known. It is one of::
+The first 32 bytes hold the process id, and the state follows. Releases before 0.2.0 erase the state, which
+is then unknown. The states are:
 
-    running INODE GENERATION    a broker uses the directory, or was killed
-    stopped TRANSACTION         nobody does; the last transaction of the environment
-    restoring                   a backup is being restored into it
+* ``running INODE GENERATION``: a broker uses the directory, or was killed.
+* ``stopped TRANSACTION``: the broker stopped cleanly after this LMDB transaction.
+* ``restoring``: a backup is being restored into the directory.
 """
 
 from __future__ import annotations
@@ -75,10 +74,10 @@ class DirectoryLock:
         """Refuse a directory that is partly restored, or was copied while its broker ran.
 
         Args:
-            environment: the one in use, if there is one.
+            environment: the path of the LMDB environment in use, if there is one.
 
         Raises:
-            DataDirectoryError: says what to do.
+            DataDirectoryError: the directory is incomplete. The message names the remedy.
         """
         state = self._state()
         if state == ["restoring"]:
@@ -102,7 +101,7 @@ class DirectoryLock:
         """Record durably that a broker uses the directory.
 
         Raises:
-            DataDirectoryError: it cannot be written.
+            DataDirectoryError: the lock file cannot be written.
         """
         try:
             self._write(" ".join(["running", *self._inode()]))
@@ -114,7 +113,7 @@ class DirectoryLock:
         """Record durably that a restore is in progress.
 
         Raises:
-            DataDirectoryError: it cannot be written.
+            DataDirectoryError: the lock file cannot be written.
         """
         try:
             self._write("restoring")

@@ -52,7 +52,7 @@ class Environment:
                 subdir=True,
                 max_dbs=len(Table),
                 max_readers=_MAX_READERS,
-                # Recycled read transactions: a snapshot costs a microsecond.
+                # Reuse read transactions, so that beginning a read costs only a microsecond.
                 max_spare_txns=16,
                 mode=0o640,
             )

@@ -22,13 +22,13 @@ _TOTALS = struct.Struct(">QQQQ")
 
 
 class Summary(NamedTuple):
-    """Describes all erasures.
+    """Describes all erasures. Each field is 0 until there is something to record.
 
     Attributes:
-        last_number: of the newest erasure; 0: there has been none.
-        size: the bytes of the definitions that are kept.
-        finished_at: the log index at which an erasure last finished; 0: none has.
-        erased_at: the log index at which the last pass ended that has removed records; 0: none has.
+        last_number: the number of the newest erasure.
+        size: the total bytes of the stored definitions.
+        finished_at: the log index at which an erasure last finished.
+        erased_at: the log index at the end of the last pass that removed records.
     """
 
     last_number: int = 0

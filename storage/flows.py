@@ -27,12 +27,12 @@ class FlowRow(msgspec.Struct, frozen=True, gc=False):
     fence: int = 0  # The generation of the last assignment or seek, or 0 if there was none.
     settled_above: int = 0  # records settled above the floor
     retrying: int = 0  # rows in ``retries``
-    settled_at_us: int = 0  # stamped time of the last settling
-    owner: str = ""  # member id
+    settled_at_us: int = 0  # The log time at which a record was last settled.
+    owner: str = ""  # The id of the member that owns the partition.
     #: The log index of the last entry that made the group read stored records from an offset on: a seek, or
     #: the first position of a group with a dead-letter topic. 0: there was none since feature level 4.
     restart_index: int = 0
-    #: The offset that this entry named.
+    #: The offset from which the entry at ``restart_index`` made the group read.
     restart_offset: int = 0
     #: The parked records that were discarded since the last seek lie in this range of offsets.
     discarded_first: int = 0

@@ -11,8 +11,8 @@ import xxhash
 from holdfast.storage import cursors, flow_keys
 from holdfast.storage.port import Reader, Table, Writer
 
-# GROUPS: name -> number of offsets held; of a group that has been defined also its
-# generation and definition. OFFSETS: flow key -> offset.
+# GROUPS maps a name to the group's number of offsets and, once the group is defined, its generation and
+# definition. OFFSETS maps a flow key to the committed offset.
 _U32 = struct.Struct(">I")
 _DEFINED = struct.Struct(">IQ")
 _PARTITION = struct.Struct(">II")

@@ -79,7 +79,8 @@ def check_identity(r: Reader, cluster_id: str, node_id: str, where: str) -> None
     """Refuse a store that is not this node's.
 
     Raises:
-        DataDirectoryError: another format, cluster or node; says what to do.
+        DataDirectoryError: the store has no identity, has an unsupported format, or belongs to another
+            cluster or node. The message names the remedy.
     """
     release = r.get(Table.META, RELEASE) or b""
     _check(read_identity(r), cluster_id, node_id, where, release.decode(errors="replace"))
@@ -130,13 +131,14 @@ def open_store(
     map_size: int = DEFAULT_MAP_SIZE,
     restoring: bool = False,
 ) -> LmdbStore:
-    """Lock a node's data directory and open the environment in use; make both when new.
+    """Lock a node's data directory and open its environment, creating both if necessary.
 
     Args:
         restoring: see ``DataDirectory``.
 
     Raises:
-        DataDirectoryError: in use, or of another cluster, node or format.
+        DataDirectoryError: the directory is in use, has an unsupported format, or belongs to another
+            cluster or node.
         StorageError: the environment cannot be opened.
     """
     directory = DataDirectory(data_dir, restoring=restoring)
@@ -171,7 +173,7 @@ def open_existing(data_dir: Path) -> Iterator[tuple[LmdbStore, str, str]]:
     """Open the store of any stopped broker, and yield it with its cluster id and node id.
 
     Raises:
-        DataDirectoryError: there is none, it is in use, or of a format that this program does not know.
+        DataDirectoryError: the directory is missing, empty or in use, or has an unsupported format.
         StorageError: the environment cannot be opened.
     """
     if not data_dir.is_dir():

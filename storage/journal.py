@@ -56,14 +56,14 @@ _VOTE = b"raft.vote"  # term, then the node voted for
 _COMMIT = b"raft.commit"
 _APPLIED = b"raft.applied"
 _BASE_KEY = b"raft.base"
-_RUNS = b"raft.runs"  # of the live log: first index and term of each run of equal terms
-_SWEPT = b"raft.swept"  # up to here rows nobody refers to have been deleted
-_VACUUMED = b"raft.vacuumed"  # the files hold no byte of what was removed up to here
+_RUNS = b"raft.runs"  # The first index and the term of each run of equal terms in the live log.
+_SWEPT = b"raft.swept"  # Unreferenced rows have been deleted up to this index.
+_VACUUMED = b"raft.vacuumed"  # The files hold no bytes of records removed up to this index.
 _STAMP_KEY = b"raft.stamp"  # an applied index, then the time of the newest command up to it
 #: The keys in META that describe the log. They become invalid when the log is replaced.
 META_KEYS = frozenset((_VOTE, _COMMIT, _APPLIED, _BASE_KEY, _RUNS, _SWEPT, _VACUUMED, _STAMP_KEY))
 
-#: The log of a fresh store ends here: the entry before the first row.
+#: A fresh store's log ends at this index. The first stored entry gets the next one.
 FIRST_BASE_INDEX = 1
 FIRST_BASE_TERM = 0
 
@@ -182,7 +182,7 @@ def referenced_rows(r: Reader) -> Iterator[tuple[bytes, bytes]]:
             yield key, verified_value(r, key)
             break
         yield row
-    # From here on, a scan might copy any number of entries that nobody wants.
+    # Look up the rest one by one, because the scan might now copy many unreferenced entries.
     for key in wanted:
         yield key, verified_value(r, key)
 
@@ -296,11 +296,10 @@ def scan_terms(r: Reader, first: int, last: int) -> Iterator[tuple[int, int]]:
 
 
 def truncate_from(w: Writer, index: int) -> int:
-    """Delete the entries from ``index`` on; returns how many.
+    """Delete the entries from ``index`` on, and return their number.
 
     Raises:
-        StorageError: an entry that is committed, applied or below the base
-            would go: acknowledged data.
+        StorageError: this would delete a committed entry, and so lose acknowledged data.
     """
     floor = max(_read_u64(w, _COMMIT), _read_u64(w, _APPLIED), _read_base(w)[0])
     if index <= floor:
@@ -368,10 +367,10 @@ def read_meta(r: Reader) -> RaftMeta:
 
 
 def set_term_and_vote(w: Writer, term: int, vote: str | None) -> None:
-    """Remember the term and, in it, the vote.
+    """Store the current term and this node's vote in it.
 
     Raises:
-        StorageError: the term goes back, or another vote in the same term.
+        StorageError: the term is lower than the stored one, or a vote already cast would change.
     """
     old = w.get(Table.META, _VOTE)
     if old is not None:

@@ -33,7 +33,7 @@ from holdfast.storage.write_ahead import EPOCH
 
 logger = logging.getLogger(__name__)
 
-#: Address space, not disk or memory; set once, because it cannot grow under readers.
+#: The map takes address space, not disk or memory. Its size is fixed, because it cannot grow during reads.
 DEFAULT_MAP_SIZE = 1 << 40
 
 
@@ -261,7 +261,7 @@ class LmdbStore:
         try:
             _allocate(environment.path / "data.mdb", extent, self._ahead)
         except OSError as error:
-            # Without it the store works as well, until the disk is full.
+            # The store works without the reservation as long as the disk has room.
             logger.debug("no space reserved beyond the data: %s", error)
             # Do not retry at every commit, but only after the file has grown by another MiB.
             self._reserved_to = extent + self._ahead // 2 + (1 << 20)
@@ -330,7 +330,7 @@ class _StagedLmdb:
         side = self._open()
         self._store._check_switch()
         side.commit()
-        # From here on `discard` must not remove it: it may be the one in use.
+        # From here on ``discard`` must not remove the environment, because it may be the live one.
         self._side = None
         self._store._switch(side)
 

@@ -45,7 +45,7 @@ class View(Reader):
         try:
             value = self._get(key, None, self._dbs[table])
         except lmdb.BadValsizeError:
-            return None  # no such key can have been written
+            return None  # The key is empty or too long, so no row can have it.
         except lmdb.Error as error:
             raise read_error(table, error) from error
         if value is None:
@@ -66,7 +66,7 @@ class View(Reader):
         try:
             value = self._get(key, None, self._dbs[table])
         except lmdb.BadValsizeError:
-            return None  # no such key can have been written
+            return None  # The key is empty or too long, so no row can have it.
         except lmdb.Error as error:
             raise read_error(table, error) from error
         return None if value is None else bytes(value[start : start + length])

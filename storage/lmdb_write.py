@@ -41,7 +41,7 @@ _SEALED_AT_ONCE = 10_000
 #: commits once it has deleted this many bytes of log entries.
 _COMMIT_FREED = 4 << 20
 
-#: Both meta pages and the main table's.
+#: LMDB always uses two meta pages and one page for its main table.
 _FIXED_PAGES = 3
 
 
@@ -356,7 +356,8 @@ class WriteSide:
             return
         changes = writer.changes
         if changes.shown_size > AHEAD_FILE or writer.freed >= _COMMIT_FREED or writer.failed is not None:
-            # So the overlay holds no more than the write-ahead log and one transaction.
+            # Commit to free deleted pages, and to limit the overlay to the write-ahead log plus one
+            # transaction.
             self.commit()
         elif changes.shown < len(changes.list):
             self.overlays[0].take(changes.list[changes.shown :])

@@ -20,9 +20,9 @@ KEY = b"raft.member"
 class Membership(Enum):
     """What a node knows of its past; the values are stored."""
 
-    NEW = b"\x01"  # began on an empty store and has heard of no past
-    REJOINING = b"\x02"  # began on an empty store, in a cluster that has a past
-    JOINED = b"\x03"  # has forgotten nothing
+    NEW = b"\x01"  # The node started empty, and has not heard that the cluster already exists.
+    REJOINING = b"\x02"  # The node lacks its earlier data, and knows that the cluster already exists.
+    JOINED = b"\x03"  # The node lacks no vote or entry that the cluster relies on.
 
 
 def read(r: Reader) -> Membership | None:

@@ -32,7 +32,7 @@ _STATE_TRIMMED = struct.Struct(">QQQ16sqqQ")  # with trimmed_at; the fourth feat
 # From feature level 4 on, this adds trimmed_at and rewrites.
 _STATE_REWRITTEN = struct.Struct(">QQQ16sqqQQQQ16s")
 _TRIMMED_TIMES = struct.Struct(">qq")  # From feature level 5 on, this may follow _STATE_REWRITTEN.
-# Forms of an index row, told apart by their length: each adds to the one before.
+# These are the layouts of an index row. Each extends the previous one, so a row's length identifies it.
 _ROW_1 = struct.Struct(">IQIIqqqq")  # of format 1
 _ROW = struct.Struct(">IQIIqqqqQ")  # Feature level 1 adds the batch's hash.
 _ROW_CHAINED = struct.Struct(">IQIIqqqqQQ16s")  # Feature level 2 adds appended_at and digest_before.
@@ -41,7 +41,7 @@ _ROW_REWRITTEN = struct.Struct(">IQIIqqqqQQ16sQ?")
 _U32 = struct.Struct(">I")
 _LINK = struct.Struct(">16s16sQIq")  # previous digest, batch hash, base offset, count, append time
 
-#: What a partition without records has as its times: earlier than any record's.
+#: The times of a partition before its first batch. The value is earlier than any record's time.
 NO_TIME = -(1 << 63)
 
 #: Batches a time search looks at one by one after its binary search; see offset_at_time.
@@ -59,9 +59,9 @@ _Bytes = bytes  # PartitionState has a field of that name
 class Rewrites(msgspec.Struct, frozen=True, gc=False):
     """Sums up the rewrites of a partition's batches."""
 
-    changed_at: int = 0  # log index of the last one; 0: there was none
-    removed: int = 0  # offsets from the partition's start on that have no record any more
-    removed_below: int = 0  # no record is removed from this offset on
+    changed_at: int = 0  # The log index of the last rewrite, or 0 if there was none.
+    removed: int = 0  # The number of removed records at or after the partition's start offset.
+    removed_below: int = 0  # All removed records lie below this offset.
     digest: _Bytes = b""  # 16 bytes, chained over every rewritten row
 
 
@@ -80,8 +80,9 @@ class PartitionState(msgspec.Struct, frozen=True, gc=False):
     bytes: int  # length of the batches still there
     digest: _Bytes  # 16 bytes, chained over every batch ever appended
     last_append_us: int  # NO_TIME before the first batch
-    max_timestamp_us: int  # over every batch ever appended; NO_TIME before the first
-    trimmed_at: int = 0  # appended_at of the last batch that retention removed; 0: none since level 4
+    max_timestamp_us: int  # The latest record time ever appended, or NO_TIME before the first batch.
+    # The ``appended_at`` of the last batch that retention removed, or 0 if it removed none since level 4.
+    trimmed_at: int = 0
     rewrites: Rewrites = Rewrites()
     trimmed_times: TrimmedTimes | None = None  # None: retention has removed nothing since level 5
 
@@ -91,21 +92,21 @@ class IndexRow(msgspec.Struct, frozen=True, gc=False):
 
     base_offset: int
     count: int
-    log_index: int  # of the entry that holds its bytes
+    log_index: int  # The index of the log entry that holds the batch's bytes.
     position: int  # byte offset within the journal row's value
     length: int
     append_time_us: int
     min_timestamp_us: int
     max_timestamp_us: int
-    running_max_timestamp_us: int  # over this and all earlier batches
-    check: int = 0  # the lower half of the batch's XXH3-128; 0: not known, from format 1
+    running_max_timestamp_us: int  # The latest record time in this and all earlier batches.
+    check: int = 0  # The lower half of the batch's XXH3-128, or 0 in rows of format 1.
     topic_id: int = 0
     partition: int = 0
     appended_at: int = 0  # log index of the entry that appended it
     digest_before: _Bytes = (
         b""  # The partition's digest before this batch. It is empty in rows of feature level 1.
     )
-    changed_at: int = 0  # log index of the entry that last rewrote the row; 0: it is as appended
+    changed_at: int = 0  # The log index of the row's last rewrite, or 0 if it was never rewritten.
     removed: int = 0  # bit i is set if record i was removed, and is blank in the batch; 0 in a hole
 
     @property
@@ -326,8 +327,8 @@ def offset_at_time(
     if state is None:
         return 0
     by_append = basis == "append"
-    # Both times rise with the offset. Invariant: every batch below `low` is too
-    # early, the batch at `high` (if any) is not.
+    # Binary search works because neither time decreases with the offset. Every batch below ``low`` is too
+    # early, and the batch at ``high``, if there is one, is not.
     low, high = state.start_offset, state.next_offset
     while low < high:
         row = index_at(r, topic_id, partition, (low + high) // 2)
@@ -340,8 +341,7 @@ def offset_at_time(
             low = row.next_offset
     if by_append:
         return low
-    # The running maximum remembers trimmed batches too: step over those that
-    # are "late enough" only because of one of them.
+    # The running maximum may come from a trimmed batch, so skip batches whose own records are too early.
     for scanned, row in enumerate(index_scan(r, topic_id, partition, low)):
         if row.max_timestamp_us >= time_us or scanned == _TIME_SCAN_LIMIT:
             return row.base_offset

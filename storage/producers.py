@@ -26,8 +26,8 @@ _PRODUCERS = Table.PRODUCERS
 
 _ALL_BUT_ONE = (MAX_RECENT - 1) * _RECENT.size
 
-# Where the last expiry stopped. Shorter than any producer's key, and part of
-# the state: replicas must go on from the same place.
+# This key stores where the last expiry stopped. It is shorter than any producer's key. The row is
+# replicated, because all replicas must continue from the same place.
 _EXPIRY_CURSOR = b"\x00"
 _FIRST = bytes(_KEY.size)
 
@@ -39,7 +39,7 @@ class ProducerRow(msgspec.Struct, frozen=True, gc=False):
     """One producer in one partition."""
 
     epoch: int
-    last_sequence: int  # of the last record; -1 before the first
+    last_sequence: int  # The sequence number of the last record, or -1 before the first.
     last_time_us: int  # stamped time of its last append
     # This is ``recent`` in stored form, because every append copies it and few need to decode it.
     packed: bytes = b""

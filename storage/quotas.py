@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 from holdfast.storage.port import Reader, Table, Writer
 
-# Digests of the identity and of the topic, because names may be longer than keys -> a serialised Quota of
-# quotas.proto. The table is empty below feature level 3.
+# A key holds digests of the identity and the topic, because the names may be too long for a key. A value is
+# a serialised Quota of quotas.proto. The table is empty below feature level 3.
 _DIGEST_BYTES = 16
 
 

@@ -28,25 +28,25 @@ NEVER_US = (1 << 63) - 1
 
 
 class State(IntEnum):
-    """Why a record is not handed out, or how; the numbers of ``RecordState`` in log.proto."""
+    """Says when and how a record is delivered again. The numbers match ``RecordState`` in log.proto."""
 
-    WAITING = 1  # until it is due
-    PARKED = 2  # until it is due
-    PARKED_FOR_GOOD = 3  # until somebody restores it
+    WAITING = 1  # The record waits for its next attempt until its due time.
+    PARKED = 2  # The record is parked until its due time.
+    PARKED_FOR_GOOD = 3  # The record is parked until somebody restores it.
     SUSPECT = 4  # A member died while handling the record, so the record is delivered alone.
 
 
 class RetryRow(msgspec.Struct, frozen=True):
     """Holds the retry state of one record."""
 
-    attempts: int  # charged so far
+    attempts: int  # The number of attempts counted against the record so far.
     losses: int  # This counts the attempts during which the member died.
     state: State
-    due_us: int  # not handed out before; stamped time
+    due_us: int  # The log time before which the record is not delivered.
     first_failed_us: int
     lane: int = 0  # hash of the record's key
     errors: tuple[tuple[int, str], ...] = ()  # (stamped time, text), oldest first
-    traceback: str = ""  # of the last error
+    traceback: str = ""  # The traceback of the last error.
 
 
 def cut(error: str, max_bytes: int = MAX_ERROR_BYTES) -> str:

@@ -185,12 +185,11 @@ class Importer:
         return self._covers
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes of the stream.
+        """Import the next bytes of the stream. After any error, the whole import is discarded.
 
         Raises:
-            StorageError: the stream is damaged, foreign or too long; the
-                importer has discarded everything.
-            StorageFullError: no room; likewise.
+            StorageError: the stream is damaged, is of another cluster or format, or continues past its end.
+            StorageFullError: there is no room for the snapshot.
         """
         if self._staged is None:
             raise StorageError("the snapshot has been installed or discarded")

@@ -36,11 +36,11 @@ class TopicRow(msgspec.Struct, frozen=True, gc=False):
     name: str
     partitions: int
     max_record_bytes: int
-    retention_ms: int  # 0: for ever
-    retention_bytes: int  # of one partition; 0: no limit
+    retention_ms: int  # With 0, records never expire by age.
+    retention_bytes: int  # The size limit of each partition, or 0 for no limit.
     created_at_us: int
-    idempotency_ttl_ms: int = 0  # 0: takes no idempotency keys
-    priority: int = 0  # its number in records.proto; 0: normal
+    idempotency_ttl_ms: int = 0  # With 0, the topic accepts no idempotency keys.
+    priority: int = 0  # The priority's number in records.proto, where 0 is normal.
     backlog: bytes = (
         b""  # how far groups may fall behind, see cluster/state/backlog_limits.py; empty: no limits
     )

@@ -150,11 +150,11 @@ class WriteAhead:
         """Return the changes that follow commit ``epoch``, in their order.
 
         Args:
-            release: the first one that knows the store's format, as of that commit; empty: not noted.
+            release: the release that the store needed at that commit, for error messages. It may be empty.
 
         Raises:
-            StorageError: a record is damaged, of a newer version, or follows a later commit, which
-            the disk has lost.
+            StorageError: a record is damaged, was written by a newer release, or follows a commit that the
+                disk has lost.
         """
         return list(self._read(epoch, release))
 

@@ -66,7 +66,7 @@ class RepairCounters:
     found: int = 0
     repaired: int = 0
     failed: int = 0
-    #: Rows given to others.
+    #: The number of rows sent to peers for their repairs.
     given: int = 0
 
 
@@ -81,7 +81,7 @@ class _Wanted:
     needed: bool = False
     tries: int = 0
     failed: bool = False
-    #: Callers that wait for it: token and deadline.
+    #: The token and deadline of each caller that waits for this repair.
     waiting: list[tuple[object, float]] = field(default_factory=list)
 
 
@@ -112,10 +112,10 @@ class Repair:
         """Request a repair from any thread. With a token, the outcome is delivered as ``Completed``.
 
         Args:
-            needed: a leader cannot do its duties without it; see ``tick``.
+            needed: a leader cannot do its duties without the row; see ``tick``.
 
         Raises:
-            OverloadedError: too much damage waits to be looked at.
+            OverloadedError: too many damage reports are waiting.
         """
         if len(self._news) >= _MAX_NEWS:
             raise OverloadedError("too many damaged rows wait for repair; read from another replica")
@@ -394,7 +394,7 @@ class Repair:
         return reply.committed and reply.index < journal.base_index
 
     def _suffices(self, index: int, command: Command) -> bool:
-        """Tell whether an entry has all that is needed here, which one that a vacuum has stripped may not."""
+        """Tell whether a peer's entry is usable here, although a vacuum may have stripped it."""
         stripped, journal = stripped_at(*command), self._core.journal
         # An entry of the live log may be shipped, and only a whole one can be applied.
         return not stripped or (index <= journal.base_index and stripped <= journal.applied_index)

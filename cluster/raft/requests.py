@@ -60,11 +60,11 @@ class Requests:
         self.reads = ReadBarriers()
         #: No room for records: appends are refused.
         self.storage_full = False
-        #: Bytes that may be appended before the store has to be looked at again.
+        #: The bytes that may be appended before the next check of free space.
         self.room = 1 << 62
-        #: The bytes of the reserve in which followers still take the log.
+        #: The part of the storage reserve, in bytes, within which followers still accept entries.
         self.spare = 0
-        #: The largest operation that found no room, until there is room for it; 0: none.
+        #: The size of the largest operation refused for lack of space. It returns to 0 once that size fits.
         self.refused_bytes = 0
         self.appended_entries = 0
         self.appended_bytes = 0

@@ -18,9 +18,10 @@ class EngineSettings:
     heartbeat: float = 0.05
     election_min: float = 0.4
     election_max: float = 0.8
-    #: A node whose store was empty asks the others this often...
+    #: A node that started with an empty store queries its peers at this interval.
     join_query: float = 0.1
-    #: ...and, when a majority is as new as it is, waits this long for the rest to speak.
+    #: If a majority of the members is empty, a node waits this long for the rest before it founds a
+    #: cluster.
     birth_wait: float = 1.0
     #: A leader that hears no majority for this long steps down.
     leader_fallback: float = 1.2
@@ -40,10 +41,10 @@ class EngineSettings:
     max_proposals: int = 16_384
     max_proposal_bytes: int = 64 * MIB
     max_op_bytes: int = 16 * MIB
-    #: Operations are merged into entries of about this size...
+    #: Operations are merged into entries of about this size.
     entry_bytes: int = 1 * MIB
     entry_ops: int = 1024
-    #: ...and one turn appends at most this much.
+    #: One turn stops appending after this many bytes.
     turn_append_bytes: int = 4 * MIB
     #: A leader stops appending while this much is not committed.
     max_uncommitted_bytes: int = 64 * MIB
@@ -79,7 +80,7 @@ class EngineSettings:
     # -- storage
     #: Below this much room appends of clients are refused...
     storage_reserve: int = 256 * MIB
-    #: ...and a follower takes no more log below this much.
+    #: A follower refuses entries when it has less room than this.
     follower_reserve: int = 128 * MIB
     usage_interval: float = 0.1
 
@@ -107,5 +108,5 @@ class EngineSettings:
 
     #: Deliver results before the turn's flush (they are durable on a majority already).
     early_results: bool = True
-    #: A jump of the wall clock against the monotonic one that is reported, microseconds.
+    #: A jump of the wall clock by at least this many microseconds is reported.
     clock_jump_us: int = 500_000

@@ -40,7 +40,7 @@ class Shipper:
         self._departures = departures
         self._repair = repair
         self._snapshots = snapshots
-        #: Every follower is due a message, entries or not.
+        #: If this is set, every follower gets a message even if there are no new entries.
         self.beat = False
         self._commit_since: float | None = None
         self._pacer = Pacer(core, roster)
@@ -59,7 +59,8 @@ class Shipper:
         """Send to every connected follower. Called once a tick, after the append."""
         core = self._core
         if core.journal.durable_term < core.term:
-            # This node needed no votes. After a crash it would lead in the same term, with other entries.
+            # A sole voter can lead before its term is durable. It must not send yet, because after a crash
+            # it could lead the same term again with different entries.
             return
         last = core.journal.last_index
         commit = core.commit_index

@@ -58,7 +58,7 @@ class _Sending:
         self.resent_at = now
         self._context: AbstractContextManager[Reader] | None = store.read(whole_rows=True)
         reader = self._context.__enter__()
-        #: Taken from the state and not acknowledged yet: (offset, data, last).
+        #: The chunks that were read but are not acknowledged yet, as ``(offset, data, is last)``.
         self.kept: deque[tuple[int, bytes, bool]] = deque()
         self.kept_bytes = 0
         self.taken = 0
@@ -89,7 +89,7 @@ class _Sending:
         self.taken += len(data)
 
     def acked(self, next_offset: int) -> bool:
-        """Forget what has arrived; False when the follower wants what is no longer kept."""
+        """Drop acknowledged chunks. Return False if the follower asks for a dropped one."""
         kept = self.kept
         while kept and kept[0][0] + len(kept[0][1]) <= next_offset and not kept[0][2]:
             self.kept_bytes -= len(kept.popleft()[1])
@@ -354,7 +354,8 @@ class Snapshots:
                 chunk.last_index <= core.journal.base_index
                 or core.journal.term(chunk.last_index) == chunk.last_term
             ):
-                # Applied here, or our log has that very entry: we have all the snapshot covers.
+                # This node already has the snapshot's last entry, in its state or its log, so it needs no
+                # snapshot.
                 self.stop_receiving()
                 reply.installed = True
             else:

@@ -83,7 +83,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     apply_s: float
     #: The seconds that applying the last entry took.
     entry_apply_s: float
-    #: The commit index that a leader told last, which may lie beyond this node's log; 0: none has yet.
+    #: The commit index that a leader last reported, or 0. It may lie beyond the end of this node's log.
     heard_commit: int = 0
     #: The present round of heartbeats. Followers echo the number, which dates their replies.
     round: int = 1
@@ -152,7 +152,8 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         same = follower.confirmed_directory == follower.hello.directory
         if follower.confirmed_term == self.term and same:
             return follower.confirmed_index
-        return 0 if follower.joining and follower.connected else None  # its disk is empty
+        # A joining follower started with an empty log.
+        return 0 if follower.joining and follower.connected else None
 
     def append(self, entry: bytes) -> int:
         """Append one command of ours; returns its index. Leader only."""

@@ -85,18 +85,20 @@ class Voting(RaftParts):
         if request.pre_vote:
             granted = self._would_vote(follower, request, now)
             if granted:
-                # Let the one that asked first go first.
+                # Delay this node's own candidacy, so that it does not compete with the peer that asked
+                # first.
                 self.pre_vote.clear()
                 wait = 0.05 + 0.1 * self.rng.random()
                 self._SyncObj__raftElectionDeadline = max(self._SyncObj__raftElectionDeadline, now + wait)
-            # A founder's first grant must not outrun the fsync that makes the founder a voter.
+            # Hold the reply, because a founder may grant a pre-vote only once its status as a voter is
+            # durable.
             self.outbox.hold(
                 follower.node_id,
                 self.envelope.vote_reply(current, for_term=request.term, granted=granted, pre_vote=True),
             )
             return
         if self.rejoin.joining:
-            return  # it may have voted in that term already
+            return  # This node may have voted in that term before it lost its disk.
         if self.cures.leader_stickiness and not request.transfer and self._hears_leader(now):
             return
         if request.term < current or (
@@ -150,7 +152,8 @@ class Voting(RaftParts):
         if (current, follower.node_id) in self._votes and self.cures.count_voters_once:
             return  # See fault 11.
         self._votes.add((current, follower.node_id))
-        # Of three voters one other vote is a majority, so the votes that are held back are not needed later.
+        # Votes are withheld from PySyncObj only with three voters. One peer's vote then makes a majority,
+        # so a withheld vote need not be passed on later.
         if self.released_peers.allow_election({voter for _, voter in self._votes}):
             self._stock_receive(follower.node, {"type": "response_vote", "term": current})
 
@@ -185,13 +188,14 @@ class Voting(RaftParts):
         if state == CANDIDATE:
             self._votes.clear()
             self.pre_vote.clear()
-            # A vote takes a round trip, not an election timeout.
+            # Votes arrive within a round trip, so a candidate retries sooner than a full election timeout.
             wait = self.settings.election_min * (0.5 + 0.5 * self.rng.random())
             self._SyncObj__raftElectionDeadline = now + wait
             if self.emit is not None:
                 self.emit(events.ElectionStarted(self._SyncObj__raftCurrentTerm + 1, False))
         if before == LEADER and state != LEADER:
-            # PySyncObj's deadline dates from before it led.
+            # Set a new election deadline, because the old one dates from before this node became the
+            # leader.
             wait = self.settings.election_min
             wait += (self.settings.election_max - wait) * self.rng.random()
             self._SyncObj__raftElectionDeadline = now + wait
