@@ -20,7 +20,7 @@ from holdfast.storage.access import GrantRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import access_pb2, log_pb2
 
-#: Whoever may manage this manages the cluster itself.
+#: A manage grant on this pattern makes its holder an administrator of the cluster.
 EVERYTHING = "*"
 
 _ACTIONS = frozenset((access_pb2.ACTION_PUBLISH, access_pb2.ACTION_CONSUME, access_pb2.ACTION_MANAGE))
@@ -28,7 +28,7 @@ _HASH_BYTES = 32
 _MAX_NOTE = 1_000
 #: The maximum number of expired tokens that are deleted when a token is added.
 _FORGOTTEN = 16
-#: Expired tokens are listed for another week, so that their users find out.
+#: An expired token stays listed for a week, so that its users can see that it has expired.
 _LISTED_US = 7 * 24 * 3600 * 1_000_000
 
 

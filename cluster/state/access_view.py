@@ -62,7 +62,7 @@ class Rules:
             place = grant.identity, grant.action
             self._grants.setdefault(place, _Patterns()).add(grant)
         self._identities = frozenset(identity for identity, _ in self._grants)
-        #: Somebody may do everything, and so give grants to others.
+        #: True if some identity may do everything, and so can give grants to others.
         self.has_administrator = any(
             action == "manage" and patterns.everything for (_, action), patterns in self._grants.items()
         )

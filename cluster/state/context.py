@@ -13,7 +13,7 @@ from holdfast.storage.port import Writer
 
 #: From this level on, the store also tracks how many bytes of each log entry are no longer used.
 MEASURING = Feature(5, "measuring log entries needs")
-#: Trims, deletions of topics and named replays store what a reader lacks because of them.
+#: From this level on, trims, topic deletions and named replays record which records a reader has missed.
 WINDOWS = Feature(5, "complete windows need")
 
 

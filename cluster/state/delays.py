@@ -9,7 +9,8 @@ from holdfast.errors import InvalidArgumentError, LimitExceededError, Transactio
 from holdfast.storage import delayed
 from holdfast.v1 import log_pb2
 
-#: Joins the touched partitions when a timer is set, which wakes the leader's job. No topic has the id 0.
+#: Setting a timer adds this pair to the touched partitions, which wakes the leader's timer job. It names no
+#: real partition, because no topic has the id 0.
 TIMERS_CHANGED = (0, 0)
 MAX_NAME_BYTES = 256
 
@@ -18,7 +19,7 @@ def check_delays(context: EntryContext, changes: Sequence[log_pb2.DelayItem]) ->
     """Check that all changes can be applied. Replacing and cancelling also work at the limits.
 
     Raises:
-        HoldfastError: refused.
+        HoldfastError: a change is invalid, names an unknown topic, or would exceed a limit.
     """
     w, limits = context.w, context.limits
     if len(changes) > limits.max_delay_changes:

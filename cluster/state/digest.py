@@ -52,4 +52,4 @@ def _before(r: Reader, topic_id: int, partition: int, state: PartitionState) -> 
     try:
         return digest_before(r, topic_id, partition, state)
     except DamagedRowError:
-        return b""  # not known until the scrub has had the index row repaired
+        return b""  # The digest is unknown until the damaged index row is repaired.

@@ -90,7 +90,8 @@ def erase_step(
     if op.rewrite.partitions:
         rewrite(context, op.rewrite, blob_start, blob_length - length)
     if op.tombstones.batches:
-        # The rewrite has changed the partitions' rows, which the first check had read.
+        # Check the append again, because the rewrite has changed the partition states that the first check
+        # read.
         store_append(
             context, op.tombstones, check_append(context, *tombstones), log_pb2.OpResult().append.acks
         )
@@ -112,7 +113,8 @@ def erase_step(
 
 def _end_pass(context: EntryContext, number: int, progress: log_pb2.ErasureProgress) -> None:
     if progress.found_in_pass:
-        # Copies that were planned so far may hold removed records, and would lie behind the next pass.
+        # Refuse copies that are already planned. They may hold erased records, and would be appended beyond
+        # the range that the next pass searches.
         erasures.note_erased(context.w, context.index)
         _fence_routes(context, progress)
     if progress.pass_number != DELAYED_PASS and not may_have_copies(progress):
@@ -121,7 +123,8 @@ def _end_pass(context: EntryContext, number: int, progress: log_pb2.ErasureProgr
         return
     if progress.pass_number == MAIN_PASS:
         progress.after_index = progress.until_index
-    # A delayed record that came due before the search reached it, or a copy, lies before this entry.
+    # The next pass searches up to this entry. That covers copies, and delayed records that were delivered
+    # before the search reached them.
     progress.until_index = context.index
     progress.pass_number += 1
     progress.found_in_pass = False

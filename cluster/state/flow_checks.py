@@ -28,8 +28,8 @@ def check_places(context: EntryContext, places: Collection[Place], field: str) -
     """Check that each partition exists and is named once, and return the topic of each.
 
     Raises:
-        UnknownTopicError, UnknownPartitionError: one is not there.
-        InvalidArgumentError: one is named twice; ``metadata["field"]`` is ``field``.
+        UnknownTopicError, UnknownPartitionError: a topic or a partition does not exist.
+        InvalidArgumentError: a partition is named twice; ``metadata["field"]`` is ``field``.
     """
     seen: set[tuple[int, int]] = set()
     found: list[TopicRow] = []
@@ -83,7 +83,7 @@ def check_flow_room(context: EntryContext, group: str, places: Collection[Place]
     """Check that new flow rows for these partitions stay within the cluster's limit.
 
     Raises:
-        LimitExceededError: there would be too many.
+        LimitExceededError: the number of flow rows would exceed ``max_flows``.
     """
     w, most = context.w, context.limits.max_flows
     new = sum(1 for each in places if flows.read(w, group, each.topic_id, each.partition) == flows.EMPTY)

@@ -150,7 +150,7 @@ class FlowEdit:
         return bool(self._chunk(chunk) >> bit & 1)
 
     def count_unsettled(self, chunk: int, value: int) -> int:
-        """Count the records that are not settled, of those that the bits of a chunk name."""
+        """Count the unsettled records among those whose bits are set in ``value``."""
         return self._unsettled(chunk, value).bit_count()
 
     def _unsettled(self, chunk: int, value: int) -> int:
@@ -178,7 +178,7 @@ class FlowEdit:
         if planned is not None:
             return planned
         if offset not in self._found:
-            # Without rows of the flow there is nothing to look for.
+            # Skip the lookup if the flow has no retry rows.
             waits = self.row.retrying > 0
             self._found[offset] = retries.read(self._context.w, self.key, offset) if waits else None
         return self._found[offset]
@@ -270,7 +270,8 @@ class FlowEdit:
 
     def _check_window(self, end: int, coming: int) -> None:
         limit = self._context.limits.max_settled_ahead
-        # The leader passes any number of removed records at once, and a transaction may overtake its floor.
+        # Removed records widen the window. The leader skips any number of them at once, and a transaction
+        # may settle later records before the stored floor has caught up.
         if end > max(self.floor, self.state.start_offset, coming) + limit + self.state.rewrites.removed:
             raise LimitExceededError(
                 f"group {self.group!r} would settle records {limit} past the first unsettled record of "

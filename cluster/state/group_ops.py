@@ -168,7 +168,7 @@ def _check_change(
     """Check that the group's definition may change from ``has`` to ``wanted``.
 
     Raises:
-        GroupConflictError: the group cannot become this.
+        GroupConflictError: a fixed setting differs, or any setting differs with ``create_only``.
     """
     if op.create_only:
         error = group_definition.difference(wanted, has)

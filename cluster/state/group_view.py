@@ -13,7 +13,8 @@ from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import groups_pb2, log_pb2
 
-#: From this level on, rows keep the changes after which a settled record may not have been handled.
+#: From this level on, rows record events such as filter changes and discards, after which a settled record
+#: was not necessarily handled.
 CAVEATS_SINCE_LEVEL = 5
 
 

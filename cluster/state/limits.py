@@ -8,53 +8,52 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class StateLimits:
-    """Bounds the state machine enforces while applying.
+    """Holds the upper bounds that the state machine enforces while it applies entries.
 
-    They decide results, so replicas must agree on them. That is why they are
-    constants of a feature level and not settings; tests make them small.
+    The bounds decide results, so all replicas must agree on them. They are therefore constants of a feature
+    level, not settings. Tests use smaller values.
 
     Attributes:
-        max_topics: topics at a time.
-        max_partitions_per_topic: of one topic.
-        max_partitions: of all topics together.
-        default_partitions: of a topic created with 0.
-        max_record_bytes: the highest ``max_record_bytes`` a topic may set.
-        max_groups: consumer groups.
+        max_topics: topics in the cluster.
+        max_partitions_per_topic: partitions of one topic.
+        max_partitions: partitions of all topics together.
+        default_partitions: the number of partitions that a new topic gets if it asks for 0.
+        max_record_bytes: the highest ``max_record_bytes`` that a topic may set.
+        max_groups: consumer groups in the cluster.
         max_members_per_group: members of one group.
-        max_members: of all groups together.
-        max_flows: rows of partitions read by groups, of all groups.
-        max_retries: records of all groups that wait for another attempt.
-        max_marks_per_topic: idempotency keys one topic remembers, and transactions.
-        max_marks: of all topics together.
-        max_settled_ahead: how far behind the first record of a partition that a group has not
-            settled it may have settled others, in records.
-        max_settle_runs: runs of offsets in one SettleOp, and in what one TransactOp consumes;
-            also chunks of bits they concern, and partitions.
+        max_members: members of all groups together.
+        max_flows: pairs of a group and a partition that it reads.
+        max_retries: records that wait for another attempt, in all groups together.
+        max_marks_per_topic: idempotency keys stored for one topic. Transaction results count as one topic.
+        max_marks: idempotency keys and transaction results in the cluster.
+        max_settled_ahead: how many records past its first unsettled one a group may settle in a partition.
+        max_settle_runs: runs of offsets that one SettleOp or TransactOp settles. The same bound applies to
+            the chunks of bits and to the partitions that the runs touch.
         max_settle_retries: retries in one SettleOp.
-        max_dead_bytes: dead letters in one SettleOp.
-        max_transaction_bytes: records in one TransactOp.
-        max_producers: rows of idempotent producers, one per producer and
-            partition it wrote to; expiry makes room.
+        max_dead_bytes: bytes of dead letters in one SettleOp.
+        max_transaction_bytes: bytes of records in one TransactOp.
+        max_producers: pairs of an idempotent producer and a partition that it wrote to. Idle ones expire.
         max_batches_per_append: batches in one AppendOp.
         max_grants: grants of all identities.
-        max_tokens: tokens of all identities, expired ones that nobody has forgotten yet included.
-        max_grants_per_change: grants that one ChangeAccessOp gives and takes.
+        max_tokens: tokens of all identities, including expired ones that are not deleted yet.
+        max_grants_per_change: grants that one ChangeAccessOp adds and removes.
         max_quotas: quotas of all identities and topics.
-        max_routes: routes at a time.
-        max_route_sources: pairs of a route and a topic that it reads, when a route is set.
-        max_named_replays: named replays at a time, those that are done included.
-        max_backlog_limits: groups that one topic limits the backlog of.
-        max_audit_bytes: the batch of one AuditedOp.
+        max_routes: routes in the cluster.
+        max_route_sources: pairs of a route and a topic that it reads. This is checked when a route is set.
+        max_named_replays: named replays, including finished ones.
+        max_backlog_limits: groups for which one topic sets a backlog limit.
+        max_audit_bytes: bytes of the audit batch in one AuditedOp.
         max_delayed: delayed records of all topics.
-        max_delayed_bytes: their keys, values and headers together.
+        max_delayed_bytes: bytes of the keys, values and headers of all delayed records.
         max_delay_changes: records that one TransactOp delays or cancels.
         max_schedules: schedules of all topics.
         max_erase_keys: keys of one erasure.
         max_running_erasures: erasures that have not finished.
-        max_erasure_bytes: the definitions of the erasures that are kept for backups; the oldest ones go.
-        step_rows: rows one operation may delete per table (trimming, deletion,
-            expiry), so that one entry never takes long.
-        scan_rows: rows one operation may look at to find those to delete.
+        max_erasure_bytes: bytes of erasure definitions kept for backups. Beyond this, the oldest are
+            deleted.
+        step_rows: rows per table that one operation may trim, delete or expire, so that no entry takes
+            long.
+        scan_rows: rows that one operation may examine to find those to delete.
     """
 
     max_topics: int = 1000

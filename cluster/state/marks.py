@@ -61,7 +61,7 @@ def check_marks(context: EntryContext, topic: TopicRow, op: log_pb2.AppendOp) ->
         OverloadedError: as many keys are remembered as there may be.
     """
     if op.producer_id:
-        # A known record is taken out of its batch: that would be a gap in the producer's sequence.
+        # Removing a duplicate record from its batch would leave a gap in the producer's sequence.
         raise InvalidArgumentError(
             "idempotency keys together with a producer_id", metadata={"field": "idempotency_keys"}
         )

@@ -92,7 +92,7 @@ def note_deletion(context: EntryContext, topic: TopicRow) -> None:
 
 
 def count_deletion(context: EntryContext, topic_id: int) -> bool:
-    """Count for the next groups of a deleted topic, and tell whether all groups have been counted."""
+    """Count a deleted topic's missed records for the next groups. Return True after the last group."""
     w, budget = context.w, context.limits.scan_rows
     deletion = cursors.deletion(w, topic_id)
     if deletion is None:

@@ -20,7 +20,7 @@ def check_name(name: str, *, what: str, field: str) -> str:
     """Return the name if it has 1 to 249 characters of [A-Za-z0-9._-] and is not "." or "..".
 
     Raises:
-        InvalidArgumentError: it is not; ``metadata["field"]`` is ``field``.
+        InvalidArgumentError: the name is invalid; ``metadata["field"]`` is ``field``.
     """
     if _NAME.fullmatch(name) is None or name in (".", ".."):
         shown = name if len(name) <= 64 else name[:64] + "..."
@@ -31,17 +31,17 @@ def check_name(name: str, *, what: str, field: str) -> str:
     return name
 
 
-#: What the names of the brokers' own groups start with: those that keep the lists of dead letters.
+#: The name prefix of the hidden groups with which brokers track dead letters.
 HIDDEN_PREFIX = "_dead/"
 
 
 def check_group_name(name: str, *, field: str = "group") -> str:
     """Return the name if it is valid for a user's group or a dead-letter topic's hidden group.
 
-    Users cannot make a name with a slash: services call ``check_name``.
+    Users cannot name a hidden group, because services call ``check_name``, which refuses a slash.
 
     Raises:
-        InvalidArgumentError: it is neither; ``metadata["field"]`` is ``field``.
+        InvalidArgumentError: the name is invalid; ``metadata["field"]`` is ``field``.
     """
     check_name(name.removeprefix(HIDDEN_PREFIX), what="group", field=field)
     return name
@@ -53,7 +53,7 @@ def is_hidden(group: str) -> bool:
 
 
 _REPLAY_PREFIX = "_replay/"
-#: The name of a replay's hidden group holds this name and that of the live group, and has to fit into keys.
+#: A replay's name is short, because it must fit into a key together with the name of its live group.
 MAX_REPLAY_NAME = 100
 
 
@@ -89,7 +89,7 @@ def check_replay_name(name: str, *, field: str = "name") -> str:
     """Return the name of a replay if it is valid.
 
     Raises:
-        InvalidArgumentError: it is not; ``metadata["field"]`` is ``field``.
+        InvalidArgumentError: the name is invalid; ``metadata["field"]`` is ``field``.
     """
     if len(name) > MAX_REPLAY_NAME:
         raise InvalidArgumentError(
@@ -103,7 +103,7 @@ def check_member_id(member: str, *, field: str = "member_id") -> str:
     """Return a member's id if it has 1 to 64 characters of [A-Za-z0-9._-].
 
     Raises:
-        InvalidArgumentError: it is not; ``metadata["field"]`` is ``field``.
+        InvalidArgumentError: the id is invalid; ``metadata["field"]`` is ``field``.
     """
     if _MEMBER_ID.fullmatch(member) is None:
         raise InvalidArgumentError(
@@ -120,7 +120,7 @@ def check_pattern(pattern: str, *, field: str = "pattern") -> str:
     """Return a grant's pattern if it is valid: a name in which ``*`` stands for any characters.
 
     Raises:
-        InvalidArgumentError: it is not; ``metadata["field"]`` is ``field``.
+        InvalidArgumentError: the pattern is invalid; ``metadata["field"]`` is ``field``.
     """
     if _PATTERN.fullmatch(pattern) is None:
         raise InvalidArgumentError(

@@ -72,8 +72,8 @@ def _check_members(context: EntryContext, op: log_pb2.ReshapeOp) -> None:
     """Check the members that the group will have after the operation.
 
     Raises:
-        InvalidArgumentError: an id that is none, an owner that is no member.
-        LimitExceededError: too many members.
+        InvalidArgumentError: a member's id is invalid or joins twice, or an owner is not a member.
+        LimitExceededError: the group or the cluster would have too many members.
     """
     w, limits = context.w, context.limits
     joining = {check_member_id(each.id, field="join") for each in op.join}
@@ -102,7 +102,8 @@ def _check_owners(context: EntryContext, op: log_pb2.ReshapeOp, ordering: Orderi
     """Check that the named partitions can have owners.
 
     Raises:
-        HoldfastError: partitions that cannot be owned, or too many.
+        HoldfastError: the group is not ordered by partition, a partition is unknown or named twice, or
+            there would be too many flow rows.
     """
     if op.owners and ordering != Ordering.PARTITION:
         raise InvalidArgumentError(
@@ -131,7 +132,10 @@ def _opened(context: EntryContext, op: log_pb2.ReshapeOp) -> list[CommittedOffse
 
 
 def _note_restarts(context: EntryContext, group: str, opened: list[CommittedOffset]) -> None:
-    """Note where a group begins with stored records: a deleted group of its name may have redriven some."""
+    """Store a group's first positions as restarts, where records already follow them.
+
+    A deleted group of the same name may have redriven some of those records.
+    """
     for start in opened:
         state = partitions.read_state(context.w, start.topic_id, start.partition)
         has_records = state is not None and start.offset < state.next_offset

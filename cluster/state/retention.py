@@ -17,7 +17,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: Operations of one plan; with ``step_rows`` each they bound an entry's work.
+#: The maximum number of operations in one plan. Together with ``step_rows``, it bounds an entry's work.
 MAX_OPS = 16
 
 
@@ -93,10 +93,11 @@ def plan_mark_expiry(
 def _before_by_time(
     r: Reader, topic: TopicRow, partition: int, state: PartitionState, wall_us: int, log_us: int
 ) -> int:
-    """Return up to where batches were appended longer ago than the topic keeps them.
+    """Return the offset below which all batches are older than the topic's retention time.
 
-    An age is measured on the clock that stamped the batch. A stamp ahead of the wall clock comes from the
-    log clock, after some leader's clock was ahead. By that clock the batches from before would be too old.
+    A batch's age is measured on the clock that stamped it. If a leader's clock was ahead, the log clock
+    stays ahead of the wall clock. Only batches stamped in the future are measured on the log clock, because
+    earlier batches would seem too old on it.
     """
     if not topic.retention_ms or state.start_offset == state.next_offset:
         return 0

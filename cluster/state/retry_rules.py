@@ -88,7 +88,7 @@ def _when(
         return State.SUSPECT, now_us
     if item.cause == LET_GO:
         return State.WAITING, now_us
-    if item.cause == REJECT:  # there is no dead-letter topic that would take it
+    if item.cause == REJECT:  # The group has no dead-letter topic, so the record is parked.
         return State.PARKED_FOR_GOOD, NEVER_US
     asked = item.delay_ms if item.HasField("delay_ms") else None
     if item.cause == PARK:

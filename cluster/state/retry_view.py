@@ -8,7 +8,7 @@ from holdfast.storage import groups, partitions, retries, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow, State
 
-#: Rows one page looks at: with few parked ones among many that wait, a page may come out short.
+#: The maximum number of rows examined for one page. A page of only parked records may therefore be short.
 MAX_ROWS = 10_000
 
 #: Topic id, partition, offset.

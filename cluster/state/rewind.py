@@ -27,10 +27,10 @@ _LONGEST_KEY = 511
 
 
 def rewind_clock(context: EntryContext, op: log_pb2.RewindClockOp) -> log_pb2.OpResult:
-    """Rewind the next rows; with ``more`` the result names the step that follows.
+    """Rewind the next rows. If the result says ``more``, it also names the next step.
 
     Raises:
-        InvalidArgumentError: no result has named this step.
+        InvalidArgumentError: the operation names an unknown table or an overlong key.
     """
     if op.table >= len(_TABLES) or len(op.start) > _LONGEST_KEY:
         raise InvalidArgumentError("no such step of rewinding the clock")
@@ -88,7 +88,7 @@ def _mark(context: EntryContext, key: bytes) -> bool:
     return marks.shorten(context.w, key, context.time_us + keep_ms * 1_000)
 
 
-#: The tables in the order of the steps, and what rewinds one row; it tells whether the row was changed.
+#: The tables in the order of the steps, each with a function that rewinds a row and tells if it changed.
 _TABLES: tuple[tuple[Table, Callable[[EntryContext, bytes], bool]], ...] = (
     (Table.PARTITIONS, _partition),
     (Table.RETRIES, _retry),

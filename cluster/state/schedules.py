@@ -113,7 +113,7 @@ def check_unscheduled(r: Reader, topic: TopicRow) -> None:
     """Check that no schedule publishes to a topic that is about to be deleted.
 
     Raises:
-        FailedPreconditionError: one does.
+        FailedPreconditionError: a schedule publishes to the topic.
     """
     for _, name in ticks.scan(r, topic.id):
         raise FailedPreconditionError(

@@ -15,7 +15,7 @@ MAX_SEQUENCE = (1 << 63) - 1
 
 
 class Duplicate(NamedTuple):
-    """Where the batch was stored the first time; -1 and 0 when that is forgotten."""
+    """Holds a batch's original offset and append time, or -1 and 0 if they are no longer known."""
 
     base_offset: int
     append_time_us: int

@@ -98,7 +98,7 @@ def check_not_erased(context: EntryContext, op: log_pb2.SettleOp) -> None:
     """Check that the records which an operation copies cannot have been erased since they were read.
 
     Raises:
-        FencedError: they can; ``metadata["erased_at"]`` is set.
+        FencedError: an erasure has removed records since the read; ``metadata["erased_at"]`` is set.
     """
     erased_at = erasures.summary(context.w).erased_at
     if op.erased_at != erased_at:
@@ -112,7 +112,7 @@ def check_size(flows: Sequence[log_pb2.FlowSettle], limits: StateLimits) -> None
     """Check that the flows fit into one operation, and name each partition once.
 
     Raises:
-        InvalidArgumentError: more than one operation may hold, or a partition twice.
+        InvalidArgumentError: there are too many runs or retries, or a partition is named twice.
     """
     if len({(flow.topic_id, flow.partition) for flow in flows}) < len(flows):
         raise InvalidArgumentError("a partition is named twice", metadata={"field": "flows"})
@@ -237,7 +237,8 @@ def _check_dead(
 ) -> list[tuple[log_pb2.AppendOp, Checked]]:
     letters = sum([item.dead for flow in op.flows for item in flow.retries])
     limit = context.limits.max_dead_bytes
-    if blob_length > limit and letters > 1:  # a single one may be as large as any record
+    # A single dead letter is exempt, because it may be as large as any record.
+    if blob_length > limit and letters > 1:
         raise too_large(blob_length, "bytes of dead letters", limit)
     start = blob_start
     records = 0

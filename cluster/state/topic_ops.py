@@ -21,7 +21,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, records_pb2, topics_pb2
 
-#: A second to a week, in milliseconds.
+#: A topic may keep idempotency keys for one second to one week.
 _SHORTEST_TTL_MS = 1_000
 _LONGEST_TTL_MS = 604_800_000
 #: The priorities that are valid at this release's feature levels. A later release may add more.
@@ -98,7 +98,8 @@ def update_topic(context: EntryContext, op: log_pb2.UpdateTopicOp) -> log_pb2.Op
         if name not in _CAN_STAY:
             raise InvalidArgumentError(f"a topic has no limit {name[:64]!r}", metadata={"field": "unchanged"})
     FieldMask(paths=op.unchanged).MergeMessage(topic_message(old).limits, limits, replace_repeated_field=True)
-    # Released clients do not know these two, and must not turn compaction off by an update of another limit.
+    # Keep the compaction settings if they are absent. Older clients do not know them, and must not turn
+    # compaction off by updating another limit.
     if not limits.HasField("compact_after_ms"):
         limits.compact_after_ms = old.compact_after_ms
     if not limits.HasField("tombstone_ttl_ms"):
@@ -130,7 +131,7 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
     lineage.remove(context.w, row)
     schemas.remove(context.w, row.id)
     if delayed.totals(context.w, row.id).records:
-        context.touched.add(TIMERS_CHANGED)  # The leader's job drops them.
+        context.touched.add(TIMERS_CHANGED)  # The leader's timer job drops the topic's delayed records.
     context.catalog.forget(row.id)
     # Nobody can redrive from a deleted topic, so delete its hidden group. Sweeps delete the group's rows.
     groups.forget(context.w, HIDDEN_PREFIX + row.name)

@@ -44,11 +44,10 @@ _Append = tuple[log_pb2.AppendOp, Checked]
 def transact(
     context: EntryContext, op: log_pb2.TransactOp, blob_start: int, blob_length: int
 ) -> log_pb2.OpResult:
-    """Store the batches, settle the records and change the delayed ones, or do nothing.
+    """Append the batches, settle the records and change the delayed records, all or nothing.
 
-    A repeat, by the transaction's id, is given the first answer for ``keep_ms``.
-    The hidden group of a dead-letter topic comes into being with the first record
-    consumed from it; every other has to be there.
+    For ``keep_ms``, a transaction with the same id gets the first result again. Every consuming group must
+    exist, except for a dead-letter topic's hidden group, which is created on first use.
 
     Raises:
         HoldfastError: refused, nothing was written.
@@ -102,7 +101,8 @@ def _check_appends(
     """Check all appends of a transaction, and return them ready to be stored.
 
     Raises:
-        RepeatedKeysError: records of any of the appends are stored; batches are counted through all of them.
+        RepeatedKeysError: an idempotency key is already known. The error numbers the batches consecutively
+            across all appends.
     """
     checked: list[_Append] = []
     repeated: list[log_pb2.MarkedRecord] = []
