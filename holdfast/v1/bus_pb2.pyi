@@ -247,7 +247,7 @@ class PartitionOffsets(_message.Message):
     def __init__(self, offsets: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class ReplayRequest(_message.Message):
-    __slots__ = ("topic", "partitions", "start", "end", "time_basis", "follow", "linearizable", "format", "max_message_bytes", "resume", "heartbeat_ms", "skips_blanks", "joins")
+    __slots__ = ("topic", "partitions", "start", "end", "time_basis", "follow", "linearizable", "format", "max_message_bytes", "resume", "heartbeat_ms", "skips_blanks", "joins", "skips_removed")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
@@ -261,6 +261,7 @@ class ReplayRequest(_message.Message):
     HEARTBEAT_MS_FIELD_NUMBER: _ClassVar[int]
     SKIPS_BLANKS_FIELD_NUMBER: _ClassVar[int]
     JOINS_FIELD_NUMBER: _ClassVar[int]
+    SKIPS_REMOVED_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partitions: _containers.RepeatedScalarFieldContainer[int]
     start: Position
@@ -274,10 +275,11 @@ class ReplayRequest(_message.Message):
     heartbeat_ms: int
     skips_blanks: bool
     joins: bool
-    def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., follow: bool = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., skips_blanks: bool = ..., joins: bool = ...) -> None: ...
+    skips_removed: bool
+    def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., follow: bool = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., skips_blanks: bool = ..., joins: bool = ..., skips_removed: bool = ...) -> None: ...
 
 class ReplayMergedRequest(_message.Message):
-    __slots__ = ("topics", "start", "end", "time_basis", "linearizable", "format", "max_message_bytes", "resume", "follow", "extend", "history", "joins")
+    __slots__ = ("topics", "start", "end", "time_basis", "linearizable", "format", "max_message_bytes", "resume", "follow", "extend", "history", "joins", "skips_removed")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
@@ -290,6 +292,7 @@ class ReplayMergedRequest(_message.Message):
     EXTEND_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     JOINS_FIELD_NUMBER: _ClassVar[int]
+    SKIPS_REMOVED_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedScalarFieldContainer[str]
     start: Position
     end: Position
@@ -302,7 +305,8 @@ class ReplayMergedRequest(_message.Message):
     extend: bool
     history: bytes
     joins: bool
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., follow: bool = ..., extend: bool = ..., history: _Optional[bytes] = ..., joins: bool = ...) -> None: ...
+    skips_removed: bool
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., follow: bool = ..., extend: bool = ..., history: _Optional[bytes] = ..., joins: bool = ..., skips_removed: bool = ...) -> None: ...
 
 class ReplayResponse(_message.Message):
     __slots__ = ("batches", "records", "progress", "caught_up", "unconfirmed", "missed", "order")

@@ -90,7 +90,7 @@ class RecordBatch(_message.Message):
     def __init__(self, count: _Optional[int] = ..., compression: _Optional[_Union[Compression, str]] = ..., crc32c: _Optional[int] = ..., records: _Optional[bytes] = ...) -> None: ...
 
 class StoredBatch(_message.Message):
-    __slots__ = ("topic", "partition", "base_offset", "append_time_us", "first_offset", "last_offset", "batch", "append_time_deltas_us")
+    __slots__ = ("topic", "partition", "base_offset", "append_time_us", "first_offset", "last_offset", "batch", "append_time_deltas_us", "removed")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -99,6 +99,7 @@ class StoredBatch(_message.Message):
     LAST_OFFSET_FIELD_NUMBER: _ClassVar[int]
     BATCH_FIELD_NUMBER: _ClassVar[int]
     APPEND_TIME_DELTAS_US_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     base_offset: int
@@ -107,4 +108,5 @@ class StoredBatch(_message.Message):
     last_offset: int
     batch: bytes
     append_time_deltas_us: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., base_offset: _Optional[int] = ..., append_time_us: _Optional[int] = ..., first_offset: _Optional[int] = ..., last_offset: _Optional[int] = ..., batch: _Optional[bytes] = ..., append_time_deltas_us: _Optional[_Iterable[int]] = ...) -> None: ...
+    removed: bytes
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., base_offset: _Optional[int] = ..., append_time_us: _Optional[int] = ..., first_offset: _Optional[int] = ..., last_offset: _Optional[int] = ..., batch: _Optional[bytes] = ..., append_time_deltas_us: _Optional[_Iterable[int]] = ..., removed: _Optional[bytes] = ...) -> None: ...

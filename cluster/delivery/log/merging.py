@@ -72,10 +72,11 @@ class MergedLog:
     Args:
         joins: join the small batches of each partition. Slices are then ordered by their first batches, and
             ``interleaving`` gives the order of all records.
+        with_blanks: as in ``read_step``.
     """
 
-    def __init__(self, window: TimeWindow | None, *, joins: bool = False) -> None:
-        self._joins = joins
+    def __init__(self, window: TimeWindow | None, *, joins: bool = False, with_blanks: bool = False) -> None:
+        self._joins, self._with_blanks = joins, with_blanks
         self._window = window
         #: The next batch of each span that has one.
         self._heads: list[tuple[tuple[int, int, int], IndexRow, Span]] = []
@@ -111,7 +112,7 @@ class MergedLog:
         while heads and max_rows > 0:
             _, row, span = heads[0]
             if window is None or may_lie_in(window, row):
-                max_bytes -= size_when_read(reader, row)
+                max_bytes -= row.length if self._with_blanks else size_when_read(reader, row)
                 if max_bytes < 0 and stops:
                     break
             max_rows -= 1
@@ -148,6 +149,7 @@ class MergedLog:
                 max_rows=_UNLIMITED,
                 window=self._window,
                 joins=self._joins,
+                with_blanks=self._with_blanks,
             )
             if step is None or (step.next_offset == offset and not step.finished):
                 raise _missing(reader, span.ref, offset)

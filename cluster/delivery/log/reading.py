@@ -124,6 +124,7 @@ def read_step(
                 max_bytes=max_bytes - step.bytes,
                 max_rows=max_rows - step.rows + 1,
                 window=window,
+                with_blanks=with_blanks,
             )
         if item.joined:
             step.rows += len(item.joined) - 1
@@ -135,7 +136,7 @@ def read_step(
             step.slices.append(item)
             step.next_offset = item.last + 1
             step.bytes += item.row.length
-            step.records += item.records
+            step.records += item.records - item.blanks
         if step.records >= max_records or step.bytes >= max_bytes or step.next_offset < row.next_offset:
             return step
     if expected < limit and not step.slices:

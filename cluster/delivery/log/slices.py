@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import cache
 from itertools import islice
 
 import msgspec
@@ -15,13 +16,17 @@ import msgspec
 from holdfast.common.joined_batches import SMALL_BYTES, can_join, join_batches
 from holdfast.common.redrives import MARK
 from holdfast.common.time_window import TimeWindow
-from holdfast.storage import partitions
+from holdfast.records import encode_records
+from holdfast.storage import bits, partitions
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
+from holdfast.v1 import records_pb2
 
 #: These limits keep one join to a few milliseconds.
 MAX_JOINED_RECORDS, MAX_JOINED_BYTES = 512, 256 << 10
+#: Filling a longer hole with blank records would cost more than beginning another slice.
+_MAX_FILLED_HOLE = 64
 
 
 class Slice(msgspec.Struct, frozen=True, gc=False):
@@ -41,6 +46,12 @@ class Slice(msgspec.Struct, frozen=True, gc=False):
     @property
     def records(self) -> int:
         return self.last - self.first + 1
+
+    @property
+    def blanks(self) -> int:
+        """Return how many of ``records`` only stand in the place of removed records."""
+        removed = self.row.removed >> (self.first - self.row.base_offset)
+        return (removed & bits.span(0, self.records)).bit_count() if removed else 0
 
     @property
     def is_whole(self) -> bool:
@@ -79,17 +90,19 @@ def join_following(
     max_bytes: int = MAX_JOINED_BYTES,
     max_rows: int = MAX_JOINED_RECORDS,
     window: TimeWindow | None = None,
+    with_blanks: bool = False,
 ) -> Slice:
     """Join a small batch with the small batches that follow it below offset ``stop``, or else return it.
 
     The join ends before whatever needs a decision of the reader: removed records, redriven copies, a batch
     outside the window, and damage. The reader meets those one batch at a time. The limits include ``start``.
+    With ``with_blanks`` the join fills short holes with blank records, and marks these in ``row.removed``.
     """
     head, data = start.row, start.data
     end, stop = head.next_offset, min(stop, head.base_offset + MAX_JOINED_RECORDS)
     if end >= stop or not can_join(data) or head.removed or MARK in data or not start.is_whole:
         return start
-    rows, batches = [head], [data]
+    rows, batches, removed = [head], [data], 0
     room = min(max_bytes, MAX_JOINED_BYTES) - head.length
     # The read that begins at the damaged row raises the error, after the records before it were served.
     with suppress(DamagedRowError):
@@ -100,7 +113,10 @@ def join_following(
             if row.length > SMALL_BYTES or row.removed or (window and not may_lie_in(window, row)):
                 break
             data = partitions.read_batch(reader, row, verify=True)
-            if not can_join(data) or data.find(MARK) >= 0:
+            if with_blanks and row.is_hole and row.count <= _MAX_FILLED_HOLE:
+                data = _blank_batch(row.count)
+                removed |= bits.span(0, row.count) << (end - head.base_offset)
+            elif not can_join(data) or data.find(MARK) >= 0:
                 break
             rows.append(row)
             batches.append(data)
@@ -112,7 +128,13 @@ def join_following(
         head,
         count=end - head.base_offset,
         length=len(data),
+        removed=removed,
         min_timestamp_us=min([row.min_timestamp_us for row in rows]),
         max_timestamp_us=max([row.max_timestamp_us for row in rows]),
     )
     return Slice(whole, head.base_offset, end - 1, data, rows)
+
+
+@cache
+def _blank_batch(count: int) -> bytes:
+    return encode_records(records_pb2.Records(values=[b""] * count), [0] * count)

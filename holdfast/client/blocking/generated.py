@@ -938,6 +938,7 @@ class BlockingCalls:
 
         With ``join``, records that were published one at a time also come in large batches, which is faster.
         The records of such a batch have different append times, so read ``Batch.append_times_us``.
+        A batch then also continues past records that compaction or erase removed, so read ``Batch.offsets``.
 
         Raises:
             HoldfastError: the errors of ``replay``.

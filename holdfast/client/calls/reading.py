@@ -166,6 +166,7 @@ class ReadingCalls(Calls):
 
         With ``join``, records that were published one at a time also come in large batches, which is faster.
         The records of such a batch have different append times, so read ``Batch.append_times_us``.
+        A batch then also continues past records that compaction or erase removed, so read ``Batch.offsets``.
 
         Raises:
             HoldfastError: the errors of ``replay``.
@@ -190,6 +191,7 @@ class ReadingCalls(Calls):
                 time_basis=time_basis,
                 timeout=timeout,
                 resume=resume,
+                skips_removed=join,
             )
         elif partitions:
             raise InvalidArgumentError(
@@ -208,6 +210,7 @@ class ReadingCalls(Calls):
                 timeout=timeout,
                 follow=follow,
                 resume=bookmark,
+                skips_removed=join,
             )
             if follow or bookmark is not None:
                 feature, field = "merged replays that follow or resume", "follow" if follow else "resume"

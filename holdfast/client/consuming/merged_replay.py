@@ -31,6 +31,7 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
         timeout: float,
         follow: bool = False,
         resume: Bookmark | None = None,
+        skips_removed: bool = False,
     ) -> None:
         now_us = connection.effects.wall_us()
         try:
@@ -48,6 +49,7 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
             linearizable=linearizable,
             format=bus_pb2.FORMAT_BATCHES,
             joins=True,
+            skips_removed=skips_removed,
             follow=follow,
         )
         if resume is not None and resume != Bookmark():

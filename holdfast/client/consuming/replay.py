@@ -35,6 +35,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         heartbeat_ms: int = 0,
         skips_blanks: bool = False,
         resume: Mapping[int, int] | None = None,
+        skips_removed: bool = False,
     ) -> None:
         now_us = connection.effects.wall_us()
         request = bus_pb2.ReplayRequest(
@@ -46,6 +47,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
             linearizable=linearizable,
             format=bus_pb2.FORMAT_BATCHES,
             joins=True,
+            skips_removed=skips_removed,
             heartbeat_ms=heartbeat_ms,
             skips_blanks=skips_blanks,
         )

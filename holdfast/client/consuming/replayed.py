@@ -19,7 +19,7 @@ class Replayed:
         HoldfastError: the batch does not decode.
     """
 
-    __slots__ = ("_append_times", "_base", "_columns", "_window", "next_offset", "place")
+    __slots__ = ("_append_times", "_base", "_columns", "_removed", "_window", "next_offset", "place")
 
     def __init__(self, stored: Stored, first: int, window: TimeWindow | None) -> None:
         facts = stored.facts
@@ -31,9 +31,12 @@ class Replayed:
         if deltas and len(deltas) != self._columns.count:
             raise self._corrupt(f"{len(deltas)} append times")
         self._append_times: int | list[int] = [base_us + delta for delta in deltas] if deltas else base_us
+        removed = int.from_bytes(facts.removed, "little")
+        # This has a binary digit for each record, because testing a bit of a long number copies the number.
+        self._removed = f"{removed:0{self._columns.count}b}"[::-1] if removed else ""
 
     def take(self, count: int) -> Batch | None:
-        """Pass the next offsets, and return those of their records that lie in the window.
+        """Pass the next offsets, and return those of their records that remain and lie in the window.
 
         Raises:
             CorruptBatchError: the batch does not hold these offsets.
@@ -43,12 +46,15 @@ class Replayed:
             raise self._corrupt(f"{self.next_offset}..{self.next_offset + count - 1}")
         self.next_offset += count
         pick: range | list[int] = range(first, first + count)
+        chosen = pick
+        if removed := self._removed:
+            chosen = [index for index in pick if removed[index] == "0"]
         if self._window is not None:
-            chosen = self._window.select(self._columns.timestamps_us, pick)
-            if not chosen:
-                return None
-            if len(chosen) != count:
-                pick = chosen
+            chosen = self._window.select(self._columns.timestamps_us, chosen)
+        if not chosen:
+            return None
+        if len(chosen) != count:
+            pick = chosen
         topic, partition = self.place
         return Batch(topic, partition, self._base, self._append_times, self._columns, pick)
 

@@ -12,8 +12,8 @@ from holdfast.v1 import bus_pb2, records_pb2
 _OPEN_BYTES = 16 << 10
 
 _TEXT = 0x0A
-#: The tags of the topic and of the append times, which a length follows.
-_SIZED = frozenset((_TEXT, 0x42))
+#: The tags of the topic, the append times and the removed records, which a length follows.
+_SIZED = frozenset((_TEXT, 0x42, 0x4A))
 _NUMBERS = frozenset((0x10, 0x18, 0x20, 0x28, 0x30))
 
 

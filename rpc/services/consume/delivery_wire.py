@@ -15,6 +15,7 @@ from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.common.wire_format import varint
 from holdfast.records import decode_batch
 from holdfast.rpc.services.consume.decoding import add_records
+from holdfast.storage import bits
 from holdfast.v1 import bus_pb2, records_pb2
 
 Parts = list[bytes]
@@ -36,6 +37,7 @@ def batches_field(topic: str, slices: Iterable[Slice]) -> tuple[Parts, int]:
             first_offset=item.first,
             last_offset=item.last,
             append_time_deltas_us=item.append_deltas_us() if item.joined else None,
+            removed=bits.pack_short(row.removed) if row.removed else None,
         ).SerializeToString()
         length = varint(len(data))
         size = len(head) + 1 + len(length) + len(data)

@@ -52,7 +52,12 @@ class MergedReading:
         self._confirmed = confirmed
         self._names, self._patterns = _sources(request)
         self._window, self.max_bytes, self._decoder = check_options(request, settings, now_us)
-        self._log = MergedLog(self._window.times, joins=request.joins and self._decoder is None)
+        as_batches = self._decoder is None
+        self._log = MergedLog(
+            self._window.times,
+            joins=request.joins and as_batches,
+            with_blanks=request.skips_removed and as_batches,
+        )
         self._spans: dict[tuple[int, int], Span] = {}
         self._end_index = 0
         self._resume = {(each.topic_id, each.partition): each for each in request.resume}
@@ -146,7 +151,7 @@ class MergedReading:
                 topic_id = item.row.topic_id
                 encoded, size = batches_field(self.names[topic_id], (item,))
                 parts += encoded
-                records[topic_id] += item.records
+                records[topic_id] += item.records - item.blanks
                 sizes[topic_id] += size
         else:
             offsets = self._decode(self._decoder, response, max_bytes, records, sizes)

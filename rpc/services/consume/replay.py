@@ -404,7 +404,7 @@ class _Reading:
             max_records=1 << 62,
             max_rows=rows,
             window=self._window.times,
-            with_blanks=self._request.skips_blanks,
+            with_blanks=self._request.skips_blanks or (self._request.skips_removed and self._decoder is None),
             joins=self._request.joins or self._decoder is not None,
         )
         if step is None:

@@ -83,6 +83,10 @@ def read(reader, offset, **options):
             deltas = item.append_deltas_us() or [0] * batch.count
             assert not (item.joined and MARK in item.data), "groups judge redriven copies by their own rows"
             for at in range(item.first - base, item.last + 1 - base):
+                if item.row.is_removed(base + at):
+                    assert options["with_blanks"]
+                    assert not any((batch.keys[at], batch.values[at], batch.headers[at]))
+                    continue
                 found.append((base + at, item.row.append_time_us + deltas[at], *fields(batch, at)))
         if step.finished or step.next_offset == offset:
             return found
@@ -116,7 +120,8 @@ def test_joined_reads_give_the_same_records_and_stop_at_the_same_damage(seed):
             "window": rng.choice([None, None, TimeWindow("record", 10, 90), by_append]),
             "with_blanks": rng.random() < 0.5,
         }
-        assert read(log.w, start, joins=True, **options) == read(log.w, start, **options)
+        expected = read(log.w, start, **options | {"with_blanks": False})
+        assert read(log.w, start, joins=True, **options) == expected
 
 
 @pytest.mark.parametrize("seed", range(6))
