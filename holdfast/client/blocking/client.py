@@ -9,6 +9,7 @@ from functools import partial
 from types import TracebackType, UnionType
 from typing import Any, TypeVar, overload
 
+from holdfast.client.blocking.bundles import Bundler
 from holdfast.client.blocking.consumer import SyncConsumer
 from holdfast.client.blocking.generated import BlockingCalls
 from holdfast.client.blocking.loop_thread import LoopThread
@@ -165,8 +166,14 @@ class SyncClient(BlockingCalls):
     ) -> Iterator[Record]:
         """Yield the records of one topic or of several. See ``Client.replay``."""
         decode = chosen_decoder(payload, decode)
-        for batch in self.replay_batches(topic, join=True, **options):
-            yield from records_of(batch, decode)
+        bundler = Bundler()
+        for name in ("on_caught_up", "on_progress", "on_missed"):
+            if options.get(name) is not None:
+                options[name] = bundler.in_order(options[name])
+        batches = self._client.replay_batches(topic, join=True, **options)
+        for bundle in self._inner.iterate(bundler.bundles(batches)):
+            for batch in bundle:
+                yield from records_of(batch, decode)
 
     @overload
     def table(

@@ -1,0 +1,72 @@
+"""Bundles the small batches of a replay, because a change of thread costs more than reading such a batch.
+
+Batches stay small where the partitions of a merged replay interleave, and with brokers before release 0.5.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from functools import partial
+from itertools import groupby
+from typing import cast
+
+from holdfast.client.model.types import Batch
+
+#: A bundle ends with the batch that brings it to this many records.
+MAX_RECORDS = 64
+
+
+class Bundler:
+    """Collects the batches that are ready at once. It never waits for a second batch."""
+
+    def __init__(self) -> None:
+        self._ready: list[Batch | Callable[[], object]] = []
+        self._records = 0
+        self._wanted, self._arrived = asyncio.Event(), asyncio.Event()
+
+    def in_order(self, callback: Callable[..., object]) -> Callable[..., None]:
+        """Wrap a callback of the replay, so that it runs only after the batches before it were used."""
+        return lambda *arguments: self._add(partial(callback, *arguments))
+
+    async def bundles(self, batches: AsyncGenerator[Batch, None]) -> AsyncGenerator[list[Batch], None]:
+        """Yield the batches in lists. An error of the replay comes after the batches before it."""
+        reading = asyncio.create_task(self._read(batches))
+        reading.add_done_callback(lambda _: self._arrived.set())
+        try:
+            while self._ready or not reading.done():
+                if not self._ready:
+                    self._wanted.set()
+                    await self._arrived.wait()
+                    self._wanted.clear()
+                self._arrived.clear()
+                ready, self._ready, self._records = self._ready, [], 0
+                for are_calls, items in groupby(ready, callable):
+                    if not are_calls:
+                        yield cast("list[Batch]", list(items))
+                        continue
+                    for call in items:
+                        cast("Callable[[], object]", call)()
+            if (error := reading.result()) is not None:
+                raise error
+        finally:
+            reading.cancel()
+
+    async def _read(self, batches: AsyncGenerator[Batch, None]) -> Exception | None:
+        """Read on while the caller waits, and return the error that ended the replay."""
+        try:
+            async with aclosing(batches):
+                async for batch in batches:
+                    self._add(batch)
+                    self._records += len(batch)
+                    if self._records >= MAX_RECORDS:
+                        self._wanted.clear()
+                    await self._wanted.wait()
+        except Exception as error:  # noqa: BLE001  (``bundles`` raises it, unless the caller has left)
+            return error
+        return None
+
+    def _add(self, item: Batch | Callable[[], object]) -> None:
+        self._ready.append(item)
+        self._arrived.set()
