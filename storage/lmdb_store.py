@@ -77,7 +77,8 @@ class _Snapshot:
         """
         for _ in range(_TRIES):
             overlays = side.overlays
-            self._txn = txn = side.environment.env.begin(buffers=self._buffers)
+            env = side.environment.env
+            self._txn = txn = env.begin(buffers=True) if self._buffers else env.begin()
             epoch_row = bytes(txn.get(EPOCH, b""))
             for overlay in overlays:
                 if overlay is not None and overlay.epoch_row == epoch_row:
