@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+import holdfast
+from tests.waiting import eventually_sync
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 
@@ -26,7 +31,9 @@ BRIDGES = {"kafka_bridge.py"}
 
 
 def test_every_example_is_run() -> None:
-    assert {path.name for path in EXAMPLES.glob("*.py")} == EXPECTED.keys() | SERVED | BRIDGES
+    assert {path.name for path in EXAMPLES.glob("*.py")} == EXPECTED.keys() | SERVED | BRIDGES | {
+        "billing.py"
+    }
 
 
 @pytest.mark.slow
@@ -44,3 +51,45 @@ def test_example(name: str, environment: dict[str, str], tmp_path: Path) -> None
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
     assert EXPECTED[name] in done.stdout
     assert done.stderr == ""
+
+
+@pytest.mark.slow
+def test_the_billing_service_with_the_commands_of_its_docstring(broker, environment, tmp_path):
+    source, log = (EXAMPLES / "billing.py").read_text(), tmp_path / "log"
+    commands = [
+        shlex.split(line, comments=True) for line in re.findall(r"(?m)^    (?:python|holdfast) .*", source)
+    ]
+    set_up, check, work, retries, give_up, doctor, close_books, reminders = commands
+    options = {"cwd": EXAMPLES, "env": environment, "stderr": subprocess.STDOUT, "text": True}
+
+    def run(command, status=0):
+        done = subprocess.run(command, stdout=subprocess.PIPE, timeout=60, check=False, **options)
+        assert done.returncode == status, done.stdout
+        return done.stdout
+
+    def wait_for_entries(count):
+        eventually_sync(lambda: len(list(bus.replay("ledger"))) == count, explain=log.read_text)
+
+    assert run(set_up) == "refused: /cents type\n"
+    assert "5 checked, 0 failed" in run(check)
+    with (
+        holdfast.connect_sync(broker) as bus,
+        log.open("w") as output,
+        subprocess.Popen(work, stdout=output, **options) as worker,
+    ):
+        try:
+            wait_for_entries(3)
+            eventually_sync(lambda: bus.retries("accounts"))
+            assert "KeyError: 'XXX'" in run(retries)
+            wait_for_entries(3)  # Eve's next invoice still waits behind her payment.
+            run(give_up)
+            wait_for_entries(4)
+            eventually_sync(lambda: bus.summary(topic="invoices.dead").topics[0].dead_letters)
+            assert "invoices.dead holds 1 dead letter" in run(doctor, status=3)
+            run(close_books)
+            eventually_sync(log.read_text, lambda text: "owed: {'ada': 0, 'eve': 750}" in text)
+            assert re.findall(r"invoice-\d", run(reminders)) == ["invoice-2", "invoice-3"]
+            assert bus.delayed("reminders", key="ada") == []
+        finally:
+            worker.terminate()
+    assert worker.returncode == 0
