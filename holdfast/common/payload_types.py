@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import is_dataclass
 from functools import reduce
 from operator import or_
 from types import UnionType
 from typing import Annotated, Any, NewType, Union, get_args, get_origin, get_type_hints
 
 import msgspec
+from typing_extensions import is_typeddict
 
 
 def needs_pydantic(kind: Any) -> bool:
@@ -16,7 +18,8 @@ def needs_pydantic(kind: Any) -> bool:
     if any(map(is_pydantic, type_parts(kind))):
         return True
     try:
-        return any(map(is_pydantic, custom_types(kind)))
+        members = separate_members(kind) or [kind]
+        return any(is_pydantic(custom) for member in members for custom in custom_types(member))
     except Exception:  # noqa: BLE001  (annotations can fail with anything; then msgspec's own message is best)
         return False
 
@@ -61,6 +64,19 @@ def without_alias(kind: Any) -> Any:
     if get_origin(kind) in (Union, UnionType) and any(map(_is_alias, get_args(kind))):
         return reduce(or_, map(without_alias, get_args(kind)))
     return kind
+
+
+def separate_members(kind: Any) -> list[Any]:
+    """Return the members of a union that msgspec takes only one by one, or else an empty list.
+
+    msgspec tells structs apart by their tags, but not dataclasses or typed dictionaries.
+    """
+    kind = bare_type(without_alias(kind))
+    members = get_args(kind) if get_origin(kind) in (Union, UnionType) else ()
+    classes = [get_origin(each) or each for each in map(bare_type, members)]
+    plain = sum(is_dataclass(each) or is_typeddict(each) for each in classes)
+    structs = sum(hasattr(each, "__struct_config__") for each in classes)
+    return list(members) if plain and plain + structs > 1 else []
 
 
 def _is_alias(kind: Any) -> bool:

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from holdfast.common.payload_types import needs_pydantic
+from holdfast.common.payload_types import needs_pydantic, separate_members, without_alias
 from holdfast.schemas.documents import refused, resolve, subschemas
 
 #: Pydantic's patterns for ``Decimal`` begin with a lookahead, which brokers refuse.
@@ -45,8 +45,13 @@ def document_of(kind: Any) -> dict[str, Any]:
 
 def _generate(kind: Any) -> dict[str, Any]:
     if not needs_pydantic(kind):
-        document = msgspec.json.schema(kind)
-        _add_time_formats(document, document, msgspec.inspect.type_info(kind), set())
+        members = separate_members(kind) or [without_alias(kind)]
+        schemas, definitions = msgspec.json.schema_components(members)
+        document: dict[str, Any] = schemas[0] if len(schemas) == 1 else {"anyOf": list(schemas)}
+        if definitions:
+            document["$defs"] = definitions
+        for member, schema in zip(members, schemas, strict=True):
+            _add_time_formats(document, schema, msgspec.inspect.type_info(member), set())
         return document
     from pydantic import TypeAdapter  # noqa: PLC0415  (the user's type has brought it)
 

@@ -2,7 +2,7 @@
 
 import enum
 import uuid
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Literal
@@ -10,8 +10,11 @@ from typing import Literal
 import msgspec
 import pydantic
 import pytest
+from typing_extensions import TypeAliasType
 
 from holdfast.client.model.encoding import to_value
+from holdfast.client.model.handler_errors import PayloadError
+from holdfast.client.model.payloads import decoder_for
 from holdfast.errors import InvalidArgumentError
 from holdfast.schemas.compatibility import can_read
 from holdfast.schemas.documents import to_text
@@ -26,6 +29,11 @@ def struct(name, fields, tag=None):
 
 def model(name, fields, tag=None):
     return pydantic.create_model(name, **fields, **({"type": (Literal[tag], tag)} if tag else {}))
+
+
+def plain(name, fields, tag=None):
+    specs = [(key, *spec) if isinstance(spec, tuple) else (key, spec) for key, spec in fields.items()]
+    return make_dataclass(name, specs + ([("type", Literal[tag], tag)] if tag else []))
 
 
 def text_of(kind):
@@ -48,7 +56,7 @@ def test_a_schema_accepts_what_its_type_publishes(make):
         assert Validator(text_of(event)).check(to_value(event(field=value))) is None, value
 
 
-@both
+@pytest.mark.parametrize("make", [struct, model, plain])
 @pytest.mark.parametrize(
     ("value", "path", "rule"),
     [
@@ -68,6 +76,27 @@ def test_a_violation_names_its_place_in_the_tagged_member_and_not_the_value(make
     violation = Validator(text_of(kind)).check(value)
     assert violation[:2] == (path, rule)
     assert "secret" not in str(violation)
+
+
+@pytest.mark.parametrize(("first", "second"), [(plain, plain), (plain, struct), (struct, struct)])
+def test_a_tagged_union_behind_an_alias_has_a_schema_and_a_decoder(first, second):
+    one, other = first("A", {"n": int}, "a"), second("B", {"n": int}, "b")
+    kind = TypeAliasType("kind", one | other | None)
+    decode, validator = decoder_for(kind), Validator(text_of(kind))
+    assert decode(b"") is decode(b"null") is None
+    for event in (one(1), other(1)):
+        assert decode(to_value(event)) == event
+        assert validator.check(to_value(event)) is None
+    for value in ({"n": 1}, {"n": 1, "type": "c"}, {"n": 1, "type": []}, {"type": "b"}, []):
+        assert validator.check(to_value(value))
+        with pytest.raises(PayloadError):
+            decode(to_value(value))
+
+
+@pytest.mark.parametrize("use", [decoder_for, document_of])
+def test_dataclasses_without_tags_make_no_union(use):
+    with pytest.raises(InvalidArgumentError, match="give each a tag"):
+        use(plain("A", {"n": int}) | plain("B", {"n": int}))
 
 
 DOUBLING = {str(level): {"allOf": [{"$ref": f"#/$defs/{level + 1}"}] * 2} for level in range(24)} | {"24": {}}

@@ -11,14 +11,21 @@ import json
 import logging
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import combinations
 from types import NoneType, UnionType
 from typing import Any, TypeAlias, Union, get_args, get_origin
 
 import msgspec
 
 from holdfast.client.model.handler_errors import PayloadError
-from holdfast.client.model.payload_tags import lookalikes
-from holdfast.common.payload_types import bare_type, custom_types, needs_pydantic, without_alias
+from holdfast.client.model.payload_tags import lookalikes, shapes_of
+from holdfast.common.payload_types import (
+    bare_type,
+    custom_types,
+    needs_pydantic,
+    separate_members,
+    without_alias,
+)
 from holdfast.errors import InvalidArgumentError
 
 logger = logging.getLogger(__name__)
@@ -78,6 +85,8 @@ def _json_decoder(kind: Any) -> Decoder:
                 _name(other),
             )
         return _pydantic_decoder(kind)
+    if separate_members(kind):
+        return _decoder_by_tag(kind)
     kind = without_alias(kind)
     try:
         if customs := custom_types(kind):
@@ -90,6 +99,40 @@ def _json_decoder(kind: Any) -> Decoder:
             metadata={"field": "payload"},
         ) from error
     return guarded(_with_python_json(decode, kind) if _is_untyped(kind) else decode)
+
+
+def _decoder_by_tag(kind: Any) -> Decoder:
+    """Return a decoder for a union, which chooses the only member whose tags a value does not contradict."""
+    shapes = shapes_of(kind)
+    names: set[str] = set()
+    for one, other in combinations(shapes, 2):
+        if not one.differences(other):
+            raise InvalidArgumentError(
+                f"payload: cannot tell {_name(one.kind)} from {_name(other.kind)}; give each a tag, such as "
+                "type: Literal['paid'] = 'paid'",
+                metadata={"field": "payload"},
+            )
+        names |= one.differences(other)
+    # Tuples can be searched for any JSON value, whereas sets refuse lists and objects.
+    members = [
+        ({name: tuple(each.tags[name]) for name in names & each.tags.keys()}, _json_decoder(each.kind))
+        for each in shapes
+    ]
+    to_object = _json_decoder(dict | None if allows_none(kind) else dict)
+
+    def decoded(value: bytes) -> Any:
+        if (found := to_object(value)) is None:
+            return None
+        fitting = [
+            decode
+            for tags, decode in members
+            if all(found[name] in tags[name] for name in tags if name in found)
+        ]
+        if len(fitting) != 1:
+            raise PayloadError(f"the tag {', '.join(map(repr, sorted(names)))} is missing or unknown")
+        return fitting[0](value)
+
+    return decoded
 
 
 def _is_untyped(kind: Any) -> bool:
