@@ -109,7 +109,9 @@ class Validator:
                 return self._check_json(value, steps)
             except jsonschema_rs.ValidationError as error:
                 cause = _cause(error)
-                return Violation(_pointer(cause.instance_path), cause.kind.name, _printable(cause.message))
+                return _unknown_tag(cause) or Violation(
+                    _pointer(cause.instance_path), cause.kind.name, _printable(cause.message)
+                )
             except RecursionError:
                 return Violation("", "json", "the value is nested too deeply")
             except _UNREADABLE:
@@ -137,7 +139,7 @@ def validator_of(text: str) -> Validator:
 def _cause(error: jsonschema_rs.ValidationError) -> jsonschema_rs.ValidationError:
     """Return the error of the union's member that the value was meant to be, if the value shows which."""
     members: list[list[jsonschema_rs.ValidationError]] = getattr(error.kind, "context", [])
-    if not members or not all(members):
+    if not members or not all(members) or _unknown_tag(error):
         return error
     depth = len(error.instance_path)
 
@@ -152,6 +154,24 @@ def _cause(error: jsonschema_rs.ValidationError) -> jsonschema_rs.ValidationErro
     for errors in ranked[1:]:
         shared = [each for each in shared if any(each.message == other.message for other in errors)]
     return shared[0] if shared else error
+
+
+def _unknown_tag(error: jsonschema_rs.ValidationError) -> Violation | None:
+    """Return a violation that lists the known tags, if a value's tag suits no member of a union."""
+    tags = [
+        {
+            _pointer(each.instance_path): each.kind.expected_value
+            for each in errors
+            if isinstance(each.kind, jsonschema_rs.ValidationErrorKind.Constant)
+            and len(each.instance_path) == len(error.instance_path) + 1
+        }
+        for errors in getattr(error.kind, "context", [])
+    ]
+    for path in tags[0] if tags else ():
+        if all(path in member for member in tags):
+            known = ", ".join(dict.fromkeys(repr(member[path]) for member in tags))
+            return Violation(path, "const", _printable(f"the value is not one of {known}"))
+    return None
 
 
 def _pointer(path: Iterable[str | int]) -> str:

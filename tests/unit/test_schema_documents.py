@@ -64,7 +64,7 @@ def test_a_schema_accepts_what_its_type_publishes(make):
         (b'{"type": "a", "at": "secret"}', "/at", "format"),
         (b'{"type": "b"}', "", "required"),
         (b'{"cents": []}', "", "required"),
-        (b'{"type": "secret"}', "", "anyOf"),
+        (b'{"type": "secret"}', "/type", "const"),
         (b"secret\xff", "", "json"),
         (b"", "", "json"),
         pytest.param(b"[" * 100_000, "", "json", id="deep"),
@@ -97,6 +97,11 @@ def test_a_tagged_union_behind_an_alias_has_a_schema_and_a_decoder(first, second
 def test_dataclasses_without_tags_make_no_union(use):
     with pytest.raises(InvalidArgumentError, match="give each a tag"):
         use(plain("A", {"n": int}) | plain("B", {"n": int}))
+
+
+def test_an_unknown_tag_is_reported_before_the_fields_that_the_known_types_need():
+    validator = Validator(text_of(struct("A", {"n": int}, "a") | struct("B", {"n": int}, "b")))
+    assert validator.check(b'{"type": "c"}') == ("/type", "const", "the value is not one of 'a', 'b'")
 
 
 DOUBLING = {str(level): {"allOf": [{"$ref": f"#/$defs/{level + 1}"}] * 2} for level in range(24)} | {"24": {}}
