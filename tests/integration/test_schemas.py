@@ -21,6 +21,7 @@ APP = """
 import dataclasses, json
 Event = dataclasses.make_dataclass("Event", [("cents", int)])
 upgrade = json.loads
+number = lambda value: int(value)
 """
 RELEASED_CLIENT = """
 import asyncio, sys, holdfast
@@ -44,6 +45,9 @@ def test_the_commands_and_the_synchronous_client(holdfast, endpoint, tmp_path):
         assert "no attribute 'Evnet'" in holdfast("schema", "check", "typed", "app:Evnet", status=2).stderr
         assert "3 checked, 2 failed" in holdfast("schema", "check", "typed", "app:Event", status=1).stdout
         assert json.loads(holdfast("schema", "check", "typed", "app:upgrade", "--json").stdout)["ok"]
+        bus.create_topic("words", partitions=1)
+        bus.publish_many("words", [f"word {number}" for number in range(103)])
+        assert "other errors: 3" in holdfast("schema", "check", "words", "app:number", status=1).stdout
         bus.publish_later("typed", {}, delay=600)
         assert "arrive unchecked" in holdfast("schema", "set", "typed", "app:Event").stderr
         with pytest.raises(SchemaError, match="cents"):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import json
 from dataclasses import asdict
 from pathlib import Path
@@ -111,9 +110,8 @@ def check(
 
     place = to_place(parse_position(start, "--from"))
     loaded = None if schema is None else _load(schema)
-    reader: dict[str, Any] = {"decode" if inspect.isroutine(loaded) else "schema": loaded}
     report = with_client(
-        endpoints, lambda bus: bus.check_schema(topic, **reader, start=place, where=where, timeout=timeout)
+        endpoints, lambda bus: bus.check_schema(topic, loaded, start=place, where=where, timeout=timeout)
     )
     if as_json:
         print_json(asdict(report) | {"ok": report.ok})
@@ -122,6 +120,8 @@ def check(
         say(f"records of {topic}: {report.checked:,} checked, {report.failed:,} failed{deletions}")
         if rows := [(each.records, each.partition, each.offset, each.error) for each in report.problems]:
             print_table(["RECORDS", "PARTITION", "FIRST OFFSET", "ERROR"], rows)
+        if unlisted := report.failed - sum(each.records for each in report.problems):
+            say(f"records with other errors: {unlisted:,}")
     if not report.ok:
         raise typer.Exit(1)
 

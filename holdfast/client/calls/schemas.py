@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 from collections import Counter
 from collections.abc import Callable
@@ -145,6 +146,8 @@ class SchemaCalls(Calls):
         """
         if schema is None and decode is None and (info := await self.schema(topic, timeout=timeout)):
             schema = info.document
+        if decode is None and inspect.isroutine(schema):
+            decode = schema
         if decode is None and isinstance(schema, dict | bool):
             decode = _validating(schema)
         if (decoder := chosen_decoder(schema, decode)) is None:

@@ -7,6 +7,7 @@ as they are.
 
 from __future__ import annotations
 
+import inspect
 import json
 import logging
 from collections.abc import Callable
@@ -64,8 +65,10 @@ def chosen_decoder(payload: Any, decode: Callable[[bytes], Any] | None) -> Decod
     """Return the decoder for a reader's arguments, or None without both. As in handlers, ``decode`` wins."""
     if decode is None:
         return None if payload is None else decoder_for(payload)
-    if not callable(decode):
-        raise InvalidArgumentError("decode must be a function that takes bytes", metadata={"field": "decode"})
+    if not callable(decode) or inspect.iscoroutinefunction(decode):
+        raise InvalidArgumentError(
+            "decode must be a function that takes bytes, and is not async", metadata={"field": "decode"}
+        )
     return guarded(decode)
 
 

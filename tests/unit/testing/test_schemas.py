@@ -238,6 +238,15 @@ async def test_check_schema_uses_the_real_decoder_and_decode_upgrades_records(bu
         assert dict(table) == {"a": Order(1)}
 
 
+async def test_an_async_decoder_does_not_pass_a_check_unrun(bus):
+    async def upgrade(value):
+        raise ValueError(value)
+
+    await bus.publish("raw", BAD)
+    with pytest.raises(InvalidArgumentError, match="not async"):
+        await bus.check_schema("raw", upgrade)
+
+
 async def test_a_test_bus_without_a_client_has_schemas():
     async with TestBus() as bus:
         await bus.set_schema("orders", Order)
