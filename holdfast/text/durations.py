@@ -60,6 +60,8 @@ def relative_us(text: str, *, future: bool = False) -> int | None:
         return 0
     if text.lower().endswith(" ago"):
         text = f"-{text[:-4]}"
+    elif text.lower().startswith("in "):
+        text = f"+{text[3:]}"
     sign = text[:1] if text[:1] in ("+", "-") else ""
     try:
         distance = parse_duration_us(text.removeprefix(sign))

@@ -47,7 +47,7 @@ POSITIONS = {
     DAY - 24 * HOUR: ["yesterday"],
     DAY + 24 * HOUR: ["Tomorrow"],
     NOW - 15 * MINUTE: ["-15m", "15m", "15 minutes ago", "0.25H"],
-    NOW + 90 * MINUTE: ["+90m", "+1h30m"],
+    NOW + 90 * MINUTE: ["+90m", "+1h30m", "In 90 minutes"],
 }
 WRONG_POSITIONS = {
     "noon": "'noon' is not 'earliest'",
