@@ -13,7 +13,7 @@ from holdfast.chaos import released
 from holdfast.chaos.security import Security
 from holdfast.errors import SchemaError
 
-from .brokers import single
+from .brokers import single, three
 
 pytestmark = pytest.mark.slow
 
@@ -96,3 +96,19 @@ async def test_a_restore_keeps_all_versions_and_enforces_the_last(tmp_path):
         assert (await bus.schema("a", 1)).document == {"type": "integer"}
         with pytest.raises(SchemaError, match="1 invalid, 50 stored"):
             await bus.publish_many("a", [{}, *[[1.5] * 1_000] * 50])
+
+
+async def test_every_broker_gives_the_same_count_of_violations(tmp_path):
+    async with three(tmp_path) as (brokers, _):
+        for number, broker in enumerate(brokers, 1):
+            async with hf.connect(broker.client_address) as bus:
+                await bus.set_schema("t", {"type": "integer"}, mode="warn")
+                await bus.publish("t", [])
+                await bus.publish_later("t", [], delay="1h")
+                async with bus.transaction() as transaction:
+                    transaction.publish("t", [])
+                assert (await bus.schema("t")).violations == 3 * number
+                assert (await bus.set_schema("t", {"type": "integer"}, mode="warn")).violations == 3 * number
+        await brokers[2].stop()
+        async with hf.connect(brokers[0].client_address) as bus:
+            assert "broker n3 does not answer" in str((await bus.schema("t")).warnings)

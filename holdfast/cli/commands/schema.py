@@ -73,7 +73,8 @@ def show(
         print_json(_as_dict(info))
         return
     print(json.dumps(info.document, indent=2), flush=True)
-    note(_summary(info))
+    for line in (_summary(info), *info.warnings):
+        note(line)
     if info.violations:
         note(
             f"violations: {info.violations:,}"

@@ -23,7 +23,7 @@ from holdfast.client.model.schemas import SchemaInfo, SchemaProblem, SchemaRepor
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.endpoint import GET_TOPIC, Method
 from holdfast.common.deletions import is_deletion
-from holdfast.errors import FailedPreconditionError, InvalidArgumentError
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError, UnavailableError
 from holdfast.schemas.documents import to_text
 from holdfast.schemas.python_types import document_of
 from holdfast.v1 import schemas_pb2 as pb
@@ -37,6 +37,7 @@ _DELETE: Method[pb.DeleteSchemaRequest, pb.DeleteSchemaResponse] = Method(
     "Schemas", "DeleteSchema", pb.DeleteSchemaResponse
 )
 _MAX_PROBLEMS = 100
+_COUNT_SECONDS = 2.0
 _NEW_READERS_FIRST = "readers of version {} may fail on new records; deploy consumers before producers"
 
 
@@ -96,6 +97,8 @@ class SchemaCalls(Calls):
         info = await self._connected.call(_SET, request, timeout)
         if not info.HasField("schema"):
             raise FailedPreconditionError(f"another caller has just deleted the schema of topic {topic!r}")
+        if info.revision == present.revision:  # Otherwise the counts have just started again.
+            await self._count_violations(pb.GetSchemaRequest(topic=topic), info)
         info.warnings.extend(warnings)
         for warning in info.warnings:
             logger.warning("schema of topic %s: %s", topic, warning)
@@ -111,7 +114,10 @@ class SchemaCalls(Calls):
         """
         request = pb.GetSchemaRequest(topic=topic, version=to_whole(version or 0, "version"))
         info = await self._connected.call(_GET, request, timeout)
-        return from_schema_info(topic, info) if info.HasField("schema") else None
+        if not info.HasField("schema"):
+            return None
+        await self._count_violations(request, info)
+        return from_schema_info(topic, info)
 
     async def delete_schema(self, topic: str, *, timeout: Duration | None = None) -> None:
         """Delete all versions of a topic's schema, if it has one. The topic then takes any value.
@@ -174,6 +180,26 @@ class SchemaCalls(Calls):
                         places.setdefault(text, (record.partition, record.offset))
         problems = tuple(SchemaProblem(text, count, *places[text]) for text, count in counts.most_common())
         return SchemaReport(topic, checked, failed, deletions, problems)
+
+    async def _count_violations(self, request: pb.GetSchemaRequest, info: pb.SchemaInfo) -> None:
+        """Put the sum of all brokers' counts into ``info``. Each broker counts only its own requests."""
+        try:
+            async with self._survey(_COUNT_SECONDS) as survey:
+                nodes = (await survey.status()).nodes
+                answers = await survey.ask([node.address for node in nodes if node.status], _GET, request)
+        except UnavailableError as error:
+            info.warnings.append(f"only one broker's violations are counted: {error.message}")
+            return
+        info.violations = 0
+        for node in nodes:
+            answer = answers.get(node.address) if node.status else None
+            if not isinstance(answer, pb.SchemaInfo):
+                info.warnings.append(
+                    f"broker {node.node_id} does not answer, so its violations are not counted"
+                )
+            elif answer.revision == info.revision:
+                info.violations += answer.violations
+                info.last_violation = info.last_violation or answer.last_violation
 
     async def _breaking_change(
         self, topic: str, text: str, old: pb.SchemaVersion, timeout: Duration | None

@@ -18,10 +18,11 @@ class SchemaInfo:
         document: the JSON Schema.
         mode: "enforce" refuses invalid records; "warn" stores and counts them.
         breaking: this version was forced, and may refuse values that earlier versions allowed.
-        violations: the invalid records that the leader has seen since its start and since the last change
-            of the schema or mode. A record that is sent again counts again.
-        last_violation: the path and rule of the last one. It is empty unless you may consume the topic.
-        warnings: what ``set_schema`` has noticed.
+        violations: the invalid records that the brokers have seen since their starts and since the last
+            change of the schema or mode. A record that is sent again counts again.
+        last_violation: the path and rule of one broker's last violation.
+            It is empty unless you may consume the topic.
+        warnings: what ``set_schema`` has noticed, and the brokers whose violations could not be counted.
     """
 
     topic: str
