@@ -345,6 +345,16 @@ async def test_each_button_of_a_stuck_record_does_what_it_says(shop):
     assert "orders[0]@1" in letter
 
 
+async def test_the_records_behind_a_stuck_key_are_not_counted_as_0_without_a_worker(shop):
+    await handle(shop, [lambda record: record.nack(error="no")])
+    await shop.bus.publish("orders", b"x", b"0")
+    await shop.test.advance(5)
+    group = words(await get(shop, "/groups/billing"))
+    assert "No worker is running" in group
+    assert "Retry now" in group
+    assert "Waiting behind it 0" not in group
+
+
 async def test_timers_are_searched_paged_paused_and_run(shop):
     for number in range(52):
         await shop.bus.publish_later("orders", b"x", f"k{number}", delay=60, name=f"cart-{number}")
