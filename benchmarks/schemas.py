@@ -18,9 +18,9 @@ import holdfast
 from benchmarks.harness import Row, calibration, local_cluster, pids_of, report
 from benchmarks.options import Option, parse_options
 from benchmarks.usage import processor_seconds
-from holdfast.schemas.cost import MAX_SUBSCHEMAS
+from holdfast.schemas.cost import MAX_STEPS, MAX_SUBSCHEMAS
 from holdfast.schemas.documents import to_text
-from holdfast.schemas.validator import MAX_STEPS, Validator
+from holdfast.schemas.validator import Validator
 
 
 class Placed(msgspec.Struct, tag="placed"):
@@ -41,6 +41,8 @@ COSTLY = {
     "empty lists": ({"type": "array"}, b"[]"),
     "small objects": ({"properties": {"a": {"type": "integer"}}}, b'{"a":1}'),
     "times": ({"format": "date-time"}, b'"2026-01-02T03:04:05Z"'),
+    "multiples": ({"multipleOf": 0.01}, b"12.34"),
+    "huge multiples": ({"multipleOf": 0.01}, b"1.2345e300"),
     "a union of 200": ({"anyOf": [{"required": [f"f{n}"]} for n in range(200)]}, b'{"f199":1}'),
     "100 patterns": (
         {"allOf": [{"pattern": f"^[a-z]+({n})?$"} for n in range(100)]},
@@ -82,6 +84,10 @@ def longest_steps(rounds: int) -> Iterator[Row]:
         assert count
         assert validator.check(value) is None
         yield timed(f"the largest value: {name}", partial(validator.check, value))
+    union = Validator(to_text({"anyOf": [{"items": {"required": list("abcdefghij")}}, {"type": "null"}]}))
+    values = (msgspec.json.encode([{}] * count) for count in range(1_000, 0, -10))
+    value = next(each for each in values if (found := union.check(each)) and found.path)
+    yield timed("explaining the most errors", partial(union.check, value))
     fields = {str(number): {"type": "string"} for number in range(MAX_SUBSCHEMAS - 1)}
     yield timed("compiling the largest schema", partial(Validator, to_text({"properties": fields})))
 

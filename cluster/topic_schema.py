@@ -7,6 +7,7 @@ from collections.abc import Callable
 from holdfast.cluster.state.schemas import read_schema
 from holdfast.common.deletions import is_deletion
 from holdfast.errors import SchemaError
+from holdfast.schemas.cost import MAX_STEPS
 from holdfast.schemas.validator import Violation, validator_of
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -44,8 +45,10 @@ class TopicSchema:
             spend(1)
             return None
         found = self.validator.check(value)
-        work = self.validator.cost.steps(value) // STEPS_PER_WORK
-        spend(work if found is None else work * _EXPLAINING)
+        steps = self.validator.cost.steps(value)
+        if found is not None:
+            steps = steps * _EXPLAINING + self.validator.cost.union_steps(value)
+        spend(min(steps, MAX_STEPS) // STEPS_PER_WORK)
         return found
 
     def report(self, violation: Violation) -> SchemaError | None:

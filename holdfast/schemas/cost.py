@@ -6,12 +6,16 @@ up to 30 nanoseconds.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
+from functools import cached_property
 from typing import Any
 
 from holdfast.schemas.documents import DEFINITIONS, IN_PLACE, REPEATED, children, refused, resolve, subschemas
 from holdfast.schemas.patterns import PatternCost, pattern_cost
 
+#: A value that would take more steps counts as invalid, because checking it would stall the broker.
+MAX_STEPS = 1_400_000
 #: These limits count a definition again for each reference to it.
 MAX_SUBSCHEMAS = 5_000
 MAX_DEPTH = 64
@@ -25,9 +29,14 @@ _METASCHEMAS = {
 _READS_TEXT = frozenset(
     {"pattern", "format", "minLength", "maxLength", "contentMediaType", "contentEncoding"}
 )
-#: The steps of calling the validator, of parsing one element, and of the two slowest keywords.
-_CALL, _PARSE, _FORMAT, _UNIQUE = 50, 6, 30, 10
+#: The steps of calling the validator, of parsing one element, and of the slowest keywords.
+_CALL, _PARSE, _FORMAT, _UNIQUE, _FRACTION = 50, 6, 30, 10, 150
+#: The steps of building one error, and of copying one element into it.
+_ERROR, _COPY = 300, 10
 _BYTES_PER_STEP = 8
+#: ``multipleOf`` divides exactly, which takes so many steps for a number like 1e-300.
+_LONG_FRACTION = 2_500
+_LONG_NUMBER = re.compile(rb"[:,\[]\s*+-?(?:[\d.]{25}|[\d.]++[eE])")
 #: The steps for each element on the way to the texts that slow patterns read.
 _SEARCH = 8
 
@@ -38,39 +47,71 @@ _Place = tuple[str | int | None, ...]
 class Cost:
     """Adds up the rules that a schema applies to each place in a value.
 
-    Attributes:
-        has_unions: to explain a failure, the validator would collect all errors of each alternative.
-
     Raises:
         InvalidArgumentError: the schema is recursive or too large, or refers to another document.
     """
 
     def __init__(self, document: Any) -> None:
-        self.has_unions = False
+        self._has_unions = False
         self._document = document
         self._subschemas = 0
         self._patterns: dict[str, PatternCost] = {}
         self._slow_places = Counter[_Place]()
         self._steps = Counter[_Place]()
         self._text_passes = Counter[_Place]()
-        for schema in subschemas(document):
+        self._multiples = Counter[_Place]()
+        self._rules = Counter[_Place]()
+        self._required = Counter[_Place]()
+        for count, schema in enumerate(subschemas(document), 1):
             self._check_scope(schema)
+            if count > MAX_SUBSCHEMAS:
+                raise refused(f"is too costly: it has more than {MAX_SUBSCHEMAS} subschemas")
         self._visit(document, (), (), 1)
         if len(self._patterns) > MAX_PATTERNS:
             raise refused(f"has {len(self._patterns)} different patterns, and the limit is {MAX_PATTERNS}")
-        if sum(each.size for each in self._patterns.values()) > MAX_PATTERN_SIZE:
+        if (size := sum(each.size for each in self._patterns.values())) > MAX_PATTERN_SIZE:
             raise refused(
                 f"is too costly: its patterns expand to more than {MAX_PATTERN_SIZE} characters; "
                 "use maxLength in place of a repetition like {1,1000}"
             )
+        if self._subschemas + size > MAX_SUBSCHEMAS:  # Both take about the same time to compile.
+            raise refused(
+                f"is too costly: its {self._subschemas} subschemas and the {size} characters of its patterns "
+                f"are more than {MAX_SUBSCHEMAS} together"
+            )
         self._per_value = _CALL + self._steps.total()
-        self._per_element = _PARSE + max((n for place, n in self._steps.items() if None in place), default=0)
+        self._per_element = _PARSE + _most_repeated(self._steps)
         self._passes = 1 + max(self._text_passes.values(), default=0)
         self._per_character = max(self._slow_places.values(), default=0)
 
     def steps(self, data: bytes, values: int = 1) -> int:
         """Return the steps for so many values, whose JSON texts are joined in ``data``."""
         return self.base_steps(data, values) + len(data) * self._per_character
+
+    def union_steps(self, value: bytes) -> int:
+        """Return the further steps of explaining an invalid value, if the schema has a union.
+
+        The validator then collects all errors of each alternative, and copies the failed part into each.
+        """
+        if not self._has_unions:
+            return 0
+        once, per_element, per_object, copies = self._errors
+        elements = count_elements(value)
+        errors = once + elements * per_element + value.count(b"{") * per_object
+        return errors * _ERROR + copies * (elements * _COPY + len(value) // _BYTES_PER_STEP)
+
+    @cached_property
+    def _errors(self) -> tuple[int, int, int, int]:
+        """Return the possible errors of a value, an element and an object, and the copies that they hold."""
+        errors, by_depth = self._rules + self._required, Counter[int]()
+        for place, count in errors.items():
+            by_depth[len(place)] = max(by_depth[len(place)], count)
+        return errors.total(), _most_repeated(self._rules), _most_repeated(self._required), by_depth.total()
+
+    def recounted_steps(self, value: bytes) -> int:
+        """Return ``base_steps`` without the commas and brackets in strings, plus the steps of this call."""
+        structure = b"".join(value.replace(b"\\\\", b"").replace(b'\\"', b"").split(b'"')[::2])
+        return self.base_steps(structure.ljust(len(value))) + len(value) // 2
 
     def pattern_steps(self, value: Any, limit: int) -> int:
         """Return the steps of slow patterns for a decoded value, but stop counting above a limit."""
@@ -90,7 +131,10 @@ class Cost:
     def base_steps(self, data: bytes, values: int = 1) -> int:
         """Return the part of ``steps`` that does not come from slow patterns."""
         text = len(data) * self._passes // _BYTES_PER_STEP
-        return values * self._per_value + count_elements(data) * self._per_element + text
+        steps = values * self._per_value + count_elements(data) * self._per_element + text
+        if self._multiples and steps <= MAX_STEPS:
+            steps += len(_LONG_NUMBER.findall(data)) * max(self._multiples.values()) * _LONG_FRACTION
+        return steps
 
     def _check_scope(self, schema: dict[str, Any]) -> None:
         """Refuse the keywords that change what references and other keywords mean."""
@@ -104,6 +148,7 @@ class Cost:
     def _visit(self, schema: Any, place: _Place, parents: tuple[int, ...], times: int) -> None:
         self._subschemas += times
         self._steps[place] += times
+        self._rules[place] += times
         if self._subschemas > MAX_SUBSCHEMAS:
             raise refused(f"is too costly: its references expand to more than {MAX_SUBSCHEMAS} subschemas")
         if not isinstance(schema, dict):
@@ -124,7 +169,7 @@ class Cost:
                 self._count_pattern(str(name), place, times)
                 self._text_passes[place] += times
             if keyword in IN_PLACE:
-                self.has_unions |= keyword in ("anyOf", "oneOf")
+                self._has_unions |= keyword in ("anyOf", "oneOf")
                 self._visit(child, place, parents, times)
             elif keyword not in DEFINITIONS:
                 self._visit(child, (*place, None if keyword in REPEATED else name), parents, times)
@@ -144,10 +189,25 @@ class Cost:
             self._steps[place] += times * _FORMAT
         if isinstance(schema.get("enum"), list):
             self._steps[place] += times * len(schema["enum"]) // 4
-        if "properties" in schema:
+        if "multipleOf" in schema:
+            self._steps[place] += times * _FRACTION
+            self._multiples[place] += times
+        if isinstance(schema.get("required"), list):
+            self._required[place] += times * len(schema["required"])
+        for keyword in ("dependentRequired", "dependencies"):
+            if isinstance(schema.get(keyword), dict):
+                names = sum(1 + len(each) for each in schema[keyword].values() if isinstance(each, list))
+                self._steps[place] += times * names
+                self._required[place] += times * names
+        if "properties" in schema or "required" in schema:
             self._steps[*place, None] += times
         if schema.get("uniqueItems"):
             self._steps[*place, None] += times * _UNIQUE
+
+
+def _most_repeated(counts: Counter[_Place]) -> int:
+    """Return the highest count of a place that a value can have any number of times."""
+    return max((count for place, count in counts.items() if None in place), default=0)
 
 
 def _parts(value: Any, name: str | int | None) -> list[Any]:

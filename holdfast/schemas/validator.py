@@ -12,13 +12,11 @@ import jsonschema_rs
 import msgspec
 
 from holdfast.common.collector import CollectorPause
-from holdfast.schemas.cost import Cost, count_elements
+from holdfast.schemas.cost import MAX_STEPS, Cost
 from holdfast.schemas.documents import parse, refused
 
-#: A value that would take more steps counts as invalid, because checking it would stall the broker.
-MAX_STEPS = 1_400_000
-#: With a union in the schema, only a value up to both sizes gets the exact place of its error.
-_MAX_EXPLAINED_ELEMENTS, _MAX_EXPLAINED_STEPS = 2_000, 50_000
+#: Only in a value up to both sizes is it cheap enough to tell text from structure before decoding.
+_MAX_RECOUNTED_BYTES, _MAX_RECOUNTED_QUOTES = 1 << 20, 200_000
 _MAX_TEXT = 200
 _UNREADABLE = (msgspec.DecodeError, ValueError, RecursionError)
 _DURATION = re.compile(r"[-+]?P(?=.)(?:\d++[YMWD]){0,4}(?:T(?:\d++(?:\.\d++)?[HMS]){1,3})?")
@@ -102,7 +100,14 @@ class Validator:
 
     def check(self, value: bytes) -> Violation | None:
         """Return why a value is invalid, or None if it is valid."""
-        if (steps := self.cost.base_steps(value)) > MAX_STEPS:
+        steps = self.cost.base_steps(value)
+        if (
+            steps > MAX_STEPS
+            and len(value) <= _MAX_RECOUNTED_BYTES
+            and value.count(b'"') <= _MAX_RECOUNTED_QUOTES
+        ):
+            steps = self.cost.recounted_steps(value)
+        if steps > MAX_STEPS:
             return _TOO_COSTLY
         with CollectorPause():  # Collections would take most of the time of decoding a large value.
             try:
@@ -124,8 +129,7 @@ class Validator:
             return _TOO_COSTLY
         if self._compiled.is_valid(decoded):
             return None
-        is_large = steps > _MAX_EXPLAINED_STEPS or count_elements(value) > _MAX_EXPLAINED_ELEMENTS
-        if steps <= MAX_STEPS // 4 and not (self.cost.has_unions and is_large):
+        if 4 * steps + self.cost.union_steps(value) <= MAX_STEPS:
             self._compiled.validate(decoded)
         return Violation("", "schema", "the value is invalid, and too large to search for the place")
 

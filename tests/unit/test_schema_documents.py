@@ -115,6 +115,8 @@ DOUBLING = {str(level): {"allOf": [{"$ref": f"#/$defs/{level + 1}"}] * 2} for le
         ({"description": "x" * 200_000}, "bytes, and the limit"),
         ({"anyOf": [{"pattern": str(number)} for number in range(101)]}, "101 different patterns"),
         ({"pattern": "(.{100}){100}"}, "patterns expand"),
+        ({"pattern": "a{2900}", "allOf": [{}] * 2_200}, "together"),
+        ({"$defs": {str(number): {} for number in range(5_001)}}, "too costly"),
         ({"pattern": "(?=a)"}, "lookaround"),
         ({"type": "text"}, "not valid"),
         ({"properties": 3, "enum": 4, "allOf": "x"}, "not valid"),
@@ -127,6 +129,29 @@ DOUBLING = {str(level): {"allOf": [{"$ref": f"#/$defs/{level + 1}"}] * 2} for le
 def test_an_unusable_schema_is_refused_with_the_reason(document, reason):
     with pytest.raises(InvalidArgumentError, match=reason):
         Validator(to_text(document))
+
+
+NAMES = [f"f{number}" for number in range(40)]
+
+
+@pytest.mark.parametrize(
+    ("member", "value", "rule"),
+    [
+        ({"items": {"required": NAMES}}, [{}] * 20, "required"),
+        ({"items": {"required": NAMES}}, [{}] * 900, "schema"),
+        ({"items": {"anyOf": [{"const": name} for name in NAMES[:15]]}}, [0] * 1_900, "schema"),
+        ({"allOf": [{"required": NAMES}] * 10}, {"a": "x" * 300_000}, "schema"),
+        ({"items": {"multipleOf": 0.01}}, [12.34] * 100_000, "cost"),
+        ({"items": {"multipleOf": 0.01}}, [12.34] * 1_000, None),
+        ({"items": {"multipleOf": 0.01}}, [1e300] * 1_000, "cost"),
+        ({"items": {"dependentRequired": dict.fromkeys(NAMES, NAMES)}}, [{}] * 20_000, "cost"),
+        ({}, ["\\", *[0] * 300_000, '"'], "cost"),
+        ({}, {"csv": '"' + "1," * 300_000}, None),
+    ],
+)
+def test_only_work_that_would_stall_the_broker_is_left_out(member, value, rule):
+    found = Validator(to_text({"anyOf": [member, {"type": "null"}]})).check(to_value(value))
+    assert (found and found.rule) == rule
 
 
 def test_no_schema_reads_a_file(tmp_path):
