@@ -286,7 +286,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls)
             runners[1:] = [LocalRunner(*given, **named, timers=self.clock, begun=begun)]
             return runners[-1]
 
-        async def pause() -> None:
+        async def pause(_: object) -> None:
             await runners[0].member.wait_for_change()
 
         starter = replace(self._client._host.starter, join=self._join, make_runner=make_runner, pause=pause)

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import shlex
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from typing import Any
 
 from holdfast.client.handlers.group_changes import (
@@ -40,9 +41,16 @@ _WARN_SECONDS = 60.0
 _MAX_UPDATES = 10
 
 
-async def poll_pause() -> None:
-    """Wait before a refused handler tries to join again."""
-    await asyncio.sleep(_POLL_SECONDS)
+#: Tells whether the cause of a refusal is still there.
+IsBlocked = Callable[[], Awaitable[bool]]
+
+
+async def poll_pause(is_blocked: IsBlocked) -> None:
+    """Wait while the cause of a refusal lasts, up to the next warning. Each join can add a log entry."""
+    for _ in range(round(_WARN_SECONDS / _POLL_SECONDS)):
+        await asyncio.sleep(_POLL_SECONDS)
+        if not await is_blocked():
+            return
 
 
 class GroupSetup:
@@ -60,7 +68,7 @@ class GroupSetup:
         self,
         handler: Handler[Any, Any],
         make_dead_letter_topic: Callable[[Options], Awaitable[None]],
-        pause: Callable[[], Awaitable[None]] = poll_pause,
+        pause: Callable[[IsBlocked], Awaitable[None]] = poll_pause,
         *,
         alone: bool = True,
         now_us: int | None = None,
@@ -94,7 +102,7 @@ class GroupSetup:
                     raise
                 if self._is_due("the filter"):
                     logger.error("a handler waits and gets no records, while the others run: %s", conflict)
-                await self._pause()
+                await self._pause(partial(self._has_other_filter, connection))
                 return self._wanted
             else:
                 self._updates += 1
@@ -114,7 +122,15 @@ class GroupSetup:
             except (UnknownTopicError, PermissionDeniedError, UnauthenticatedError):
                 self._warn_of(name)
                 break
-        await self._pause()
+        # The source is watched, because this worker itself creates the dead-letter topic.
+        await self._pause(partial(_is_missing, connection, sources[0] if sources else topic))
+
+    async def _has_other_filter(self, connection: Connection) -> bool:
+        try:
+            group = await connection.call(GET_GROUP, groups_pb2.GetGroupRequest(name=self._group))
+        except HoldfastError:
+            return False  # The next join creates a deleted group again, or reports the error.
+        return group.definition.where != self._wanted.where
 
     def _is_due(self, subject: str) -> bool:
         """Tell whether to log a subject now, which is the case once a minute."""
@@ -182,6 +198,14 @@ class GroupSetup:
                 "asked": str(change.wanted),
             },
         )
+
+
+async def _is_missing(connection: Connection, topic: str) -> bool:
+    try:
+        await connection.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=topic))
+    except HoldfastError as error:
+        return isinstance(error, UnknownTopicError)  # The next join reports any other error.
+    return False
 
 
 def other_topics(handler: Handler[Any, Any], has: GroupDefinition) -> Iterator[str]:

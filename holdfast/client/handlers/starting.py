@@ -11,7 +11,13 @@ from typing import Any
 
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.event_log import EventLog
-from holdfast.client.handlers.group_setup import GroupSetup, filter_warnings, other_topics, poll_pause
+from holdfast.client.handlers.group_setup import (
+    GroupSetup,
+    IsBlocked,
+    filter_warnings,
+    other_topics,
+    poll_pause,
+)
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.subscriber import Handler, Options
 from holdfast.client.model.events import Assigned, Lost, ReplayOffered, Revoking, SubscriptionEvent, Welcomed
@@ -53,7 +59,7 @@ class Starter:
     wall_us: Callable[[], int] = REAL.wall_us
     links: bool = False
     make_runner: Callable[..., Runner] = Runner
-    pause: Callable[[], Awaitable[None]] = poll_pause
+    pause: Callable[[IsBlocked], Awaitable[None]] = poll_pause
 
     def start(
         self,

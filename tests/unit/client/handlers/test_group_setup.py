@@ -97,3 +97,21 @@ async def test_it_fails_without_its_topic_and_the_commands_add_and_remove_source
             other.options.exclude,
         )
         assert list(other_topics(other, has)) == []
+
+
+@pytest.mark.parametrize("cause", ["filter", "topic"])
+async def test_a_waiting_handler_joins_again_only_when_the_cause_is_gone(bus, monkeypatch, cause):
+    pauses = []
+
+    async def sleep(seconds):
+        pauses.append(seconds)
+        if len(pauses) == 5:
+            await bus.create_topic("new")
+            await bus.put_group("g", GroupDefinition(topics="a", ordering="key", where="json.n > 1"))
+
+    paused = SimpleNamespace(sleep=sleep, get_running_loop=asyncio.get_running_loop)
+    monkeypatch.setattr("holdfast.client.handlers.group_setup.asyncio", paused)
+    refused = handler("a", where="json.n > 1") if cause == "filter" else handler(["a", "new"])
+    setup = GroupSetup(refused, lambda _: asyncio.sleep(0), alone=False)
+    assert await setup.recover(bus._connected, GroupConflictError("it differs"))
+    assert len(pauses) == 5
