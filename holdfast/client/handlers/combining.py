@@ -51,6 +51,21 @@ def combine(handlers: Sequence[AnyHandler]) -> list[AnyHandler]:
     return [team[0] if len(team) == 1 else _member(team) for team in teams]
 
 
+def replaces(new: AnyHandler, old: AnyHandler) -> bool:
+    """Tell whether a handler takes an earlier one's place, and warn if that may be a mistake."""
+    if not new.redefines(old):
+        return False
+    is_unnamed, is_distinct = new.name.endswith("._"), _are_distinct([old, new])
+    if is_unnamed and is_distinct:
+        return False
+    text = "%r was defined again, and replaces its earlier definition"
+    if is_unnamed or is_distinct:
+        logger.warning(text + "; to run both functions, give them different names", new)
+    else:
+        logger.info(text, new)
+    return True
+
+
 def _overlap(some: Sequence[AnyHandler], others: Sequence[AnyHandler]) -> bool:
     return any(
         one.group == other.group and (any(map(one.reads, other.topics)) or any(map(other.reads, one.topics)))
@@ -123,8 +138,11 @@ def _warnings(team: Sequence[AnyHandler], member: Dispatcher) -> Iterator[str]:
             yield f"so deletions, which have no type, go to {one.name} and not to {other.name}"
     if member.options.where and (unfiltered := [each for each in team if not each.options.where]):
         yield f"so the filter {str(member.options.where)!r} also skips records of {_names(unfiltered)}"
-    if member.for_replays and (without := [each for each in team if not each.for_replays]):
-        yield f"and named replays skip the records of {_names(without)}, for lack of on_replay="
+    if 0 < len(without := [each for each in team if not each.for_replays]) < len(team):
+        yield (
+            f"so named replays wait until on_replay= is also set for {_names(without)}. "
+            "To leave a type out, give its handler an on_replay function that does nothing"
+        )
 
 
 def _values(team: Sequence[AnyHandler], option: str) -> list[Any]:

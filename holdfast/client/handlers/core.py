@@ -51,7 +51,7 @@ class RunnerCore:
         threaded: calls run in threads: they cannot be cancelled, only given up.
         live: the core of the live records, if this one runs a named replay beside it. The two share their
             slots, and live records go first.
-        choose: returns the handler of a record if the member has several, or None to skip the record.
+        choose: returns the handler of a record if the member has several.
 
     Attributes:
         beside: the core that shares the slots with this one, while there is one.
@@ -65,7 +65,7 @@ class RunnerCore:
         *,
         threaded: bool,
         live: RunnerCore | None = None,
-        choose: Callable[[Record], AnyHandler | None] | None = None,
+        choose: Callable[[Record], AnyHandler] | None = None,
     ) -> None:
         self._choose = choose
         self._options = options
@@ -174,9 +174,8 @@ class RunnerCore:
             job = Job(record, self._queue_id(record), most, now)
             if self._choose is not None:
                 job.handler = self._choose(record)
-                job.skip = job.handler is None
                 job.most = min(most, job.options(self._options).batch or 1)
-            if job.skip or (
+            if (
                 not selected
                 and record.headers
                 and not is_for(self._options.group, record.topic, record.headers)

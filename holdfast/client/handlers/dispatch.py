@@ -40,7 +40,8 @@ class Dispatcher(Handler[Any, Any]):
         self.name = " + ".join(each.name for each in handlers)
         self.decode = self._refuse
         self.choose = self._choose
-        if not replay and any(each.for_replays for each in handlers):
+        # A replay counts each acknowledged record as handled, so every type needs a function.
+        if not replay and all(each.for_replays for each in handlers):
             self.for_replays = Dispatcher(handlers, options.in_replays(), replay=True)
 
     @property
@@ -50,11 +51,11 @@ class Dispatcher(Handler[Any, Any]):
             return [each.for_replays for each in self._handlers if each.for_replays]
         return self._handlers
 
-    def _choose(self, record: Record) -> AnyHandler | None:
+    def _choose(self, record: Record) -> AnyHandler:
         handler = self._choice(record.topic).of(record.value)
-        if handler is None:
-            return self
-        return handler.for_replays if self._replay else handler
+        if handler is not None and self._replay:
+            handler = handler.for_replays
+        return handler or self
 
     def _refuse(self, value: bytes) -> NoReturn:
         found = _to_object(value)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
 
-from holdfast.client.handlers.combining import combine
+from holdfast.client.handlers.combining import combine, replaces
 from holdfast.client.handlers.loop_watch import LoopWatch
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.starting import Starter
@@ -67,13 +67,11 @@ class HandlerHost:
 
     def add(self, handler: Handler[Any, Any]) -> None:
         """Register a handler in place of its earlier definitions. Any thread may call this."""
-        kept = [other for other in self.handlers if not handler.redefines(other)]
-        replaces = len(kept) < len(self.handlers)
+        kept = [other for other in self.handlers if not replaces(handler, other)]
+        has_replaced = len(kept) < len(self.handlers)
         self.handlers[:] = [*kept, handler]
-        if replaces:
-            logger.info("%r was defined again, and replaces its earlier definition", handler)
-            if self._running and self._loop is not None:
-                self._loop.call_soon_threadsafe(self._restart)
+        if has_replaced and self._running and self._loop is not None:
+            self._loop.call_soon_threadsafe(self._restart)
 
     def _restart(self) -> None:
         self._restarts = bool(self._runners)

@@ -67,7 +67,7 @@ class Job:
         self.leaving = False
         #: The broker has been told, though its call may not have ended.
         self.told = False
-        #: The record is settled without a call: it is another group's, or its handler takes no replays.
+        #: The record is settled without a call, because it is another group's.
         self.skip = False
         #: The record is a deletion, and the handler has got None for it.
         self.takes_deletion = False

@@ -307,8 +307,8 @@ class Handler(Generic[P, R]):
             _require(False, "handler", text)
         if options.around is not None:
             _check_around(options.around, is_async=self.signature.is_async)
-        #: A ``Dispatcher`` sets this. It returns a record's handler, or None for a record to skip.
-        self.choose: Callable[[Record], AnyHandler | None] | None = None
+        #: A ``Dispatcher`` sets this. It returns a record's handler.
+        self.choose: Callable[[Record], AnyHandler] | None = None
         self.for_replays = self._replay_handler()
         # Not its attributes: those of a callable object may have the names of ours.
         functools.update_wrapper(self, function, updated=())

@@ -96,17 +96,47 @@ async def test_a_deletion_goes_to_the_handler_that_takes_none_or_is_undecodable(
 
 
 @pytest.mark.parametrize("semantics", ["at_least_once", "exactly_once"])
-async def test_a_named_replay_reaches_only_the_handlers_that_ask_for_it(test, bus, semantics, caplog):
+async def test_a_named_replay_waits_until_every_type_has_a_function(test, bus, semantics, caplog):
     seen = []
     handlers = [
         taking(Paid, seen, semantics=semantics),
         taking(Cancelled, seen, semantics=semantics, on_replay="run"),
     ]
-    await run(test, handlers, [Paid(), Cancelled()])
+    members = await run(test, handlers, [Paid(), Cancelled()])
     await bus.start_replay("again", "g", start="earliest")
     await test.advance(10)
+    assert "on_replay=" in (await bus.replay_info("again")).reason
+    assert "named replays wait" in caplog.text
+
+    async def ignore(event): ...
+
+    test.stop(members[0])
+    await run(test, [taking(Paid, seen, semantics=semantics, on_replay=ignore), handlers[1]])
     assert seen == [Paid(), Cancelled(), Cancelled()]
-    assert "named replays skip" in caplog.text
+    assert (await bus.replay_info("again")).state == "done"
+
+
+async def test_unnamed_handlers_replace_each_other_only_for_the_same_records(bus, caplog):
+    seen = []
+
+    @bus.subscriber("t", group="g")
+    async def _(event: Paid):
+        seen.append("replaced")
+
+    @bus.subscriber("t", group="g")
+    async def _(event: Cancelled):
+        seen.append(event)
+
+    @bus.subscriber("t", group="g")
+    async def _(event: Paid):
+        seen.append(event)
+
+    async with TestBus(bus) as test:
+        for event in (Paid(), Cancelled()):
+            await test.publish("t", event, "key")
+        await test.settle()
+    assert seen == [Paid(), Cancelled()]
+    assert caplog.text.count("give them different names") == 1
 
 
 async def test_each_handler_has_its_own_batches_and_hooks(test):
