@@ -36,6 +36,7 @@ from holdfast.storage.groups import GroupRow
 from holdfast.v1 import bus_pb2, log_pb2
 
 OPERATOR_ACTIONS = Feature(5, "actions on a stuck record need")
+TRACEBACKS = Feature(5, "stored tracebacks need")
 
 
 def settle(

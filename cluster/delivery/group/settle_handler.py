@@ -18,6 +18,7 @@ from holdfast.cluster.delivery.settling.pending import Charge, Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import DAY_MS, Definition, Ordering, Semantics
 from holdfast.cluster.state.results import error_message
+from holdfast.cluster.state.settle import TRACEBACKS
 from holdfast.errors import (
     FailedPreconditionError,
     FencedError,
@@ -100,6 +101,7 @@ class Acks:
             now,
             self._progress.lease_ended,
             state.fence_of,
+            state.context.level,
         )
 
 
@@ -119,6 +121,7 @@ class SettleHandler(NamedTuple):
         generation: of the group, for the metadata of a FencedError.
         moved: called with each partition in which a lease ended.
         fence: the fence under which the log takes what is settled in a partition.
+        level: returns the feature level of the log.
     """
 
     session: Session
@@ -130,6 +133,7 @@ class SettleHandler(NamedTuple):
     now: float
     moved: Callable[[GroupPartition], None]
     fence: Callable[[GroupPartition], int]
+    level: Callable[[], int]
 
     def take(self, message: bus_pb2.Settle) -> None:
         """Apply each item of a Settle or refuse it, and answer the member once all are durable.
@@ -220,6 +224,8 @@ class SettleHandler(NamedTuple):
             return [_refusal(nack.slot, nack.lease, nacked.refused)]
         if nacked.charge is not None:
             released = kind == bus_pb2.NACK_KIND_RELEASE
+            # An erase on a broker of an older release would leave the traceback in its log.
+            keeps_traceback = nack.error and self.level() >= TRACEBACKS.level
             charge = Charge(
                 partition.key,
                 nack.offset,
@@ -228,7 +234,7 @@ class SettleHandler(NamedTuple):
                 _TOO_OFTEN if released else cut(nack.error),
                 nack.delay_ms if nack.HasField("delay_ms") and not released else None,
                 receipt,
-                traceback=cut(nack.traceback, MAX_TRACEBACK_BYTES) if nack.error else "",
+                traceback=cut(nack.traceback, MAX_TRACEBACK_BYTES) if keeps_traceback else "",
             )
             partition.failed(nack.offset, self.session)
             self.settling.charge(charge, self.now)
