@@ -125,8 +125,9 @@ class Redrive:
         op = settle_step(self._dead, [each.found for each in step], self._to)
         batches: list[bytes] = []
         for topic_id in sorted({each.target.id for each in step}):
-            placed = [(each.partition, each.record) for each in step if each.target.id == topic_id]
-            append, blobs = record_format.append_op(topic_id, placed)
+            own = [each for each in step if each.target.id == topic_id]
+            append, blobs = record_format.append_op(topic_id, [(each.partition, each.record) for each in own])
+            append.schema_revision = min(each.target.schema_revision for each in own)
             op.transact.appends.append(append)
             batches += blobs
         if self._level >= REDRIVES_SINCE_LEVEL:

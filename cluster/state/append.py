@@ -13,6 +13,7 @@ import xxhash
 from holdfast.cluster.state.catalog import no_such_partition, partition_state
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.marks import check_marks, store_marks
+from holdfast.cluster.state.schemas import check_revision
 from holdfast.cluster.state.sequences import Duplicate, advance, check_sequence
 from holdfast.errors import InvalidArgumentError, LimitExceededError, MalformedBatchError
 from holdfast.storage import partitions, producers
@@ -45,6 +46,7 @@ def apply_append(
         HoldfastError: refused, nothing was written.
         StorageError: the store failed.
     """
+    check_revision(context.catalog.topic(context.w, op.topic_id), op.schema_revision)
     checked = check_append(context, op, blob_start, blob_length)
     result = log_pb2.OpResult()
     store_append(context, op, checked, result.append.acks)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.schemas import check_revision
 from holdfast.errors import InvalidArgumentError, LimitExceededError, TransactionTooLargeError
 from holdfast.storage import delayed
 from holdfast.v1 import log_pb2
@@ -32,7 +33,9 @@ def check_delays(context: EntryContext, changes: Sequence[log_pb2.DelayItem]) ->
     sizes: dict[tuple[int, str], int | None] = {}
     records = size = 0
     for change in changes:
-        context.catalog.topic(w, change.topic_id)
+        topic = context.catalog.topic(w, change.topic_id)
+        if change.due_us:
+            check_revision(topic, change.schema_revision)
         check_delayed_name(change.name)
         if change.due_us < 0 or (change.length and not change.due_us):
             raise InvalidArgumentError("a delayed record needs a due time", metadata={"field": "at"})

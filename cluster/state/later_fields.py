@@ -16,8 +16,8 @@ from google.protobuf.message import Message
 from holdfast.cluster.cuts import CUTS
 from holdfast.cluster.levels import LATEST, Feature
 from holdfast.cluster.state.missed import MISSED
-from holdfast.cluster.state.operations import COMPACTION, DELAYS, ERASE, OPERATIONS
-from holdfast.cluster.state.settle import OPERATOR_ACTIONS
+from holdfast.cluster.state.operations import COMPACTION, DELAYS, ERASE, OPERATIONS, SCHEMAS
+from holdfast.cluster.state.settle import OPERATOR_ACTIONS, TRACEBACKS
 from holdfast.cluster.state.tallies import TALLIES
 from holdfast.v1 import log_pb2
 from holdfast.v1.records_pb2 import PRIORITY_NORMAL
@@ -53,9 +53,11 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.FlowSettle.tallies": TALLIES,
     "holdfast.v1.SettleOp.filter_failure": TALLIES,
     "holdfast.v1.GroupDefinition.exclude": Feature(4, "topics that a pattern leaves out need", "exclude"),
+    "holdfast.v1.AppendOp.schema_revision": SCHEMAS,
+    "holdfast.v1.DelayItem.schema_revision": SCHEMAS,
     "holdfast.v1.Position.cut": CUTS,
     "holdfast.v1.SettleOp.by_operator": OPERATOR_ACTIONS,
-    "holdfast.v1.RetryItem.traceback": Feature(5, "stored tracebacks need"),
+    "holdfast.v1.RetryItem.traceback": TRACEBACKS,
     "holdfast.v1.SettleOp.erased_at": ERASE,
     "holdfast.v1.TransactOp.delays": DELAYS,
     "holdfast.v1.TransactOp.routed": Feature(5, "counts of redrives through routes need"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from holdfast.cluster.state.context import EntryContext
-from holdfast.errors import FailedPreconditionError, LimitExceededError
+from holdfast.errors import FailedPreconditionError, LimitExceededError, UnavailableError
 from holdfast.storage import schemas, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -57,6 +57,17 @@ def delete_schema(context: EntryContext, op: log_pb2.DeleteSchemaOp) -> log_pb2.
         schemas.remove(context.w, topic.id)
         _set_revision(context, topic, 0)
     return log_pb2.OpResult()
+
+
+def check_revision(topic: TopicRow, revision: int) -> None:
+    """Refuse records that were not checked against the topic's present schema, if it has one."""
+    if topic.schema_revision not in (0, revision):
+        raise schema_changed(topic)
+
+
+def schema_changed(topic: TopicRow) -> UnavailableError:
+    """Return the error that makes a client send its records again, so that they are checked again."""
+    return UnavailableError(f"the schema of topic {topic.name!r} has just changed; retry")
 
 
 def read_schema(r: Reader, topic: TopicRow, version: int = 0) -> schemas_pb2.SchemaVersion | None:

@@ -21,6 +21,7 @@ from holdfast.cluster.state.lineage import note_copies
 from holdfast.cluster.state.marks import RepeatedKeysError
 from holdfast.cluster.state.names import HIDDEN_PREFIX, check_group_name, check_name, replay_of
 from holdfast.cluster.state.route_ops import count_routed
+from holdfast.cluster.state.schemas import check_revision
 from holdfast.cluster.state.settle import check_not_erased
 from holdfast.errors import (
     AlreadySettledError,
@@ -114,6 +115,7 @@ def _check_appends(
         seen.add(append.topic_id)
         if append.producer_id:
             raise _invalid("producer_id", "of a transaction's append is set: the transaction's id is enough")
+        check_revision(context.catalog.topic(context.w, append.topic_id), append.schema_revision)
         length = sum(batch.length for batch in append.batches)
         try:
             checked.append((append, check_append(context, append, start, length)))

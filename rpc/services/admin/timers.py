@@ -194,6 +194,8 @@ class TimerService(Service):
         op = log_pb2.TransactOp(transaction_id=request.transaction_id, keep_ms=KEEP_MS)
         name = f"run-{request.transaction_id[:16].hex()}"
         op.delays.add(topic_id=row.topic_id, name=name, due_us=self._clock.wall_us(), length=len(record))
+        # Like a tick, the run does not check the record again.
+        op.delays[0].schema_revision = (await self._topics.find(row.schedule.topic, timeout)).schema_revision
         await self._node.submit(log_pb2.Op(transact=op), timeout, event, [record])
         return timers_pb2.RunScheduleResponse()
 

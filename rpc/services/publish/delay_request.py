@@ -32,6 +32,7 @@ def encode_delays(
         item = log_pb2.DelayItem(topic_id=topic.id, name=_name(request, number))
         check_delayed_name(item.name)
         if not change.cancel:
+            item.schema_revision = topic.schema_revision
             item.due_us = _due_us(change, now_us)
             records.append(encoder.for_later(change.record, topic, MAX_RECORD_BYTES).SerializeToString())
             item.length = len(records[-1])

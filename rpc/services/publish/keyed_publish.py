@@ -65,7 +65,7 @@ class KeyedPublish:
     """One request on its way: ``op``, then ``repeated`` or ``stored``, until nothing is ``left``.
 
     Args:
-        topic_id: of the topic.
+        topic_id, schema_revision: of the topic.
         batches: of an operation that was checked, and their bytes.
         callers: per batch, the number in the request of each record.
         keys: of all records, in the request's order; empty: none.
@@ -74,11 +74,13 @@ class KeyedPublish:
     def __init__(
         self,
         topic_id: int,
+        schema_revision: int,
         batches: Iterable[tuple[log_pb2.AppendBatch, bytes]],
         callers: Iterable[Sequence[int]],
         keys: Sequence[bytes],
     ) -> None:
         self._topic_id = topic_id
+        self._schema_revision = schema_revision
         self._places: list[Place | None] = [None] * len(keys)
         self._acks: Sequence[bus_pb2.PartitionAck] = ()
         digests = [digest_of(topic_id, key) if key else NO_DIGEST for key in keys]
@@ -119,6 +121,7 @@ class KeyedPublish:
     def append(self) -> tuple[log_pb2.AppendOp, list[bytes]]:
         """What an operation appends that stores what is left, and its batches."""
         append = log_pb2.AppendOp(topic_id=self._topic_id, batches=[part.facts for part in self._parts])
+        append.schema_revision = self._schema_revision
         return append, [part.data for part in self._parts]
 
     def op(self) -> bytes:

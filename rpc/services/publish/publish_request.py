@@ -51,6 +51,9 @@ class TopicFacts(Protocol):
     @property
     def idempotency_ttl_ms(self) -> int: ...
 
+    @property
+    def schema_revision(self) -> int: ...
+
 
 class Prepared(msgspec.Struct, frozen=True):
     """A framed operation, and for plain records the partition of each.
@@ -165,13 +168,13 @@ class PublishEncoder:
             op, blobs, _ = self._append_batches(request, request.batches, topic)
             keys, callers = _batch_keys(request, op)
             batches = zip(op.append.batches, blobs, strict=True)
-            found = KeyedPublish(topic.id, batches, callers, keys)
+            found = KeyedPublish(topic.id, topic.schema_revision, batches, callers, keys)
         elif request.records:
             keys = request.idempotency_keys[:] or [b""] * len(request.records)
             check_keys("idempotency_keys", keys, len(request.records))
             op, blobs, _, numbers = self._append_records(request, topic, keyless)
             batches = zip(op.append.batches, blobs, strict=True)
-            found = KeyedPublish(topic.id, batches, numbers, keys)
+            found = KeyedPublish(topic.id, topic.schema_revision, batches, numbers, keys)
         else:
             raise invalid("records", f"there are neither records nor batches for topic {topic.name!r}")
         if any(keys):
@@ -207,7 +210,7 @@ class PublishEncoder:
         if not any(keys):
             return Prepared(encode_op(op, blobs), spread, appended=op.append)
         batches = zip(op.append.batches, blobs, strict=True)
-        return Prepared(b"", None, KeyedPublish(topic.id, batches, callers, keys))
+        return Prepared(b"", None, KeyedPublish(topic.id, topic.schema_revision, batches, callers, keys))
 
     def _append_batches(
         self,
@@ -219,6 +222,7 @@ class PublishEncoder:
         op = log_pb2.Op()
         append = op.append
         append.topic_id = topic.id
+        append.schema_revision = topic.schema_revision
         append.producer_id = request.producer_id
         append.producer_epoch = request.producer_epoch
         add = append.batches.add
@@ -267,6 +271,7 @@ class PublishEncoder:
         op = log_pb2.Op()
         append = op.append
         append.topic_id = topic.id
+        append.schema_revision = topic.schema_revision
         append.producer_id = request.producer_id
         append.producer_epoch = request.producer_epoch
         max_record = topic.max_record_bytes or None
@@ -334,7 +339,7 @@ def _keyed_batches(
         return Prepared(encode_op(op, blobs), None, appended=op.append)
     _check_keyed(request, topic, len(keys), streamed=streamed)
     batches = zip(op.append.batches, blobs, strict=True)
-    return Prepared(b"", None, KeyedPublish(topic.id, batches, callers, keys))
+    return Prepared(b"", None, KeyedPublish(topic.id, topic.schema_revision, batches, callers, keys))
 
 
 def _batch_keys(request: bus_pb2.PublishRequest, op: log_pb2.Op) -> tuple[list[bytes], list[range]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import NamedTuple
 
+from holdfast.cluster.state.schemas import schema_changed
 from holdfast.cluster.state.sequences import check_sequence
 from holdfast.cluster.topic_schema import STEPS_PER_WORK, TopicSchema
 from holdfast.conditions.budget import TURN_WORK
@@ -47,7 +48,8 @@ class SchemaCheck:
     """Checks one request that has passed ``PublishEncoder``.
 
     A retry of a stored record passes, even if the schema has changed since. A refusal would tell the
-    publisher that the record is not stored.
+    publisher that the record is not stored. An earlier attempt that is still uncommitted cannot be stored
+    later, because the log refuses records that were checked against an older schema.
 
     Args:
         drain: waits until the earlier requests of the same stream are decided.
@@ -80,6 +82,7 @@ class SchemaCheck:
 
         Raises:
             SequenceGapError, ProducerFencedError: the log would refuse a batch that has an invalid record.
+            UnavailableError: the schema has changed during the check.
         """
         with self._node.store.read() as reader:
             schema = self._node.schemas.get(reader, self._topic)
@@ -125,11 +128,11 @@ class SchemaCheck:
     async def _refusal(self, schema: TopicSchema, batch: _Batch, position: int) -> SchemaError | None:
         await self._pacer.wait()
         violation = schema.violation(batch.keys[position], batch.values[position], self._spend)
-        if violation is None or (schema.is_enforced and await self._is_stored(batch, position)):
+        if violation is None or (schema.is_enforced and await self._is_stored(schema, batch, position)):
             return None
         return schema.report(violation)
 
-    async def _is_stored(self, batch: _Batch, position: int) -> bool:
+    async def _is_stored(self, schema: TopicSchema, batch: _Batch, position: int) -> bool:
         node, message, topic_id = self._node, self._request.message, self._topic.id
         if not self._has_caught_up:
             if self._drain is not None:
@@ -137,6 +140,8 @@ class SchemaCheck:
             await node.bridge.barrier(self._timeout)
             self._has_caught_up = True
         with node.store.read() as reader:
+            if node.schemas.get(reader, self._topic) is not schema:
+                raise schema_changed(self._topic)
             if message.producer_id:
                 row = producers.read(reader, topic_id, batch.partition, message.producer_id)
                 return (

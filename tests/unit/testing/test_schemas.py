@@ -7,12 +7,20 @@ import random
 import msgspec
 import pytest
 
-from holdfast import GroupDefinition, Nack
+from holdfast import GroupDefinition, Nack, Transaction
 from holdfast.client.transport.endpoint import PUBLISH, Method
-from holdfast.errors import FailedPreconditionError, InvalidArgumentError, SchemaError, SequenceGapError
+from holdfast.cluster.commands import encode_op
+from holdfast.errors import (
+    FailedPreconditionError,
+    InvalidArgumentError,
+    SchemaError,
+    SequenceGapError,
+    UnavailableError,
+)
+from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.schemas.validator import Validator
 from holdfast.testing import TestBus
-from holdfast.v1 import bus_pb2, records_pb2
+from holdfast.v1 import bus_pb2, log_pb2, records_pb2
 
 
 class Order(msgspec.Struct):
@@ -123,6 +131,76 @@ async def test_a_retry_of_a_stored_record_is_acknowledged_under_a_stricter_schem
     with pytest.raises(SchemaError):
         await bus._connected.call(PUBLISH, sequenced, 5)
     assert await read(bus, "raw") == [BAD] * 3
+
+
+async def commit_one(bus, value):
+    async with bus.transaction() as transaction:
+        transaction.publish("raw", value)
+
+
+WAYS_IN = {
+    "stream": lambda bus, value: bus.publish("raw", value),
+    "keyed": lambda bus, value: bus.publish("raw", value, idempotency_key=value.hex()),
+    "delay": lambda bus, value: bus.publish_later("raw", value, delay=1),
+    "transaction": commit_one,
+}
+
+
+def set_schema_before_next_entry(test, monkeypatch, topic, document):
+    broker = test._broker
+    row, apply = broker.topic(topic), broker.apply
+    op = log_pb2.SetSchemaOp(topic_id=row.id, document=document, expected_revision=row.schema_revision)
+    waiting = [encode_op(log_pb2.Op(set_schema=op))]
+
+    def overtaken(framed):
+        if waiting and b"cents" in framed:
+            apply(waiting.pop())
+        return apply(framed)
+
+    monkeypatch.setattr(broker, "apply", overtaken)
+
+
+@pytest.mark.parametrize("way", WAYS_IN)
+async def test_a_record_that_a_new_schema_overtakes_is_checked_again(bus, test, monkeypatch, way):
+    set_schema_before_next_entry(test, monkeypatch, "raw", "false")
+    with pytest.raises(SchemaError):
+        await WAYS_IN[way](bus, BAD)
+    await bus.set_schema("raw", Order)
+    set_schema_before_next_entry(test, monkeypatch, "raw", "true")
+    await WAYS_IN[way](bus, GOOD)
+    await test.advance(2)
+    assert await read(bus, "raw") == [GOOD]
+    assert (await bus.schema("raw")).version == 3
+
+
+async def test_handlers_redrives_and_schedules_store_once_across_a_schema_change(bus, test, monkeypatch):
+    @test.subscriber("raw", group="copy", semantics="exactly_once", dead_letter="dead")
+    async def copy(order: Order, transaction: Transaction):
+        transaction.publish("orders", order)
+
+    await bus.publish_many("raw", [GOOD, BAD])
+    set_schema_before_next_entry(test, monkeypatch, "orders", "true")
+    await test.advance(5)
+    assert test.attempts("copy") == [1, 1]
+    set_schema_before_next_entry(test, monkeypatch, "orders", "{}")
+    with pytest.raises(UnavailableError, match="has just changed"):
+        await bus.redrive_dead_letters("dead", to="orders", force=True)
+    assert (await bus.redrive_dead_letters("dead", to="orders", force=True)).redriven == 1
+    await bus.set_schedule("tick", "orders", GOOD, every=86_400)
+    await bus.run_schedule("tick")
+    await test.advance(1)
+    assert await read(bus, "orders") == [GOOD, BAD, GOOD]
+
+
+async def test_a_lagging_broker_does_not_refuse_by_an_outdated_schema(bus, monkeypatch):
+    async def catch_up(self, timeout):
+        monkeypatch.undo()
+        await bus.delete_schema("orders")
+
+    await bus.publish("orders", GOOD)
+    monkeypatch.setattr(EngineBridge, "barrier", catch_up)
+    await bus.publish("orders", BAD)
+    assert await read(bus, "orders") == [GOOD, BAD]
 
 
 async def test_timers_are_checked_when_they_are_set_and_never_dropped(bus, test):
