@@ -13,7 +13,7 @@ from holdfast.v1 import bus_pb2
 _NOTES = {
     Semantics.AT_LEAST_ONCE: "",
     Semantics.AT_MOST_ONCE: "records are settled before they are delivered: what a consumer loses is lost",
-    Semantics.EXACTLY_ONCE: "records are settled by Transact alone",
+    Semantics.EXACTLY_ONCE: "a record counts as handled when the transaction that consumes it commits",
 }
 
 

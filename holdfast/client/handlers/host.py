@@ -201,7 +201,7 @@ class HandlerHost:
         undo: list[Callable[[], object]] = []
 
         def ask(number: int) -> None:
-            logger.info("%s", signal.Signals(number).name)
+            logger.info("received %s", signal.Signals(number).name)
             self.interrupt(grace)
 
         for number in SIGNALS:
