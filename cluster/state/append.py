@@ -46,8 +46,8 @@ def apply_append(
         HoldfastError: refused, nothing was written.
         StorageError: the store failed.
     """
-    check_revision(context.catalog.topic(context.w, op.topic_id), op.schema_revision)
     checked = check_append(context, op, blob_start, blob_length)
+    check_revision(context.catalog.topic(context.w, op.topic_id), op.schema_revision)
     result = log_pb2.OpResult()
     store_append(context, op, checked, result.append.acks)
     return result

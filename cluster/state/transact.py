@@ -115,10 +115,10 @@ def _check_appends(
         seen.add(append.topic_id)
         if append.producer_id:
             raise _invalid("producer_id", "of a transaction's append is set: the transaction's id is enough")
-        check_revision(context.catalog.topic(context.w, append.topic_id), append.schema_revision)
         length = sum(batch.length for batch in append.batches)
         try:
             checked.append((append, check_append(context, append, start, length)))
+            check_revision(context.catalog.topic(context.w, append.topic_id), append.schema_revision)
         except RepeatedKeysError as error:
             for mark in error.marked:
                 mark.batch += batches

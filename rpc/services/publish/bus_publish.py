@@ -104,7 +104,8 @@ class PublishService(Service):
             try:
                 prepared = self._encoder.prepare(request, ticket.topics[0])
                 if ticket.topics[0].schema_revision:
-                    await SchemaCheck(self._node, ticket.topics[0], request, timeout).require_valid()
+                    check = SchemaCheck(self._node, ticket.topics[0], request, timeout)
+                    await check.require_valid(prepared.keyed)
                 if prepared.keyed is not None:
                     response = await self._publish_keyed(prepared.keyed, ticket, timeout, seen)
                 else:

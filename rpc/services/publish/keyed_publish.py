@@ -81,6 +81,8 @@ class KeyedPublish:
     ) -> None:
         self._topic_id = topic_id
         self._schema_revision = schema_revision
+        #: The digests of invalid records that have passed the schema only as repeats.
+        self.invalid_repeats: Collection[bytes] = ()
         self._places: list[Place | None] = [None] * len(keys)
         self._acks: Sequence[bus_pb2.PartitionAck] = ()
         digests = [digest_of(topic_id, key) if key else NO_DIGEST for key in keys]
@@ -121,7 +123,10 @@ class KeyedPublish:
     def append(self) -> tuple[log_pb2.AppendOp, list[bytes]]:
         """What an operation appends that stores what is left, and its batches."""
         append = log_pb2.AppendOp(topic_id=self._topic_id, batches=[part.facts for part in self._parts])
-        append.schema_revision = self._schema_revision
+        # Without a revision, the log refuses an invalid record whose key has expired since the check.
+        digests = (each for part in self._parts for each in part.digests)
+        if not self.invalid_repeats or not any(each in self.invalid_repeats for each in digests):
+            append.schema_revision = self._schema_revision
         return append, [part.data for part in self._parts]
 
     def op(self) -> bytes:

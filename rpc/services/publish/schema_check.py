@@ -13,7 +13,7 @@ from holdfast.errors import HoldfastError, RecordTooLargeError, SchemaError
 from holdfast.records import decode_batch
 from holdfast.rpc.node.status import to_wire
 from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.services.publish.keyed_publish import digest_of
+from holdfast.rpc.services.publish.keyed_publish import KeyedPublish, digest_of
 from holdfast.rpc.services.publish.publish_request import Parsed
 from holdfast.storage import marks, producers
 from holdfast.storage.topics import TopicRow
@@ -69,13 +69,16 @@ class SchemaCheck:
         self._timeout = timeout
         self._drain = drain
         self._has_caught_up = False
+        self._invalid_repeats: set[bytes] = set()
 
-    async def require_valid(self) -> None:
-        """Raise the ``SchemaError`` of the first invalid record, if there is one."""
+    async def require_valid(self, keyed: KeyedPublish | None = None) -> None:
+        """Raise the ``SchemaError`` of the first invalid record, or tell ``keyed`` its invalid repeats."""
         for record in await self.invalid_records(1):
             if len(self._request.message.records) > 1:
                 record.error.metadata["index"] = str(record.position)
             raise record.error
+        if keyed is not None:
+            keyed.invalid_repeats = self._invalid_repeats
 
     async def invalid_records(self, limit: int) -> list[InvalidRecord]:
         """Return the first records that must not be stored.
@@ -149,9 +152,10 @@ class SchemaCheck:
                     is not None
                 )
             if batch.idempotency_keys and (key := batch.idempotency_keys[position]):
-                return (
-                    marks.read(reader, topic_id, digest_of(topic_id, key), node.bridge.stamp_us()) is not None
-                )
+                digest = digest_of(topic_id, key)
+                if marks.read(reader, topic_id, digest, node.bridge.stamp_us()) is not None:
+                    self._invalid_repeats.add(digest)
+                    return True
         return False
 
 

@@ -156,7 +156,7 @@ class TransactService(Service):
                 transaction = Transaction(request, rows, consume, self._encoder, self._state)
                 if any(topic.schema_revision for topic in ticket.topics):
                     await self._check_schemas(
-                        request, {topic.name: topic for topic in ticket.topics}, deadline
+                        request, transaction, {topic.name: topic for topic in ticket.topics}, deadline
                     )
             except HoldfastError as refused:
                 if isinstance(refused, _TAKEN):
@@ -199,16 +199,20 @@ class TransactService(Service):
         )
 
     async def _check_schemas(
-        self, request: bus_pb2.TransactRequest, rows: Mapping[str, TopicRow], deadline: float
+        self,
+        request: bus_pb2.TransactRequest,
+        transaction: Transaction,
+        rows: Mapping[str, TopicRow],
+        deadline: float,
     ) -> None:
         """Raise ``SchemaError`` for the first invalid record, unless an earlier call may still store it."""
         try:
             with self._at_work(request.transaction_id):
-                for item in request.appends:
+                for item, keyed in zip(request.appends, transaction.keyed, strict=True):
                     check = SchemaCheck(
                         self._node, rows[item.topic], Parsed(as_publish(item)), _until(deadline)
                     )
-                    await check.require_valid()
+                    await check.require_valid(keyed)
                 for change in request.delays:
                     if not change.cancel:
                         await check_record(self._node, rows[change.topic], change.record, _until(deadline))

@@ -87,13 +87,13 @@ class Transaction:
         self._topics = [topics[item.topic] for item in request.appends]
         # A repeat has to put records without a key where the first call did.
         keyless = xxhash.xxh3_64_intdigest(self._id)
-        self._keyed: list[KeyedPublish] = []
+        self.keyed: list[KeyedPublish] = []
         #: Of each topic, whether the caller is told the place of each record.
         self._placed: list[bool] = []
         for item, topic in zip(request.appends, self._topics, strict=True):
-            self._keyed.append(encoder.keyed(as_publish(item), topic, keyless=keyless))
+            self.keyed.append(encoder.keyed(as_publish(item), topic, keyless=keyless))
             self._placed.append(bool(item.records) or any(batch.idempotency_keys for batch in item.batches))
-        parts = [part for keyed in self._keyed for part in keyed.parts]
+        parts = [part for keyed in self.keyed for part in keyed.parts]
         if len(parts) > limits.max_batches_per_append:
             raise too_large("batches", len(parts), limits.max_batches_per_append)
         size = sum([len(part.data) for part in parts])
@@ -103,7 +103,7 @@ class Transaction:
     @property
     def records(self) -> list[int]:
         """Return the number of records for each of its topics."""
-        return [keyed.records for keyed in self._keyed]
+        return [keyed.records for keyed in self.keyed]
 
     @property
     def left(self) -> bool:
@@ -113,7 +113,7 @@ class Transaction:
     @property
     def repeats(self) -> int:
         """Records that were stored before under their idempotency keys; once nothing is left."""
-        return sum(keyed.repeats for keyed in self._keyed)
+        return sum(keyed.repeats for keyed in self.keyed)
 
     def op(self) -> bytes:
         """The operation that does what is left."""
@@ -162,7 +162,7 @@ class Transaction:
         """What the caller is told, once nothing is left."""
         response = bus_pb2.TransactResponse(delays=self._outcomes)
         name_outcomes(response, self._request)
-        for topic, keyed, placed in zip(self._topics, self._keyed, self._placed, strict=True):
+        for topic, keyed, placed in zip(self._topics, self.keyed, self._placed, strict=True):
             done = keyed.response()
             added = response.appends.add(topic=topic.name, acks=done.acks)
             if placed:
@@ -178,7 +178,7 @@ class Transaction:
         done = {item.topic: item for item in result.appends}
         response = bus_pb2.TransactResponse(repeated_call=True, delays=result.delays)
         name_outcomes(response, self._request)
-        for topic, keyed, placed in zip(self._topics, self._keyed, self._placed, strict=True):
+        for topic, keyed, placed in zip(self._topics, self.keyed, self._placed, strict=True):
             acks = done[topic.name].acks if topic.name in done else ()
             added = response.appends.add(topic=topic.name, acks=acks)
             if placed and _place_again(keyed, topic.id, acks, find):
@@ -186,7 +186,7 @@ class Transaction:
         return response
 
     def _waiting(self) -> list[KeyedPublish]:
-        return [keyed for keyed in self._keyed if keyed.left]
+        return [keyed for keyed in self.keyed if keyed.left]
 
 
 def as_publish(item: bus_pb2.TopicRecords) -> bus_pb2.PublishRequest:

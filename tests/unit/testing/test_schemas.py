@@ -3,6 +3,7 @@
 import asyncio
 import json
 import random
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -18,6 +19,7 @@ from holdfast.errors import (
     UnavailableError,
 )
 from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.services.publish import schema_check
 from holdfast.schemas.validator import Validator
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2, log_pb2, records_pb2
@@ -190,6 +192,30 @@ async def test_handlers_redrives_and_schedules_store_once_across_a_schema_change
     await bus.run_schedule("tick")
     await test.advance(1)
     assert await read(bus, "orders") == [GOOD, BAD, GOOD]
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+async def test_an_invalid_repeat_is_not_stored_when_its_key_has_just_expired(
+    bus, test, monkeypatch, in_transaction
+):
+    async def repeat():
+        if in_transaction:
+            async with bus.transaction() as transaction:
+                transaction.publish("raw", BAD, idempotency_key="once")
+                transaction.publish("raw", GOOD)
+        else:
+            await bus.publish("raw", BAD, idempotency_key="once")
+            await bus.publish("raw", GOOD)
+
+    await bus.publish("raw", BAD, idempotency_key="once")
+    await bus.set_schema("raw", Order)
+    await repeat()
+    await test.advance(61)
+    seen_by_check = iter(["the key has not expired yet", None])
+    monkeypatch.setattr(schema_check, "marks", SimpleNamespace(read=lambda *_: next(seen_by_check)))
+    with pytest.raises(SchemaError):
+        await repeat()
+    assert await read(bus, "raw") == [BAD, GOOD]
 
 
 async def test_a_lagging_broker_does_not_refuse_by_an_outdated_schema(bus, monkeypatch):
