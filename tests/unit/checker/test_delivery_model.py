@@ -351,15 +351,13 @@ def test_one_change_is_found(
     mutate: Callable[[list[Event], Chance], bool], kinds: list[tuple[str, str]]
 ) -> None:
     changed = 0
-
-    @settings(max_examples=40, deadline=None)
-    @given(seed=st.integers(0, 2**32), steps=st.integers(100, 250), kind=st.sampled_from(kinds))
-    def changed_once(seed: int, steps: int, kind: tuple[str, str]) -> None:
-        nonlocal changed
-        history = run(seed, steps, kind)
-        if mutate(history.events, random.Random(seed)):
+    # Some changes fit only a few histories, so the test draws until it has made at least one.
+    for seed in range(1000):
+        chance = random.Random(seed)
+        history = run(seed, chance.randint(100, 250), kinds[seed % len(kinds)])
+        if mutate(history.events, chance):
+            assert check(history), f"the change went unseen with seed {seed}"
             changed += 1
-            assert check(history), "the change went unseen"
-
-    changed_once()
-    assert changed > 0
+        if changed and seed >= 19:
+            break
+    assert changed

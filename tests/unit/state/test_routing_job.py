@@ -32,11 +32,12 @@ async def test_a_source_that_is_created_during_a_load_keeps_its_place_in_the_ord
         delivery=Stub(commit_delay=0),
         events=None,
         pacer=Pacer(),
+        schemas=Stub(get=lambda *_: None),
     )
     stock = Router.load
 
-    def load_while_the_engine_applies(router, reader):
-        keys = stock(router, reader)
+    def load_while_the_engine_applies(router, *arguments):
+        keys = stock(router, *arguments)
         monkeypatch.setattr(Router, "load", stock)
         bus.topic("in.new")
         created_at = bus.index

@@ -129,7 +129,7 @@ async def test_bad_input_gets_a_clear_answer(client):
             await client.compact_topic("plain")
         with pytest.raises(UnknownTopicError):
             await client.compact_topic("nothing")
-        for wrong in -1, 1 << 62, "1h", 1.5:
+        for wrong in -1, 1 << 62, "soon", 1.5:
             with pytest.raises(InvalidArgumentError) as caught:
                 await client.create_topic("prices", compact_after_ms=wrong)
             assert caught.value.metadata["field"].endswith("compact_after_ms")

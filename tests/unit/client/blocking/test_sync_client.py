@@ -182,7 +182,7 @@ def test_what_cannot_be_sent_holds_up_nothing(cluster: FakeCluster) -> None:
         bus.create_topic("t", partitions=1)
         bus.send(["t"], b"0")  # type: ignore[arg-type]
         bus.send("t", b"1")
-        with pytest.raises(TypeError):
+        with pytest.raises(holdfast.errors.InvalidArgumentError, match="the topic comes first"):
             bus.flush()
         bus.flush()
         assert cluster.values("t") == [[b"1"]]

@@ -14,6 +14,7 @@ from holdfast.cluster.results import QueueTimes
 from holdfast.common.priorities import Priority
 from holdfast.errors import OverloadedError, UnavailableError
 from holdfast.rpc.overload.load_shedding import LoadShedder, Usage
+from tests.clocks import in_virtual_time
 
 CRITICAL, NORMAL, BULK = Priority
 SIZE = 1000
@@ -396,6 +397,7 @@ async def test_who_gives_up_leaves_no_trace() -> None:
     assert (shedder.calls, shedder.bytes, shedder.waiting) == (0, 0, 0)
 
 
+@in_virtual_time
 async def test_a_refusal_says_when_to_come_back() -> None:
     shedder = LoadShedder(100, 4000, max_wait_s=0.001)
     assert shedder.enter(1000, CRITICAL)
@@ -405,6 +407,7 @@ async def test_a_refusal_says_when_to_come_back() -> None:
     assert caught.value.metadata == {"cause": "load", "priority": "bulk"}
 
 
+@in_virtual_time
 async def test_a_burst_of_large_requests_is_told_to_return_no_faster_than_the_log_stores() -> None:
     shedder = LoadShedder(1024, 48 << 20)
     assert shedder.enter(48 << 20, CRITICAL)
