@@ -36,6 +36,7 @@ class Member:
         votes: False for a learner, which receives the log but does not vote.
         client, peer: the host:port at which clients and other brokers reach it.
         replaces: for a learner, the member that is removed once this one votes.
+        site: the name of its site, in lower case. It is empty while the cluster's only site has no name.
     """
 
     node_id: str
@@ -45,6 +46,7 @@ class Member:
     votes: bool = True
     zone: str = ""
     replaces: str = ""
+    site: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +57,7 @@ class Configuration:
         history: names the history of the log: an index means nothing in another one.
         release: the first release that knows the level.
         removed: ids of former members, oldest first. They tell a repeated removal from a misspelt name.
+        active_site: the site whose members vote, or will vote once a switch has finished.
     """
 
     members: tuple[Member, ...]
@@ -62,6 +65,7 @@ class Configuration:
     release: str = ""
     history: bytes = b""
     removed: tuple[str, ...] = ()
+    active_site: str = ""
     #: Ids of the members that vote.
     voters: frozenset[str] = field(init=False, compare=False)
 
@@ -75,6 +79,15 @@ class Configuration:
     def member(self, node_id: str) -> Member | None:
         """Return the member with this id, or None."""
         return next((member for member in self.members if member.node_id == node_id), None)
+
+    def is_standby(self, node_id: str) -> bool:
+        """Tell whether a broker is a learner outside the active site. No leader promotes such a learner."""
+        member = self.member(node_id)
+        return member is not None and not member.votes and member.site != self.active_site
+
+    def members_of(self, site: str) -> list[Member]:
+        """Return the members of one site."""
+        return [member for member in self.members if member.site == site]
 
     def with_member(self, member: Member) -> Configuration:
         """Return a copy with this member added, replacing any member of the same id."""
@@ -96,6 +109,7 @@ class Configuration:
             release=self.release,
             history=self.history,
             removed=self.removed,
+            active_site=self.active_site,
             members=[_to_proto(member) for member in self.members],
         ).SerializeToString(deterministic=True)
 
@@ -111,7 +125,9 @@ class Configuration:
         except DecodeError as error:
             raise StorageError(f"a configuration entry does not parse: {error}") from error
         members = tuple(_from_proto(member) for member in found.members)
-        return cls(members, found.level, found.release, found.history, tuple(found.removed))
+        return cls(
+            members, found.level, found.release, found.history, tuple(found.removed), found.active_site
+        )
 
 
 def check_step(old: Configuration, new: Configuration) -> None:
@@ -182,6 +198,7 @@ def _to_proto(member: Member) -> log_pb2.ClusterMember:
         role=log_pb2.MEMBER_ROLE_VOTER if member.votes else log_pb2.MEMBER_ROLE_LEARNER,
         zone=member.zone,
         replaces=member.replaces,
+        site=member.site,
     )
     for kind, address in (
         (log_pb2.ADDRESS_KIND_CLIENT, member.client),
@@ -202,4 +219,5 @@ def _from_proto(message: log_pb2.ClusterMember) -> Member:
         votes=message.role == log_pb2.MEMBER_ROLE_VOTER,
         zone=message.zone,
         replaces=message.replaces,
+        site=message.site,
     )

@@ -289,7 +289,7 @@ class Engine:
             peers=peers,
             accepting_writes=leader is not None and not full and self.failed is None,
             pending_proposals=self._requests.queue.outstanding,
-            joining=core.rejoin.joining or not core.roster.votes,
+            joining=core.rejoin.joining or not core.roster.has_joined,
             configuration=core.roster.configuration,
             configuration_index=core.journal.configuration_index,
             level=core.automatic_changes.status(),

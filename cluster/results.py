@@ -134,7 +134,7 @@ class EngineStatus:
     peers: tuple[PeerStatus, ...]
     accepting_writes: bool
     pending_proposals: int
-    #: It does not vote yet: it lost its disk, or is a learner.
+    #: It does not vote yet: it lost its disk, or is a learner. A standby has joined without a vote.
     joining: bool = False
     #: The newest configuration in the log, and its index. Without one: that of the settings, and 0.
     configuration: Configuration | None = None

@@ -256,6 +256,9 @@ class Settings(Section, frozen=True):
     #: Zone in which this broker runs, such as `eu-1a`. Clients in the same zone read replays and tables from
     #: this broker.
     zone: str = ""
+    #: Site in which this broker runs, such as `east`. A site contains zones. Only the brokers of the active
+    #: site vote; a broker that is added from another site is a standby. Letter case is ignored.
+    site: str = ""
     #: Address on which the broker listens for clients. Port 0 picks a free port.
     listen: str = "127.0.0.1:7450"
     #: Address on which the broker listens for other brokers. A single broker does not open it.
@@ -498,9 +501,9 @@ def _readable(error: msgspec.ValidationError) -> str:
 
 
 def _check(settings: Settings) -> None:
-    for what in ("node_id", "cluster_id", "zone"):
+    for what in ("node_id", "cluster_id", "zone", "site"):
         value = getattr(settings, what)
-        if not is_node_id(value) and (value or what != "zone"):
+        if not is_node_id(value) and (value or what not in ("zone", "site")):
             raise _bad(
                 what,
                 f"{value!r} is not 1 to 63 characters of A-Z a-z 0-9 . _ -, starting with one of A-Z a-z 0-9",

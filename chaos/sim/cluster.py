@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
@@ -129,6 +129,8 @@ class SimNode:
     dead: bool = False
     #: The highest feature level that its release knows; 0: as the settings of the cluster have it.
     max_level: int = 0
+    #: Its setting ``site``, which takes effect at its next start.
+    site: str = ""
     #: Its next turn is to be computed anew: it has turned, or was asked something.
     touched: bool = True
     #: When it has something to do though nothing arrives, in the world's time.
@@ -205,6 +207,7 @@ class SimCluster:
     """``nodes`` engines named n1, n2, ...; nothing runs until ``run_for`` or ``run_until``.
 
     ``spares`` more are named after them, and wait to be added to the cluster once they are started.
+    ``sites`` maps node ids to their setting ``site``.
 
     Checked at every step: no two nodes apply different entries at one index, no
     term has two leaders, nothing is answered twice, no barrier misses what was
@@ -221,6 +224,7 @@ class SimCluster:
         machine: Callable[[], MachineLike] = LedgerMachine,
         start: bool = True,
         spares: int = 0,
+        sites: Mapping[str, str] | None = None,
     ) -> None:
         self.seed = seed
         self.world = World(seed)
@@ -253,7 +257,7 @@ class SimCluster:
         for node_id in self.ids:
             clock = NodeClock(self.world)
             store = SimStore(clock, self.world.rng)
-            self.nodes[node_id] = SimNode(self, node_id, clock, store)
+            self.nodes[node_id] = SimNode(self, node_id, clock, store, site=(sites or {}).get(node_id, ""))
         if start:
             for node_id in self.founders:
                 self.start(node_id)
@@ -267,7 +271,7 @@ class SimCluster:
             return node
         node.store.power = "on"
         founders = () if node_id in self.spares else self.founders
-        settings = self.settings
+        settings = replace(self.settings, site=node.site) if node.site else self.settings
         if node.max_level:
             settings = replace(settings, max_level=node.max_level)
         node.transport = SimTransport(

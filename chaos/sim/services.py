@@ -209,6 +209,7 @@ class Front:
         return Settings(
             node_id=node_id,
             cluster_id="sim",
+            site=self.cluster.nodes[node_id].site,
             members={other: Member(address_of(other), peer_address_of(other)) for other in founders},
             join=not founders,
             advertise=address_of(node_id),

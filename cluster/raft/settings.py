@@ -97,6 +97,8 @@ class EngineSettings:
     repair_deadline: float = 3.0
 
     # -- members and feature level
+    #: This node's site, in lower case. Only the site in the configuration decides whether the node votes.
+    site: str = ""
     #: Empty members found a cluster by themselves. False: they wait for an operator's request.
     auto_found: bool = True
     #: The highest level that the log may be raised to; members change from level 2 on.

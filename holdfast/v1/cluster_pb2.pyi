@@ -27,7 +27,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self, wait_ms: _Optional[int] = ..., after_term: _Optional[int] = ...) -> None: ...
 
 class ClusterStatus(_message.Message):
-    __slots__ = ("cluster_id", "node_id", "version", "role", "leader_id", "leader_address", "term", "commit_index", "applied_index", "first_log_index", "last_log_index", "members", "uptime_seconds", "data_bytes", "quota_bytes", "accepting_writes", "joining", "level", "highest_level", "level_blockers", "level_rises_at_us", "configuration_index", "history", "directory", "other_histories", "waits_for_founding", "removed", "zone", "needs_vacuum")
+    __slots__ = ("cluster_id", "node_id", "version", "role", "leader_id", "leader_address", "term", "commit_index", "applied_index", "first_log_index", "last_log_index", "members", "uptime_seconds", "data_bytes", "quota_bytes", "accepting_writes", "joining", "level", "highest_level", "level_blockers", "level_rises_at_us", "configuration_index", "history", "directory", "other_histories", "waits_for_founding", "removed", "zone", "needs_vacuum", "site", "active_site")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -57,6 +57,8 @@ class ClusterStatus(_message.Message):
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     ZONE_FIELD_NUMBER: _ClassVar[int]
     NEEDS_VACUUM_FIELD_NUMBER: _ClassVar[int]
+    SITE_FIELD_NUMBER: _ClassVar[int]
+    ACTIVE_SITE_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node_id: str
     version: str
@@ -86,7 +88,9 @@ class ClusterStatus(_message.Message):
     removed: _containers.RepeatedScalarFieldContainer[str]
     zone: str
     needs_vacuum: bool
-    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., leader_id: _Optional[str] = ..., leader_address: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., uptime_seconds: _Optional[float] = ..., data_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., accepting_writes: bool = ..., joining: bool = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_blockers: _Optional[_Iterable[_Union[LevelBlocker, _Mapping]]] = ..., level_rises_at_us: _Optional[int] = ..., configuration_index: _Optional[int] = ..., history: _Optional[bytes] = ..., directory: _Optional[bytes] = ..., other_histories: _Optional[_Iterable[str]] = ..., waits_for_founding: bool = ..., removed: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., needs_vacuum: bool = ...) -> None: ...
+    site: str
+    active_site: str
+    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., leader_id: _Optional[str] = ..., leader_address: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., uptime_seconds: _Optional[float] = ..., data_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., accepting_writes: bool = ..., joining: bool = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_blockers: _Optional[_Iterable[_Union[LevelBlocker, _Mapping]]] = ..., level_rises_at_us: _Optional[int] = ..., configuration_index: _Optional[int] = ..., history: _Optional[bytes] = ..., directory: _Optional[bytes] = ..., other_histories: _Optional[_Iterable[str]] = ..., waits_for_founding: bool = ..., removed: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., needs_vacuum: bool = ..., site: _Optional[str] = ..., active_site: _Optional[str] = ...) -> None: ...
 
 class LevelBlocker(_message.Message):
     __slots__ = ("node_id", "reason")
@@ -97,7 +101,7 @@ class LevelBlocker(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Member(_message.Message):
-    __slots__ = ("node_id", "client_address", "peer_address", "connected", "match_index", "lag_entries", "learner", "replaces")
+    __slots__ = ("node_id", "client_address", "peer_address", "connected", "match_index", "lag_entries", "learner", "replaces", "site", "standby")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     PEER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -106,6 +110,8 @@ class Member(_message.Message):
     LAG_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     LEARNER_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
+    SITE_FIELD_NUMBER: _ClassVar[int]
+    STANDBY_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     client_address: str
     peer_address: str
@@ -114,7 +120,9 @@ class Member(_message.Message):
     lag_entries: int
     learner: bool
     replaces: str
-    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., connected: bool = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., learner: bool = ..., replaces: _Optional[str] = ...) -> None: ...
+    site: str
+    standby: bool
+    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., connected: bool = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., learner: bool = ..., replaces: _Optional[str] = ..., site: _Optional[str] = ..., standby: bool = ...) -> None: ...
 
 class FoundClusterRequest(_message.Message):
     __slots__ = ()

@@ -1031,34 +1031,38 @@ class MarkedRecord(_message.Message):
     def __init__(self, batch: _Optional[int] = ..., index: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class Configuration(_message.Message):
-    __slots__ = ("level", "release", "history", "members", "removed")
+    __slots__ = ("level", "release", "history", "members", "removed", "active_site")
     LEVEL_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
+    ACTIVE_SITE_FIELD_NUMBER: _ClassVar[int]
     level: int
     release: str
     history: bytes
     members: _containers.RepeatedCompositeFieldContainer[ClusterMember]
     removed: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, level: _Optional[int] = ..., release: _Optional[str] = ..., history: _Optional[bytes] = ..., members: _Optional[_Iterable[_Union[ClusterMember, _Mapping]]] = ..., removed: _Optional[_Iterable[str]] = ...) -> None: ...
+    active_site: str
+    def __init__(self, level: _Optional[int] = ..., release: _Optional[str] = ..., history: _Optional[bytes] = ..., members: _Optional[_Iterable[_Union[ClusterMember, _Mapping]]] = ..., removed: _Optional[_Iterable[str]] = ..., active_site: _Optional[str] = ...) -> None: ...
 
 class ClusterMember(_message.Message):
-    __slots__ = ("node_id", "directory", "role", "addresses", "zone", "replaces")
+    __slots__ = ("node_id", "directory", "role", "addresses", "zone", "replaces", "site")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     ADDRESSES_FIELD_NUMBER: _ClassVar[int]
     ZONE_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
+    SITE_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     directory: bytes
     role: MemberRole
     addresses: _containers.RepeatedCompositeFieldContainer[MemberAddress]
     zone: str
     replaces: str
-    def __init__(self, node_id: _Optional[str] = ..., directory: _Optional[bytes] = ..., role: _Optional[_Union[MemberRole, str]] = ..., addresses: _Optional[_Iterable[_Union[MemberAddress, _Mapping]]] = ..., zone: _Optional[str] = ..., replaces: _Optional[str] = ...) -> None: ...
+    site: str
+    def __init__(self, node_id: _Optional[str] = ..., directory: _Optional[bytes] = ..., role: _Optional[_Union[MemberRole, str]] = ..., addresses: _Optional[_Iterable[_Union[MemberAddress, _Mapping]]] = ..., zone: _Optional[str] = ..., replaces: _Optional[str] = ..., site: _Optional[str] = ...) -> None: ...
 
 class MemberAddress(_message.Message):
     __slots__ = ("kind", "address")

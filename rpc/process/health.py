@@ -23,7 +23,7 @@ _CATCH_UP_S = 5.0
 
 
 class Readiness:
-    """Decides whether a broker votes and has caught up.
+    """Decides whether a broker is a voter or a standby, and has caught up.
 
     A broker has caught up once it has applied all that the cluster had acknowledged when it asked. It asks
     again only after it has lost its leader or its vote, so that load alone makes no broker unready.
@@ -36,15 +36,15 @@ class Readiness:
 
     async def check(self) -> bool:
         """Tell whether the broker is ready; this waits while the broker catches up."""
-        if self._votes_under_a_leader() and not self._caught_up:
+        if self._has_joined_a_leader() and not self._caught_up:
             # After an error the broker is not ready, and the next check asks again.
             with suppress(HoldfastError):
                 await self._bridge.wait_applied(await self._bridge.barrier(_CATCH_UP_S), _CATCH_UP_S)
                 self._caught_up = True
-        self._caught_up = self._caught_up and self._votes_under_a_leader()
+        self._caught_up = self._caught_up and self._has_joined_a_leader()
         return self._caught_up
 
-    def _votes_under_a_leader(self) -> bool:
+    def _has_joined_a_leader(self) -> bool:
         status = self._status()
         return status.leader_id is not None and not status.joining and not self._bridge.closed
 

@@ -19,6 +19,7 @@ def engine_settings(settings: Settings) -> EngineSettings:
         election_max=raft.election_timeout_max_ms / 1000,
         leader_fallback=1.5 * raft.election_timeout_max_ms / 1000,
         batch_interval=raft.batch_interval_ms / 1000,
+        site=settings.site.lower(),
         auto_found=settings.auto_found,
         max_level=LATEST,
         upgrade_wait=settings.upgrade.wait_ms / 1000,

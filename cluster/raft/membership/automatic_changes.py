@@ -6,10 +6,10 @@
   learner, receives the log, and then votes again.
 * Learners that have caught up are promoted if that leads to an odd number of voters, because an even number
   survives no more failures than the odd one below it. So two brokers added to one or three are promoted one
-  after the other, while a single one stays a learner with all data.
+  after the other, while a single one stays a learner with all data. A standby is never promoted.
 * A replaced voter is removed once its replacement votes. A replaced learner is removed once its replacement
   has caught up.
-* Changed addresses are written to the configuration.
+* Changed addresses, and the name of the site (``sites.py``), are written to the configuration.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from dataclasses import replace
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST, level
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership import sites
 from holdfast.cluster.raft.membership.changes import Changes
 from holdfast.cluster.raft.membership.hand_over import HandOver
 from holdfast.cluster.raft.membership.histories import Histories
@@ -129,7 +130,7 @@ class AutomaticChanges:
         # From level 2 on, keep the stored directories, because a different directory is a different voter.
         members = tuple(map(self.introduced, old.members)) if old.level == FIRST else old.members
         history = old.history or self._histories.new_id()
-        return Configuration(members, highest, level(highest).release, history, old.removed)
+        return replace(old, members=members, level=highest, release=level(highest).release, history=history)
 
     def introduced(self, member: Member) -> Member:
         """Return a member of the settings with the addresses and the data directory that it reports."""
@@ -197,8 +198,10 @@ class AutomaticChanges:
         return (
             self._with_new_directory(old, now)
             or self._without_replaced(old)
+            or self._without_replaced_learner(old)
             or self._with_voter(old)
             or self._with_addresses(old)
+            or sites.with_site_name(self._core, old)
         )
 
     def _without_replaced(self, old: Configuration) -> Configuration | None:
@@ -231,23 +234,27 @@ class AutomaticChanges:
                 )
         return None
 
+    def _without_replaced_learner(self, old: Configuration) -> Configuration | None:
+        """Finish a replacement that passes on no vote, because the replaced member has none or is gone."""
+        for member in self._ready_learners(old):
+            regains_vote = member.replaces == member.node_id and not old.is_standby(member.node_id)
+            if member.replaces and member.replaces not in old.voters and not regains_vote:
+                return old.without(member.replaces).with_member(replace(member, replaces=""))
+        return None
+
     def _with_voter(self, old: Configuration) -> Configuration | None:
-        ready = [member for member in old.members if not member.votes and self._has_caught_up(member)]
+        ready = [member for member in self._ready_learners(old) if not old.is_standby(member.node_id)]
         if not ready:
             return None
-        ready.sort(key=lambda member: (not member.replaces, member.node_id))
-        chosen = ready[0]
-        again = chosen.replaces == chosen.node_id
-        replaced = None if again else old.member(chosen.replaces)
-        if chosen.replaces and not again and replaced is None:
-            # The member to replace was removed meanwhile, so this is now an ordinary new broker.
-            return old.with_member(replace(chosen, replaces=""))
-        if replaced is not None and not replaced.votes:
-            # The replaced member was a learner, so its replacement stays a learner.
-            return old.without(replaced.node_id).with_member(replace(chosen, replaces=""))
-        if again or replaced is not None or len(old.voters) % 2 == 0 or len(ready) > 1:
+        chosen = min(ready, key=lambda member: (not member.replaces, member.node_id))
+        voters = sum(member.votes for member in old.members_of(old.active_site))
+        if chosen.replaces or voters % 2 == 0 or len(ready) > 1:
+            again = chosen.replaces == chosen.node_id
             return old.with_member(replace(chosen, votes=True, replaces="" if again else chosen.replaces))
         return None
+
+    def _ready_learners(self, old: Configuration) -> list[Member]:
+        return [member for member in old.members if not member.votes and self._has_caught_up(member)]
 
     def _has_caught_up(self, member: Member) -> bool:
         core = self._core

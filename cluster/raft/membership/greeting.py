@@ -53,6 +53,7 @@ class Greeting:
             commit_index=self._histories.commit_without_id,
             joining=self._rejoin.joining,
             term=core.term,
+            site=core.settings.site,
         )
 
     def _was_member(self) -> bool:

@@ -62,6 +62,14 @@ class Roster:
         """Tell whether this node belongs to no cluster yet, and waits to be added."""
         return not self.configuration.members
 
+    @property
+    def has_joined(self) -> bool:
+        """Tell whether this node is a voter or a standby, on the data directory that it has now."""
+        configuration = self.configuration
+        own = configuration.member(self._core.node_id)
+        is_listed = own is not None and own.directory == self._core.directory.name
+        return self.votes or (is_listed and configuration.is_standby(self._core.node_id))
+
     def refresh(self) -> None:
         """Adopt the log's newest configuration if it has changed."""
         newest = self._core.journal.configuration or self._founding

@@ -93,6 +93,8 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
         waits_for_founding=status.waits_for_founding,
         removed=topology.configuration.removed,
         zone=node.settings.zone,
+        site=node.settings.site.lower(),
+        active_site=topology.configuration.active_site,
     )
     with node.store.read() as reader:
         answer.needs_vacuum = erasures.needs_vacuum(reader)
@@ -107,6 +109,7 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
         known = topology.configuration.member(node_id)
         if known is not None:
             member.learner, member.replaces = not known.votes, known.replaces
+            member.site, member.standby = known.site, topology.configuration.is_standby(node_id)
         if node_id == topology.node_id:
             member.connected = True
             member.match_index = status.durable_index

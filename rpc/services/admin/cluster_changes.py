@@ -15,7 +15,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.raft.log_clock import LARGE_JUMP_US
-from holdfast.cluster.raft.membership import quorum
+from holdfast.cluster.raft.membership import quorum, sites
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Role
 from holdfast.common.members import Address, is_node_id
@@ -102,7 +102,7 @@ class MembershipService(Service):
 
     @_cluster_change("AddBrokers", "add brokers")
     async def add(self, request: cluster_pb2.AddBrokersRequest, timeout: float) -> None:
-        """Add brokers that wait for it, as learners; they vote once they have caught up.
+        """Add brokers that wait for it, as learners; those of the active site vote once caught up.
 
         Raises:
             BrokerExistsError: one is a member.
@@ -126,7 +126,8 @@ class MembershipService(Service):
             if broker.replaces and broker.replaces not in present:
                 raise self._unknown(broker.replaces, present)
             self._check_addresses(broker, present)
-            newcomers.append(await self._greet(broker))
+            greeted = await self._greet(broker)
+            newcomers.append(sites.placed(greeted, self._topology.configuration, self._status().site))
         for member in newcomers:
             await self._change(partial(_with, member), timeout)
             await self._linked(member, min(timeout, _LINK_S))
@@ -304,6 +305,7 @@ class MembershipService(Service):
             directory=found.directory,
             votes=False,
             replaces=broker.replaces,
+            site=found.site,
         )
 
     async def _linked(self, member: Member, timeout: float) -> None:
