@@ -65,6 +65,7 @@ class TopicSchema:
                 "field": "value",
                 "topic": self.topic.name,
                 "schema_version": str(self.version),
+                "schema_revision": str(self.topic.schema_revision),
                 "path": violation.path,
                 "rule": violation.rule,
             },

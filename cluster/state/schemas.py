@@ -60,8 +60,8 @@ def delete_schema(context: EntryContext, op: log_pb2.DeleteSchemaOp) -> log_pb2.
 
 
 def check_revision(topic: TopicRow, revision: int) -> None:
-    """Refuse records that were not checked against the topic's present schema, if it has one."""
-    if topic.schema_revision not in (0, revision):
+    """Refuse records that were not checked against the topic's present schema."""
+    if topic.schema_revision != revision:
         raise schema_changed(topic)
 
 

@@ -72,7 +72,7 @@ PAUSE_REASON_STORAGE: PauseReason
 PAUSE_REASON_BY_CLIENT: PauseReason
 
 class PublishRequest(_message.Message):
-    __slots__ = ("topic", "records", "batches", "producer_id", "producer_epoch", "partition", "base_sequence", "request_id", "idempotency_keys", "priority", "takes_refusals", "traces", "resumes", "reserve_bytes", "takes_invalid_records")
+    __slots__ = ("topic", "records", "batches", "producer_id", "producer_epoch", "partition", "base_sequence", "request_id", "idempotency_keys", "priority", "takes_refusals", "traces", "resumes", "reserve_bytes", "takes_invalid_records", "schema_revision")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     BATCHES_FIELD_NUMBER: _ClassVar[int]
@@ -88,6 +88,7 @@ class PublishRequest(_message.Message):
     RESUMES_FIELD_NUMBER: _ClassVar[int]
     RESERVE_BYTES_FIELD_NUMBER: _ClassVar[int]
     TAKES_INVALID_RECORDS_FIELD_NUMBER: _ClassVar[int]
+    SCHEMA_REVISION_FIELD_NUMBER: _ClassVar[int]
     topic: str
     records: _containers.RepeatedCompositeFieldContainer[_records_pb2.Record]
     batches: _containers.RepeatedCompositeFieldContainer[PartitionBatch]
@@ -103,7 +104,8 @@ class PublishRequest(_message.Message):
     resumes: bool
     reserve_bytes: int
     takes_invalid_records: bool
-    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., batches: _Optional[_Iterable[_Union[PartitionBatch, _Mapping]]] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., partition: _Optional[int] = ..., base_sequence: _Optional[int] = ..., request_id: _Optional[int] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., takes_refusals: bool = ..., traces: _Optional[_Iterable[_Union[RecordTrace, _Mapping]]] = ..., resumes: bool = ..., reserve_bytes: _Optional[int] = ..., takes_invalid_records: bool = ...) -> None: ...
+    schema_revision: int
+    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., batches: _Optional[_Iterable[_Union[PartitionBatch, _Mapping]]] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., partition: _Optional[int] = ..., base_sequence: _Optional[int] = ..., request_id: _Optional[int] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., takes_refusals: bool = ..., traces: _Optional[_Iterable[_Union[RecordTrace, _Mapping]]] = ..., resumes: bool = ..., reserve_bytes: _Optional[int] = ..., takes_invalid_records: bool = ..., schema_revision: _Optional[int] = ...) -> None: ...
 
 class RecordTrace(_message.Message):
     __slots__ = ("traceparent", "tracestate", "partition", "index", "count")

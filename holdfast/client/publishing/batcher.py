@@ -459,6 +459,9 @@ class Batcher(Settlement):
                 request_id=request.number,
                 takes_refusals=True,
                 takes_invalid_records=True,
+                schema_revision=min(
+                    filter(None, [batch.schema_revision for batch in request.batches]), default=0
+                ),
                 priority=priority,
                 traces=[trace for batch in request.batches for trace in batch.traces],
                 resumes=self.resumes,

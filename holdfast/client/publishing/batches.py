@@ -100,6 +100,7 @@ class PublishBatch:
         "outlived_history",
         "queue",
         "restarts",
+        "schema_revision",
         "settled",
         "shares",
         "size",
@@ -135,6 +136,8 @@ class PublishBatch:
         self.base_sequence = -1
         self.epoch = 0
         self.uncertain = False
+        #: If not 0, the batch may be stored only under this revision of the topic's schema.
+        self.schema_revision = 0
         #: It waited when the cluster's history changed, so a gap before it is expected.
         self.outlived_history = False
         self.settled = False
@@ -243,7 +246,6 @@ class PublishBatch:
         for cut in (range(middle), range(middle, self.count)):
             half = self._part(columns, [cut], compression)
             half.alone = True
-            half.uncertain = self.uncertain
             half.epoch = self.epoch
             if self.base_sequence >= 0:
                 half.base_sequence = self.base_sequence + cut.start
@@ -269,6 +271,7 @@ class PublishBatch:
     def _part(self, columns: DecodedBatch, runs: Sequence[range], compression: Compression) -> PublishBatch:
         """Return a batch of some runs of these records, with their futures and shares."""
         part = PublishBatch(self.queue, self.opened, self.timeout)
+        part.uncertain, part.schema_revision = self.uncertain, self.schema_revision
         chosen: list[int] = []
         for run in runs:
             for delivery, first, records, at in _cut_shares(self.shares, run.start, run.stop):

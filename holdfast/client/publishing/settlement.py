@@ -20,8 +20,9 @@ partition an epoch and a sequence.
    is uncertain.
 7. A restored cluster refuses a sequence that its backup had not reached. That proves that it lacks the batch,
    so a new epoch begins also for an uncertain one.
-8. Records that violate a schema are taken out of their batch, and a new epoch numbers the rest. An uncertain
-   batch must keep its sequences, so it is halved instead, and rule 3 applies to its invalid record.
+8. Records that violate a schema are taken out of their batch, and a new epoch numbers the rest. The refusal
+   proves that no earlier try is stored, and none can be while the schema stays the same. So uncertain batches
+   get new sequences too, but only for that revision of the schema.
 """
 
 from __future__ import annotations
@@ -175,6 +176,8 @@ class Settlement:
                 self._restart(batch, error)
             elif isinstance(error, RecordTooLargeError) and batch.count > 1:
                 self._split(batch)
+            elif batch.schema_revision:
+                self._give_up(batch, OutcomeUnknownError(f"an earlier try may be stored: {error.message}"))
             else:
                 self._give_up(batch, error)
         if isinstance(error, UnknownPartitionError):
@@ -182,13 +185,11 @@ class Settlement:
 
     def _fail_invalid(self, batch: PublishBatch, errors: Mapping[int, HoldfastError]) -> None:
         """Fail the records that violate a schema, by their indexes, and keep the others in their order."""
-        if batch.uncertain:
-            if batch.count > 1:
-                self._split(batch)
-            else:
-                self._give_up(batch, OutcomeUnknownError(f"an earlier try may be stored: {errors[0]}"))
-            return
         queue = batch.queue
+        revision = int(next(iter(errors.values())).metadata["schema_revision"])
+        for each in (batch, *queue.behind(batch)):
+            if each.uncertain and not each.schema_revision:
+                each.schema_revision = revision
         parts = batch.separate(list(errors), self._compression)
         self.buffer.used += sum(part.size for part in parts) - batch.size
         queue.new_epoch(queue.behind(batch))

@@ -17,6 +17,7 @@ import grpc
 from holdfast.cluster.results import Completed
 from holdfast.common.priorities import Priority, priority_of
 from holdfast.errors import (
+    FailedPreconditionError,
     HoldfastError,
     OverloadedError,
     RecordTooLargeError,
@@ -313,6 +314,8 @@ class PublishService(Service):
         self, request: Parsed, ticket: Ticket, entry: InFlight, stream: Flow
     ) -> asyncio.Future[Completed]:
         prepared: Prepared = self._encoder.prepare(request, ticket.topics[0], streamed=True)
+        if request.message.schema_revision not in (0, ticket.topics[0].schema_revision):
+            raise FailedPreconditionError(f"the schema of topic {entry.topic!r} has changed")
         if ticket.topics[0].schema_revision:
             check = SchemaCheck(self._node, ticket.topics[0], request, self._default_timeout, stream.drain)
             if found := await check.invalid_records(

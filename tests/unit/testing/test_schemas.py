@@ -8,12 +8,13 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from holdfast import GroupDefinition, Nack, Transaction
+from holdfast import Ack, GroupDefinition, Nack, Transaction
 from holdfast.client.transport.endpoint import PUBLISH, Method
 from holdfast.cluster.commands import encode_op
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
+    OutcomeUnknownError,
     SchemaError,
     SequenceGapError,
     UnavailableError,
@@ -216,6 +217,28 @@ async def test_an_invalid_repeat_is_not_stored_when_its_key_has_just_expired(
     with pytest.raises(SchemaError):
         await repeat()
     assert await read(bus, "raw") == [BAD, GOOD]
+
+
+@pytest.mark.parametrize("is_loosened", [False, True])
+async def test_valid_records_outlast_a_lost_answer_unless_the_first_try_could_now_pass(
+    bus, test, monkeypatch, is_loosened
+):
+    async def lose_answer(*_):
+        patch.undo()
+        raise OutcomeUnknownError("the leader has died")
+
+    values = [BAD if number % 50 == 7 else b'{"cents":%d}' % number for number in range(150)]
+    if is_loosened:
+        set_schema_before_next_entry(test, monkeypatch, "orders", "true")
+    with monkeypatch.context() as patch:
+        patch.setattr(schema_check.SchemaCheck, "invalid_records", lose_answer)
+        results = await asyncio.gather(
+            *(bus.publish("orders", each) for each in values), return_exceptions=True
+        )
+    valid = OutcomeUnknownError if is_loosened else Ack
+    assert list(map(type, results)) == [SchemaError if each == BAD else valid for each in values]
+    await bus.publish("orders", GOOD)
+    assert await read(bus, "orders") == [each for each in values if each != BAD and not is_loosened] + [GOOD]
 
 
 async def test_a_lagging_broker_does_not_refuse_by_an_outdated_schema(bus, monkeypatch):

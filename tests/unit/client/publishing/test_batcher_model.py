@@ -234,7 +234,8 @@ class WorldWithSchema(World):
     def _answer(self, request: bus_pb2.PublishRequest, fault: str) -> bus_pb2.PublishResult:
         result = super()._answer(request, fault)
         if result.error.reason == RecordTooLargeError.reason:
-            result = to_result(request.request_id, None, SchemaError("no", metadata={"schema_version": "1"}))
+            error = SchemaError("no", metadata={"schema_version": "1", "schema_revision": "7"})
+            result = to_result(request.request_id, None, error)
             for part in request.batches:
                 for index, value in enumerate(decode_batch(part.batch).values):
                     if POISON in value:
@@ -579,12 +580,13 @@ def test_a_full_batch_of_a_call_does_not_wait_for_linger(loop: asyncio.AbstractE
     world.check()
 
 
-def test_an_invalid_record_that_may_be_stored_is_not_called_refused(loop: asyncio.AbstractEventLoop) -> None:
+def test_only_the_invalid_record_of_an_uncertain_batch_fails(loop: asyncio.AbstractEventLoop) -> None:
     world = WorldWithSchema(loop, 1, 1 << 16, 1)
     world.publish(1)
     world.publish(1, poison=True)
+    world.publish(1)
     world.pump(True)
     world.cut()
     world.run_down()
     world.check()
-    assert [type(future.exception()) for _, future in world.published] == [type(None), OutcomeUnknownError]
+    assert [type(each.exception()) for _, each in world.published] == [type(None), SchemaError, type(None)]
