@@ -69,7 +69,7 @@ class View(Reader):
             return None  # The key is empty or too long, so no row can have it.
         except lmdb.Error as error:
             raise read_error(table, error) from error
-        return None if value is None else bytes(value[start : start + length])
+        return None if value is None else value[start : start + length].tobytes()
 
     def has(self, table: Table, key: bytes) -> bool:
         """Tell whether a row exists, without checking its seal."""

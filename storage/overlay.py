@@ -66,7 +66,10 @@ class Overlay:
 
     def get(self, table: Table, key: bytes, version: int) -> bytes | _Missing | None:
         """Return a row at ``version`` without its seal: None if deleted, ``MISSING`` if unchanged."""
-        for since, stored in reversed(self._rows[table].get(key, ())):
+        versions = self._rows[table].get(key)
+        if versions is None:
+            return MISSING
+        for since, stored in reversed(versions):
             if since <= version:
                 return stored if stored is None or table is UNSEALED else stored[:-SEAL_BYTES]
         return MISSING

@@ -10,8 +10,10 @@ every offset, also those whose records were removed (``rewrites.py``).
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import islice, takewhile
+from operator import itemgetter
 from typing import Literal
 
 import google_crc32c
@@ -38,6 +40,9 @@ _ROW = struct.Struct(">IQIIqqqqQ")  # Feature level 1 adds the batch's hash.
 _ROW_CHAINED = struct.Struct(">IQIIqqqqQQ16s")  # Feature level 2 adds appended_at and digest_before.
 # Feature level 4 adds changed_at and whether the digest is known, then one "removed" bit per record.
 _ROW_REWRITTEN = struct.Struct(">IQIIqqqqQQ16sQ?")
+# A key followed by a chained row, and their fields in the order of IndexRow.
+_KEYED_ROW = struct.Struct(_KEY.format + _ROW_CHAINED.format[1:])
+_IN_ROW_ORDER = itemgetter(*range(2, 12), 0, 1, 12, 13)
 _U32 = struct.Struct(">I")
 _LINK = struct.Struct(">16s16sQIq")  # previous digest, batch hash, base offset, count, append time
 
@@ -266,9 +271,13 @@ def index_scan(r: Reader, topic_id: int, partition: int, from_offset: int) -> It
 
 def rows_from(r: Reader, topic_id: int, partition: int, base_offset: int) -> Iterator[IndexRow]:
     """Yield the index rows of the batches that begin at an offset or later, in order."""
-    unpack_key = _KEY.unpack
+    unpack, usual_size = _KEYED_ROW.unpack, _ROW_CHAINED.size
     for key, value in r.scan(_INDEX, *_range(topic_id, partition, base_offset)):
-        yield _decode(topic_id, partition, unpack_key(key)[2], value)
+        if len(value) == usual_size:
+            # This skips ``_decode`` for speed, because a reader may need a row for every record.
+            yield IndexRow(*_IN_ROW_ORDER(unpack(key + value)))
+        else:
+            yield _decode(topic_id, partition, _KEY.unpack(key)[2], value)
 
 
 def rewind(w: Writer, key: bytes, now_us: int) -> bool:
@@ -398,6 +407,21 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
         if batch.count != row.count:
             raise _damaged(row, f"the batch counts {batch.count} records, the index {row.count}")
     return data
+
+
+def read_intact(r: Reader, rows: Sequence[IndexRow]) -> list[bytes]:
+    """Return the verified bytes of many batches, up to the first damaged one; ``read_batch`` reports that."""
+    get_slice, key_of = r.get_slice, journal.row_key
+    batches = [get_slice(_JOURNAL, key_of(row.log_index), row.position, row.length) or b"" for row in rows]
+    checks = struct.unpack(f">{2 * len(rows)}Q", b"".join(map(xxhash.xxh3_128_digest, batches)))[1::2]
+    if list(checks) == [row.check for row in rows]:
+        return batches
+    # A batch is damaged, or a row of format 1 has no hash.
+    batches.clear()
+    with suppress(DamagedRowError):
+        for row in rows:
+            batches.append(read_batch(r, row, verify=True))
+    return batches
 
 
 def batches_below(

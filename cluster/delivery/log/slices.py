@@ -6,10 +6,10 @@ ordinary batch, so readers treat records that were published one at a time like 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cache
-from itertools import islice
+from itertools import islice, takewhile
 
 import msgspec
 
@@ -102,37 +102,62 @@ def join_following(
     end, stop = head.next_offset, min(stop, head.base_offset + MAX_JOINED_RECORDS)
     if end >= stop or not can_join(data) or head.removed or MARK in data or not start.is_whole:
         return start
-    rows, batches, removed = [head], [data], 0
-    room = min(max_bytes, MAX_JOINED_BYTES) - head.length
-    # The read that begins at the damaged row raises the error, after the records before it were served.
-    with suppress(DamagedRowError):
-        for row in islice(partitions.rows_from(reader, head.topic_id, head.partition, end), max_rows - 1):
-            room -= row.length
-            if row.base_offset != end or end + row.count > stop or room < 0:
-                break
-            if row.length > SMALL_BYTES or row.removed or (window and not may_lie_in(window, row)):
-                break
-            data = partitions.read_batch(reader, row, verify=True)
-            if with_blanks and row.is_hole and row.count <= _MAX_FILLED_HOLE:
-                data = _blank_batch(row.count)
-                removed |= bits.span(0, row.count) << (end - head.base_offset)
-            elif not can_join(data) or data.find(MARK) >= 0:
-                break
-            rows.append(row)
-            batches.append(data)
-            end += row.count
+    rows, batches = [head], [data]
+    max_bytes, max_hole = min(max_bytes, MAX_JOINED_BYTES), _MAX_FILLED_HOLE if with_blanks else 0
+    following = islice(_small_rows(reader, head, stop, max_bytes, max_hole, window), max_rows - 1)
+    # Only the bytes show where the join ends. The reads grow, so a short join reads little in vain.
+    while more := list(islice(following, 3 * len(rows))):
+        found = _read_joinable(reader, more)
+        rows += more[: len(found)]
+        batches += found
+        if len(found) < len(more):
+            break
     if len(rows) == 1:
         return start
-    data = join_batches(batches)
+    data, end = join_batches(batches), rows[-1].next_offset
+    holes = [row for row in rows if not row.length]
     whole = msgspec.structs.replace(
         head,
         count=end - head.base_offset,
         length=len(data),
-        removed=removed,
+        removed=sum(bits.span(0, hole.count) << (hole.base_offset - head.base_offset) for hole in holes),
         min_timestamp_us=min([row.min_timestamp_us for row in rows]),
         max_timestamp_us=max([row.max_timestamp_us for row in rows]),
     )
     return Slice(whole, head.base_offset, end - 1, data, rows)
+
+
+def _small_rows(
+    reader: Reader, head: IndexRow, stop: int, max_bytes: int, max_hole: int, window: TimeWindow | None
+) -> Iterator[IndexRow]:
+    """Yield the rows after ``head`` as long as the index says that their batches can be joined with it."""
+    end, room = head.next_offset, max_bytes - head.length
+    # The read that begins at a damaged row raises the error, after the records before it were served.
+    with suppress(DamagedRowError):
+        for row in partitions.rows_from(reader, head.topic_id, head.partition, end):
+            if row.base_offset != end or row.removed or row.length > SMALL_BYTES:
+                return
+            if not row.length and row.count > max_hole:
+                return
+            end += row.count
+            room -= row.length
+            if end > stop or room < 0 or (window is not None and not may_lie_in(window, row)):
+                return
+            yield row
+
+
+def _read_joinable(reader: Reader, rows: list[IndexRow]) -> list[bytes]:
+    """Return a batch for each row, up to the first that cannot be joined. A hole gets blank records."""
+    stored = [row for row in rows if row.length]
+    found = list(takewhile(can_join, partitions.read_intact(reader, stored)))
+    if MARK in b"".join(found):
+        found = list(takewhile(lambda batch: MARK not in batch, found))
+    if len(stored) == len(rows):
+        return found
+    unused = iter(found)
+    return list(
+        takewhile(bool, [next(unused, b"") if row.length else _blank_batch(row.count) for row in rows])
+    )
 
 
 @cache

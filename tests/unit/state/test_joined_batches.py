@@ -11,6 +11,7 @@ from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
 from holdfast.cluster.delivery.log.slices import MAX_JOINED_BYTES, MAX_JOINED_RECORDS
+from holdfast.cluster.routing.router import Router
 from holdfast.common.joined_batches import can_join, join_batches
 from holdfast.common.redrives import MARK
 from holdfast.common.time_window import TimeWindow
@@ -21,7 +22,7 @@ from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2
 
-from .routing_kit import Routed, record
+from .routing_kit import Routed, record, set_route
 
 REF = PartitionRef("t", 1, 0)
 UNLIMITED = {"stop": None, "max_bytes": 1 << 30, "max_records": 1 << 30, "max_rows": 1 << 30}
@@ -158,3 +159,28 @@ def test_a_batch_that_names_its_compression_last_is_not_joined():
     reordered = usual[:2] + usual[4:] + usual[2:4]
     assert check_batch(reordered).count == 1
     assert not can_join(reordered)
+
+
+def test_a_route_does_not_copy_a_record_that_was_removed_after_it_was_joined():
+    log = Routed("t", "copies")
+    log.do(set_route("r", "t", to="copies"))
+    for value in (b"a", b"b", b"c", b"d"):
+        log.publish("t", record(value))
+    # A full step leaves the route with work, so the router keeps its cache.
+    log.router = Router(max_step_bytes=1)
+    log.commit(log.plan())
+    assert log.values("copies") == [b"a"]
+    draft = RewriteDraft()
+    draft.remove(log.w, partitions.index_at(log.w, 1, 0, 2), [2])
+    log.do(encode_op(draft.op, draft.batches))
+    log.drain()
+    assert log.values("copies") == [b"a", b"b", b"d"]
+
+
+def test_a_route_stops_at_its_horizon_within_a_join():
+    log = Routed("t", "copies")
+    log.do(set_route("r", "t", to="copies"))
+    for value in (b"a", b"b", b"c"):
+        log.publish("t", record(value))
+    log.commit(log.plan(horizon=log.index - 1))
+    assert log.values("copies") == [b"a", b"b"]
