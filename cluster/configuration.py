@@ -85,6 +85,11 @@ class Configuration:
         member = self.member(node_id)
         return member is not None and not member.votes and member.site != self.active_site
 
+    @property
+    def is_switching(self) -> bool:
+        """Tell whether members outside the active site still vote."""
+        return any(member.votes and member.site != self.active_site for member in self.members)
+
     def members_of(self, site: str) -> list[Member]:
         """Return the members of one site."""
         return [member for member in self.members if member.site == site]

@@ -270,6 +270,7 @@ class Engine:
                 core.confirmed_index(follower),
                 follower.applied_index,
                 core.roster.has_lost_data(follower),
+                core.lag_meter.read(follower),
             )
             for follower in list(core.followers.values())
             if follower.member is not None

@@ -70,6 +70,18 @@ class Progress(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
+class StandbyLag:
+    """Gives the age of the oldest entry that a standby has not confirmed, and the size of all such entries.
+
+    With ``is_minimum``, the standby may also lack entries from before the leader's election.
+    """
+
+    seconds: float
+    bytes: int
+    is_minimum: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class PeerStatus:
     """One other voter as seen from here; ``match_index`` is known to a leader only (else 0).
 
@@ -84,6 +96,7 @@ class PeerStatus:
     confirmed_index: int | None = None
     applied_index: int = 0
     lost_data: bool = False
+    standby_lag: StandbyLag | None = None
 
 
 @dataclass(frozen=True, slots=True)

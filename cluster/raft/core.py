@@ -42,6 +42,7 @@ from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.following import Following
 from holdfast.cluster.raft.host import Host, MachineLike
 from holdfast.cluster.raft.journal import StoreJournal
+from holdfast.cluster.raft.lag_meter import LagMeter
 from holdfast.cluster.raft.leading import Leading
 from holdfast.cluster.raft.membership.automatic_changes import AutomaticChanges
 from holdfast.cluster.raft.membership.changes import Changes
@@ -118,10 +119,11 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.founding = Founding(
             self, roster, self.histories, self.rejoin, self.changes, self.automatic_changes
         )
-        self.departures = Departures(self, self.released_peers, self.greeting)
+        self.departures = Departures(self, roster, self.released_peers, self.greeting)
         self.repair = Repair(self)
         self.snapshots = Snapshots(self, self.rejoin, self.hand_over, self.repair, replication=self)
         self.shipper = Shipper(self, roster, self.departures, self.repair, self.snapshots)
+        self.lag_meter = LagMeter(self, roster)
         self.pre_vote = PreVote(settings, rng)
         #: The result of the engine's last check of free space; see ``RaftState``.
         self.no_room = False
@@ -370,4 +372,5 @@ class RaftCore(Following, Leading, Voting, Applying):
             self.automatic_changes.tick(now)
         self.host.append_proposals(now)
         if self._SyncObj__raftState == LEADER:
+            self.lag_meter.tick(now)
             self.shipper.ship(now)

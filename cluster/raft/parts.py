@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from holdfast.cluster.raft.election import PreVote
+from holdfast.cluster.raft.lag_meter import LagMeter
 from holdfast.cluster.raft.membership.automatic_changes import AutomaticChanges
 from holdfast.cluster.raft.membership.changes import Changes
 from holdfast.cluster.raft.membership.departures import Departures
@@ -35,6 +36,7 @@ class RaftParts(RaftState):
     repair: Repair
     snapshots: Snapshots
     shipper: Shipper
+    lag_meter: LagMeter
     pre_vote: PreVote
 
     @property

@@ -42,6 +42,14 @@ groups:
           summary: 'Broker {{ $labels.peer }} is {{ $value | printf "%.0f" }} log entries behind the leader'
           description: 'The broker is down, is catching up, or has a slow disk or network.'
 
+      - alert: HoldfastStandbyBehind
+        expr: max by (peer) (holdfast_standby_lag_seconds) > 30
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Standby {{ $labels.peer }} is {{ $value | humanizeDuration }} behind the leader'
+          description: 'A loss of the active site would lose the records of that time. Check the standby and the network between the sites.'
+
       - alert: HoldfastStorageFull
         expr: holdfast_storage_writable == 0
         labels: {severity: critical}

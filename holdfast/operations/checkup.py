@@ -12,6 +12,7 @@ from holdfast import Activity, Client, ClusterHealth, RouteInfo, StuckRecord, Su
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
 from holdfast.operations import findings
 from holdfast.operations.findings import Expiry, Finding, Space
+from holdfast.operations.sites import of_sites
 from holdfast.text.shell import command
 
 _T = TypeVar("_T")
@@ -71,6 +72,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     space = findings.space_of(health, activity.samples)
     expiry = findings.next_expiry(activity, tokens, now)
     found = [*findings.of_cluster(health, activity, space, expiry, now), *findings.of_replication(health)]
+    found += of_sites(health)
     if isinstance(behind, Summary) and isinstance(failing, Summary):
         found += findings.of_groups(behind, failing, stuck, now, limit)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]

@@ -101,7 +101,7 @@ class LevelBlocker(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Member(_message.Message):
-    __slots__ = ("node_id", "client_address", "peer_address", "connected", "match_index", "lag_entries", "learner", "replaces", "site", "standby")
+    __slots__ = ("node_id", "client_address", "peer_address", "connected", "match_index", "lag_entries", "learner", "replaces", "site", "standby", "standby_lag")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     PEER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -112,6 +112,7 @@ class Member(_message.Message):
     REPLACES_FIELD_NUMBER: _ClassVar[int]
     SITE_FIELD_NUMBER: _ClassVar[int]
     STANDBY_FIELD_NUMBER: _ClassVar[int]
+    STANDBY_LAG_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     client_address: str
     peer_address: str
@@ -122,7 +123,18 @@ class Member(_message.Message):
     replaces: str
     site: str
     standby: bool
-    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., connected: bool = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., learner: bool = ..., replaces: _Optional[str] = ..., site: _Optional[str] = ..., standby: bool = ...) -> None: ...
+    standby_lag: StandbyLag
+    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., connected: bool = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., learner: bool = ..., replaces: _Optional[str] = ..., site: _Optional[str] = ..., standby: bool = ..., standby_lag: _Optional[_Union[StandbyLag, _Mapping]] = ...) -> None: ...
+
+class StandbyLag(_message.Message):
+    __slots__ = ("seconds", "bytes", "is_minimum")
+    SECONDS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    IS_MINIMUM_FIELD_NUMBER: _ClassVar[int]
+    seconds: float
+    bytes: int
+    is_minimum: bool
+    def __init__(self, seconds: _Optional[float] = ..., bytes: _Optional[int] = ..., is_minimum: bool = ...) -> None: ...
 
 class FoundClusterRequest(_message.Message):
     __slots__ = ()
@@ -157,6 +169,14 @@ class TransferLeadershipRequest(_message.Message):
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     def __init__(self, node_id: _Optional[str] = ...) -> None: ...
+
+class SwitchSiteRequest(_message.Message):
+    __slots__ = ("site", "allow_fewer")
+    SITE_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_FEWER_FIELD_NUMBER: _ClassVar[int]
+    site: str
+    allow_fewer: bool
+    def __init__(self, site: _Optional[str] = ..., allow_fewer: bool = ...) -> None: ...
 
 class RaiseLevelRequest(_message.Message):
     __slots__ = ("without",)

@@ -69,6 +69,11 @@ class ClusterStub(object):
                 request_serializer=holdfast_dot_v1_dot_cluster__pb2.TransferLeadershipRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.FromString,
                 _registered_method=True)
+        self.SwitchSite = channel.unary_unary(
+                '/holdfast.v1.Cluster/SwitchSite',
+                request_serializer=holdfast_dot_v1_dot_cluster__pb2.SwitchSiteRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.FromString,
+                _registered_method=True)
         self.RaiseLevel = channel.unary_unary(
                 '/holdfast.v1.Cluster/RaiseLevel',
                 request_serializer=holdfast_dot_v1_dot_cluster__pb2.RaiseLevelRequest.SerializeToString,
@@ -137,6 +142,14 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SwitchSite(self, request, context):
+        """Begins to move the votes and the leadership to a standby site. The switch has finished when a committed
+        configuration has voters in that site only. A call for the active site changes nothing.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def RaiseLevel(self, request, context):
         """Raises the feature level to that of the present release now. After that, brokers cannot be downgraded.
         """
@@ -188,6 +201,11 @@ def add_ClusterServicer_to_server(servicer, server):
             'TransferLeadership': grpc.unary_unary_rpc_method_handler(
                     servicer.TransferLeadership,
                     request_deserializer=holdfast_dot_v1_dot_cluster__pb2.TransferLeadershipRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.SerializeToString,
+            ),
+            'SwitchSite': grpc.unary_unary_rpc_method_handler(
+                    servicer.SwitchSite,
+                    request_deserializer=holdfast_dot_v1_dot_cluster__pb2.SwitchSiteRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.SerializeToString,
             ),
             'RaiseLevel': grpc.unary_unary_rpc_method_handler(
@@ -389,6 +407,33 @@ class Cluster(object):
             target,
             '/holdfast.v1.Cluster/TransferLeadership',
             holdfast_dot_v1_dot_cluster__pb2.TransferLeadershipRequest.SerializeToString,
+            holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SwitchSite(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Cluster/SwitchSite',
+            holdfast_dot_v1_dot_cluster__pb2.SwitchSiteRequest.SerializeToString,
             holdfast_dot_v1_dot_cluster__pb2.ChangeClusterResponse.FromString,
             options,
             channel_credentials,

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from holdfast.cluster.results import StandbyLag
 from holdfast.rpc.telemetry.prometheus import full_name, head, labelled
 from holdfast.v1 import replays_pb2, routes_pb2
 
@@ -120,6 +121,7 @@ class BrokerGauges:
     has_room: bool
     has_leader: bool
     followers: tuple[FollowerLag, ...] = ()
+    standbys: tuple[tuple[str, StandbyLag], ...] = ()
     groups: GroupsMoment = GroupsMoment()
     topics: TopicsMoment = TopicsMoment()
     marks: int = 0
@@ -366,6 +368,22 @@ GAUGES = (
         "answered",
         ("peer",),
         lambda g: [((lag.peer,), lag.entries) for lag in g.followers],
+    ),
+    Gauge(
+        "holdfast.standby.lag",
+        "s",
+        "Age of the oldest log entry that a standby has not confirmed. Only the leader reports it, and "
+        "counts from its election at most",
+        ("peer",),
+        lambda g: [((peer,), lag.seconds) for peer, lag in g.standbys],
+    ),
+    Gauge(
+        "holdfast.standby.backlog",
+        "By",
+        "Size of the log entries that a standby has not confirmed. Only the leader reports it, and counts "
+        "from its election at most",
+        ("peer",),
+        lambda g: [((peer,), lag.bytes) for peer, lag in g.standbys],
     ),
     Gauge(
         "holdfast.timers.waiting",

@@ -147,6 +147,7 @@ def read_gauges(
             for peer in now.peers
             if leading and peer.confirmed_index is not None
         ),
+        standbys=tuple((peer.node_id, peer.standby_lag) for peer in now.peers if peer.standby_lag),
         groups=moment,
         topics=of_topics,
         marks=known,

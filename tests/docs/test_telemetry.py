@@ -33,6 +33,7 @@ QUIET = {
     'holdfast_has_leader{instance="n2"}': "1x480",
     'holdfast_leader_changes_total{instance="n1"}': "1x480",
     'holdfast_follower_lag{peer="n2"}': "3x480",
+    'holdfast_standby_lag_seconds{peer="n4"}': "0.2x480",
     'holdfast_storage_writable{instance="n1"}': "1x480",
     'holdfast_storage_disk_free_bytes{instance="n1"}': "50000000000x480",
     'holdfast_storage_used_bytes{instance="n1"}': "10x480",
@@ -152,6 +153,7 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         {'holdfast_leader_changes_total{instance="n1"}': "1x460 2+1x20"},
         {"HoldfastLeaderChanges"},
     ),
+    "a standby is behind": ({'holdfast_standby_lag_seconds{peer="n4"}': "90x480"}, {"HoldfastStandbyBehind"}),
     "a follower is behind": ({'holdfast_follower_lag{peer="n2"}': "20000x480"}, {"HoldfastFollowerBehind"}),
     "little room": ({'holdfast_storage_used_bytes{instance="n1"}': "95x480"}, {"HoldfastStorageNearlyFull"}),
     "refusals": (

@@ -144,6 +144,7 @@ CALLS: dict[str, Call] = {
     "Cluster/Backup": Call(cluster_pb2.BackupRequest(), ADMINISTER),
     "Cluster/AddBrokers": Call(cluster_pb2.AddBrokersRequest(), ADMINISTER),
     "Cluster/RemoveBroker": Call(cluster_pb2.RemoveBrokerRequest(node_id="n9"), ADMINISTER),
+    "Cluster/SwitchSite": Call(cluster_pb2.SwitchSiteRequest(site="west"), ADMINISTER),
     "Cluster/TransferLeadership": Call(cluster_pb2.TransferLeadershipRequest(node_id="n9"), ADMINISTER),
     "Cluster/FoundCluster": Call(cluster_pb2.FoundClusterRequest(), ADMINISTER),
     "Cluster/RaiseLevel": Call(cluster_pb2.RaiseLevelRequest(), ADMINISTER),

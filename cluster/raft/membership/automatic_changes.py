@@ -9,6 +9,7 @@
   after the other, while a single one stays a learner with all data. A standby is never promoted.
 * A replaced voter is removed once its replacement votes. A replaced learner is removed once its replacement
   has caught up.
+* In a switch of sites, the voters of the former site become standbys.
 * Changed addresses, and the name of the site (``sites.py``), are written to the configuration.
 """
 
@@ -200,6 +201,7 @@ class AutomaticChanges:
             or self._without_replaced(old)
             or self._without_replaced_learner(old)
             or self._with_voter(old)
+            or sites.leave_former_site(self._core, self._hand_over, old)
             or self._with_addresses(old)
             or sites.with_site_name(self._core, old)
         )

@@ -11,14 +11,18 @@ from collections.abc import Callable
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.membership.greeting import Greeting
 from holdfast.cluster.raft.membership.released_peers import ReleasedPeers
+from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 
 
 class Departures:
     """Tells removed brokers of their removal; on the engine's thread."""
 
-    def __init__(self, core: RaftState, released_peers: ReleasedPeers, greeting: Greeting) -> None:
+    def __init__(
+        self, core: RaftState, roster: Roster, released_peers: ReleasedPeers, greeting: Greeting
+    ) -> None:
         self._core = core
+        self._roster = roster
         self._released_peers = released_peers
         self._greeting = greeting
 
@@ -26,13 +30,20 @@ class Departures:
         """Tell whether a leader sends a broker no entries, because the broker's removal is not committed.
 
         A broker that has its removal does not stand for election, and refuses candidates with a shorter log.
-        If the leader died then, the voters that lack the entry might find no majority.
+        If the leader died then, the voters that lack the entry might find no majority. The same holds for a
+        voter that becomes a standby.
         """
         if follower.member is None:
             return self._is_undecided(follower.leaving_at)
+        if self._core.commit_index >= self._core.journal.configuration_index:
+            return False
         # A configuration that names another data directory for the broker removes the present directory.
-        uncommitted = self._core.commit_index < self._core.journal.configuration_index
-        return uncommitted and follower.member.directory != follower.hello.directory
+        if follower.member.directory != follower.hello.directory:
+            return True
+        roster = self._roster
+        return (
+            roster.configuration.is_standby(follower.node_id) and follower.node_id in roster.former().voters
+        )
 
     def disconnect_removed(self, snapshot_index: Callable[[Follower], int]) -> None:
         """End the links of removed brokers that the log will not tell of their removal.

@@ -68,7 +68,9 @@ class Roster:
         configuration = self.configuration
         own = configuration.member(self._core.node_id)
         is_listed = own is not None and own.directory == self._core.directory.name
-        return self.votes or (is_listed and configuration.is_standby(self._core.node_id))
+        # A former standby goes on serving its readers while it waits for its vote.
+        stands_by = configuration.is_standby(self._core.node_id) or configuration.is_switching
+        return self.votes or (is_listed and stands_by)
 
     def refresh(self) -> None:
         """Adopt the log's newest configuration if it has changed."""

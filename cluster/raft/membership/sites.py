@@ -1,7 +1,11 @@
-"""Decides to which site a member belongs.
+"""Decides to which site a member belongs, and how the votes move to another site.
 
 A cluster with one site takes the name that all its members have in their settings. Once there is a second
 site, the configuration alone counts, so that a changed setting can neither give nor take a vote.
+
+A switch begins with an entry that only names another active site. The leader then promotes the members of
+that site like any learners, and hands over to one of them. That one demotes the other voters, one at a time.
+Each step follows from the configuration, so any later leader continues the switch.
 """
 
 from __future__ import annotations
@@ -10,6 +14,7 @@ from dataclasses import replace
 
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import Feature
+from holdfast.cluster.raft.membership.hand_over import HandOver
 from holdfast.cluster.raft.state import RaftState
 from holdfast.errors import FailedPreconditionError
 
@@ -60,3 +65,50 @@ def placed(new: Member, old: Configuration, leader_site: str) -> Member:
             f"{replaced.site}"
         )
     return new
+
+
+def switched(old: Configuration, site: str, *, allow_fewer: bool) -> Configuration:
+    """Return the configuration with which a switch to ``site`` begins.
+
+    Raises:
+        FailedPreconditionError: the site is unknown, or would have fewer voters without ``allow_fewer``.
+    """
+    known = sorted({member.site for member in old.members if member.site})
+    if site not in known:
+        others = f"it has {', '.join(known)}" if known else "its brokers share no setting `site`"
+        raise FailedPreconditionError(f"the cluster has no site {site!r}; {others}. Nothing was changed")
+    before, after = _voters_in(old, old.active_site), _voters_wanted(old, site)
+    if site != old.active_site and after < before and not allow_fewer:
+        raise FailedPreconditionError(
+            f"a switch to {site} reduces the voters from {before} to {after}, so fewer brokers may fail; "
+            "add brokers there, or pass allow_fewer. Nothing was changed",
+            metadata={"voters_before": str(before), "voters_after": str(after)},
+        )
+    return replace(old, active_site=site)
+
+
+def leave_former_site(core: RaftState, hand_over: HandOver, old: Configuration) -> Configuration | None:
+    """Hand over to the active site, or return ``old`` with one voter fewer outside that site."""
+    # The former site keeps its votes until the new one survives as many failures as it is meant to.
+    if not old.is_switching or _voters_in(old, old.active_site) < _voters_wanted(old, old.active_site):
+        return None
+    leaving = {each.node_id: each for each in old.members if each.votes and each.site != old.active_site}
+    if core.node_id in leaving:
+        if successors := [peer for peer in hand_over.successors() if peer.node_id not in leaving]:
+            deadline = core.clock.monotonic() + core.settings.election_max
+            hand_over.ask(max(successors, key=core.match_index).node_id, deadline)
+        return None
+    # Absent and stalled voters go first, because the remaining voters need a majority.
+    peers = [core.followers[node_id] for node_id in leaving]
+    weakest = min(peers, key=lambda peer: (peer.connected, core.match_index(peer)))
+    return old.with_member(replace(leaving[weakest.node_id], votes=False))
+
+
+def _voters_in(configuration: Configuration, site: str) -> int:
+    return sum(member.votes for member in configuration.members_of(site))
+
+
+def _voters_wanted(configuration: Configuration, site: str) -> int:
+    """Return the largest odd number of voters that a site can have once its replacements are done."""
+    count = sum(member.replaces in ("", member.node_id) for member in configuration.members_of(site))
+    return max(1, count if count % 2 else count - 1)

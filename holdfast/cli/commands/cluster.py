@@ -55,6 +55,7 @@ def status(
     )
     from holdfast.cli.output.printing import print_json, print_table
     from holdfast.errors import DeadlineExceededError
+    from holdfast.operations.sites import of_sites, site_lines
 
     if wait:
         view, unready = with_unopened_client(
@@ -71,6 +72,10 @@ def status(
             say(failures_line(view.may_fail))
         if view.leader_id is not None:
             say(level_line(view.info))
+        for line in site_lines(view):
+            say(line)
+        for finding in of_sites(view):
+            say(f"{finding.title}. {finding.advice}")
         if line := vacuum_line(view):
             say(line)
     check_health(view)

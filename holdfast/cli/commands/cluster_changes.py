@@ -1,4 +1,4 @@
-"""``holdfast cluster found | add | remove | replace | lead | upgrade``: changes of a running cluster."""
+"""``holdfast cluster found | add | remove | replace | lead | switch | upgrade``: changes of a cluster."""
 
 from __future__ import annotations
 
@@ -24,6 +24,8 @@ _CATCHES_UP = "catches up"
 _SOON_S = 5.0
 #: A new broker that the leader has not reached for so long is not waited for any more, seconds.
 _AWAY_S = 10.0
+#: A distant standby of a busy cluster always lags a little. Below so many seconds it has caught up.
+_CAUGHT_UP_S = 1.0
 
 NewBroker = Annotated[
     str,
@@ -48,6 +50,7 @@ def register(app: typer.Typer) -> None:
         ("remove", remove),
         ("replace", replace),
         ("lead", lead),
+        ("switch", switch),
         ("upgrade", upgrade),
         ("rewind-clock", rewind_clock),
     ):
@@ -85,7 +88,7 @@ def add(
     """Add brokers that were started with `holdfast serve --join`.
 
     A new broker first copies all data. It starts to vote when that makes the number of voters odd, so add
-    brokers in pairs.
+    brokers in pairs. A broker of another site becomes a standby, and does not vote.
     """
     from holdfast.cli.actions.member_checks import still_to_add
 
@@ -189,11 +192,44 @@ def lead(
     print_result(f"{leader} leads", {"leader": leader}, as_json=as_json)
 
 
+def switch(
+    site: Annotated[str, typer.Argument(metavar="SITE", help="The standby site that takes over.")],
+    yes: Annotated[
+        bool, typer.Option("--yes", "-y", help="Do not ask if the site has fewer brokers.")
+    ] = False,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = 60.0,
+    as_json: Json = False,
+) -> None:
+    """Make a standby site the active one, without losing a record.
+
+    The former site becomes the standby. A switch that has begun continues if this command is interrupted.
+    """
+    from holdfast.cli.framework.confirming import confirm
+    from holdfast.errors import FailedPreconditionError
+
+    site = site.strip().lower()
+    with _connect(endpoints, timeout) as bus:
+        try:
+            leader = bus.switch_site(site, allow_fewer=yes, timeout=timeout)
+        except FailedPreconditionError as error:
+            if "voters_after" not in error.metadata:
+                raise
+            what = "reduces the voters from {voters_before} to {voters_after}".format_map(error.metadata)
+            confirm(yes, f"the switch {what}", f"The switch {what}. Continue?", "nothing was changed")
+            leader = bus.switch_site(site, allow_fewer=True, timeout=timeout)
+    print_result(
+        f"site {site} is active; {leader} leads", {"active_site": site, "leader": leader}, as_json=as_json
+    )
+
+
 def upgrade(
     without: Annotated[
         list[str] | None,
         typer.Option(
-            "--without", metavar="ID", help="Do not wait for this permanently lost broker. May be repeated."
+            "--without",
+            metavar="ID",
+            help="Do not wait for this lost broker or absent standby. May be repeated.",
         ),
     ] = None,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
@@ -325,8 +361,12 @@ def _progress(members: Mapping[str, Any], node_id: str) -> str:
     member = members[node_id]
     if not member.learner:
         return "votes"
+    if member.standby:
+        is_measured = member.connected and member.lag_seconds is not None and not member.lag_is_minimum
+        has_caught_up = is_measured and member.match_index and member.lag_seconds < _CAUGHT_UP_S
+        return f"has caught up, and stands by in site {member.site}" if has_caught_up else _CATCHES_UP
     voters = sum(not other.learner for other in members.values())
-    others = sum(other.learner and other.connected for other in members.values()) - 1
+    others = sum(other.learner and other.connected and not other.standby for other in members.values()) - 1
     if not member.connected or not member.match_index or member.lag_entries or member.replaces:
         return _CATCHES_UP
     if voters % 2 == 0 or others:

@@ -6,6 +6,7 @@ from typing import Any
 
 from holdfast import BrokerHealth, ClusterHealth, ClusterInfo
 from holdfast.errors import FailedPreconditionError, NoLeaderError
+from holdfast.operations.sites import leader_view
 from holdfast.text.plain_text import readable
 from holdfast.text.sizes import human_bytes
 from holdfast.text.time_text import epoch_us
@@ -23,6 +24,7 @@ _COLUMNS = [
     "RELEASE",
     "HISTORY",
 ]
+_SITE_FIELDS = ("site", "lag_seconds", "lag_bytes", "lag_is_minimum")
 
 
 def status_table(view: ClusterHealth) -> tuple[list[str], list[list[object]]]:
@@ -75,6 +77,12 @@ def status_dict(view: ClusterHealth) -> dict[str, Any]:
     """Return the status for JSON."""
     nodes = [_broker_dict(broker) for broker in view.brokers]
     found: dict[str, Any] = {"leader": view.leader_id, "may_fail": view.may_fail, "nodes": nodes}
+    if (info := leader_view(view)).active_site:
+        found["active_site"] = info.active_site
+        members = {member.node_id: member for member in info.members}
+        for node in nodes:
+            if member := members.get(node["node_id"]):
+                node.update({name: getattr(member, name) for name in _SITE_FIELDS})
     if view.leader_id is None:
         return found
     rises_at = view.info.level_rises_at

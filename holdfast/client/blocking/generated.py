@@ -1484,6 +1484,23 @@ class BlockingCalls:
             )
         )
 
+    def switch_site(self, site: str, *, allow_fewer: bool = False, timeout: Duration | None = None) -> str:
+        """Make a standby site the active one without losing a record, and return the new leader's id.
+
+        The former site becomes the standby. A switch that has begun continues without its caller. Repeat
+        the call to wait for it, or name the former site to undo it.
+
+        Args:
+            allow_fewer: switch even if the site would have fewer voters than the active one.
+            timeout: the default is one minute.
+
+        Raises:
+            FailedPreconditionError: the site is unknown or smaller, or one of its brokers is unreachable,
+                behind or full.
+            DeadlineExceededError: the switch has not finished in time.
+        """
+        return self._inner.run(self._client.switch_site(site, allow_fewer=allow_fewer, timeout=timeout))
+
     def test_route(
         self,
         topic: str,

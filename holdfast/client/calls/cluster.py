@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Mapping
 from typing import Any, TypeVar
 
 from holdfast.client.calls.base import Calls
-from holdfast.client.model.times import Duration
+from holdfast.client.model.times import Duration, to_seconds
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Method
 from holdfast.client.transport.survey import NoAnswer
 from holdfast.errors import (
     BrokerExistsError,
+    DeadlineExceededError,
     FailedPreconditionError,
     NoLeaderError,
     PermissionDeniedError,
+    UnavailableError,
     UnknownBrokerError,
 )
 from holdfast.v1 import cluster_pb2
@@ -33,6 +36,9 @@ _REMOVE: Method[cluster_pb2.RemoveBrokerRequest, cluster_pb2.ChangeClusterRespon
 _TRANSFER: Method[cluster_pb2.TransferLeadershipRequest, cluster_pb2.ChangeClusterResponse] = Method(
     "Cluster", "TransferLeadership", cluster_pb2.ChangeClusterResponse
 )
+_SWITCH: Method[cluster_pb2.SwitchSiteRequest, cluster_pb2.ChangeClusterResponse] = Method(
+    "Cluster", "SwitchSite", cluster_pb2.ChangeClusterResponse
+)
 _RAISE: Method[cluster_pb2.RaiseLevelRequest, cluster_pb2.ChangeClusterResponse] = Method(
     "Cluster", "RaiseLevel", cluster_pb2.ChangeClusterResponse
 )
@@ -46,6 +52,9 @@ _STATUS_SECONDS = 2.0
 _TRY_SECONDS = 30.0
 #: Rewinding the clock may rewrite millions of idempotency keys.
 _REWIND_SECONDS = 120.0
+#: The default time for a switch of sites, and the pause between two looks at its progress.
+_SWITCH_SECONDS = 60.0
+_LOOK_SECONDS = 0.1
 
 
 class ClusterCalls(Calls):
@@ -168,6 +177,40 @@ class ClusterCalls(Calls):
         request = cluster_pb2.TransferLeadershipRequest(node_id=node_id)
         return (await self._change(_TRANSFER, request, timeout)).leader_id
 
+    async def switch_site(
+        self, site: str, *, allow_fewer: bool = False, timeout: Duration | None = None
+    ) -> str:
+        """Make a standby site the active one without losing a record, and return the new leader's id.
+
+        The former site becomes the standby. A switch that has begun continues without its caller. Repeat
+        the call to wait for it, or name the former site to undo it.
+
+        Args:
+            allow_fewer: switch even if the site would have fewer voters than the active one.
+            timeout: the default is one minute.
+
+        Raises:
+            FailedPreconditionError: the site is unknown or smaller, or one of its brokers is unreachable,
+                behind or full.
+            DeadlineExceededError: the switch has not finished in time.
+        """
+        loop, seconds = asyncio.get_running_loop(), to_seconds(timeout, _SWITCH_SECONDS)
+        deadline, site = loop.time() + seconds, site.strip().lower()
+        request = cluster_pb2.SwitchSiteRequest(site=site, allow_fewer=allow_fewer)
+        begun = await self._change(_SWITCH, request, seconds)
+        while loop.time() < deadline:
+            status = await self._leader_status()
+            if status and begun.configuration_index <= status.configuration_index <= status.commit_index:
+                if status.active_site != site:
+                    raise FailedPreconditionError(f"another caller has switched to site {status.active_site}")
+                if all(member.learner or member.site == site for member in status.members):
+                    return status.leader_id
+            await asyncio.sleep(_LOOK_SECONDS)
+        raise DeadlineExceededError(
+            f"the switch to site {site} has begun, but has not finished within {seconds:g} s. It continues "
+            "when the brokers of both sites reach each other; see `holdfast cluster status`"
+        )
+
     async def upgrade_cluster(
         self, *, without: Collection[str] = (), timeout: Duration | None = None
     ) -> None:
@@ -192,6 +235,16 @@ class ClusterCalls(Calls):
         connection = self._connected
         request = cluster_pb2.RewindClockRequest(now_us=connection.effects.wall_us())
         await connection.call(_REWIND, request, timeout, try_seconds=_REWIND_SECONDS)
+
+    async def _leader_status(self) -> cluster_pb2.ClusterStatus | None:
+        """Return the leader's status, or None while no leader answers."""
+        try:
+            async with self._survey(_STATUS_SECONDS) as survey:
+                view = await survey.status()
+        except UnavailableError:
+            return None
+        # A client without discovery may reach followers only.
+        return view.leader or view.level
 
     async def _add(self, brokers: list[cluster_pb2.NewBroker], timeout: Duration | None) -> None:
         tries = Tries()

@@ -203,6 +203,25 @@ def to_digests(answer: cluster_pb2.GetDigestResponse) -> list[PartitionDigest]:
     ]
 
 
+def _to_member_info(member: cluster_pb2.Member) -> MemberInfo:
+    has_lag = member.HasField("standby_lag")
+    return MemberInfo(
+        member.node_id,
+        member.client_address,
+        member.peer_address,
+        member.connected,
+        member.match_index,
+        member.lag_entries,
+        member.learner,
+        member.replaces or None,
+        site=member.site,
+        standby=member.standby,
+        lag_seconds=member.standby_lag.seconds if has_lag else None,
+        lag_bytes=member.standby_lag.bytes if has_lag else None,
+        lag_is_minimum=member.standby_lag.is_minimum,
+    )
+
+
 def to_cluster_info(status: cluster_pb2.ClusterStatus) -> ClusterInfo:
     """Build a broker's view of its cluster from its message."""
     return ClusterInfo(
@@ -217,21 +236,7 @@ def to_cluster_info(status: cluster_pb2.ClusterStatus) -> ClusterInfo:
         applied_index=status.applied_index,
         first_log_index=status.first_log_index,
         last_log_index=status.last_log_index,
-        members=tuple(
-            [
-                MemberInfo(
-                    member.node_id,
-                    member.client_address,
-                    member.peer_address,
-                    member.connected,
-                    member.match_index,
-                    member.lag_entries,
-                    member.learner,
-                    member.replaces or None,
-                )
-                for member in status.members
-            ]
-        ),
+        members=tuple(map(_to_member_info, status.members)),
         uptime_seconds=status.uptime_seconds,
         data_bytes=status.data_bytes,
         quota_bytes=status.quota_bytes,
@@ -239,6 +244,8 @@ def to_cluster_info(status: cluster_pb2.ClusterStatus) -> ClusterInfo:
         joining=status.joining,
         history=status.history.hex(),
         zone=status.zone,
+        site=status.site,
+        active_site=status.active_site,
         removed=tuple(status.removed),
         needs_vacuum=status.needs_vacuum,
         level=max(status.level, 1),

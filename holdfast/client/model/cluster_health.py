@@ -73,8 +73,9 @@ class Node:
     def role(self) -> str:
         """Return ``leader``, ``follower`` or ``candidate``, or why the broker is none of them.
 
-        ``joining`` and ``standby`` do not vote; the latter has all data. ``waiting``: to be added, or for
-        ``holdfast cluster found``. ``foreign``: it has another history than the leader. ``unreachable``.
+        ``joining`` and ``standby`` do not vote; the latter has all data, or is in a standby site.
+        ``waiting``: to be added, or for ``holdfast cluster found``.
+        ``foreign``: it has another history than the leader. ``unreachable``.
         """
         if self.status is not None and self.foreign and self.status.role != cluster_pb2.ROLE_LEADER:
             return "foreign"
@@ -82,6 +83,8 @@ class Node:
             if not self.status.members or self.status.waits_for_founding:
                 return "waiting"
             return "standby" if self.standby else "joining"
+        if any(member.node_id == self.node_id and member.learner for member in self.members):
+            return "standby"
         return _ROLES.get(self.status.role, "starting") if self.status is not None else "unreachable"
 
 

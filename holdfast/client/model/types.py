@@ -479,6 +479,16 @@ class MemberInfo:
     learner: bool = False
     #: The broker that it takes the place of once it votes.
     replaces: str | None = None
+    #: The site that the cluster has recorded for it.
+    site: str = ""
+    #: It is a learner outside the active site.
+    standby: bool = False
+    #: The age of the oldest log entry that a standby has not confirmed. Only the leader knows it.
+    lag_seconds: float | None = None
+    #: The size of all entries that a standby has not confirmed. Only the leader knows it.
+    lag_bytes: int | None = None
+    #: The standby may also lack entries from before the last election, which those two figures leave out.
+    lag_is_minimum: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -518,6 +528,10 @@ class ClusterInfo:
     needs_vacuum: bool = False
     #: The ids of brokers that were removed from the cluster.
     removed: tuple[str, ...] = ()
+    #: The broker's setting ``site``, in lower case.
+    site: str = ""
+    #: The site whose brokers vote, or will vote once a switch has finished.
+    active_site: str = ""
 
 
 @dataclass(frozen=True, slots=True)

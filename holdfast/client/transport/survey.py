@@ -109,11 +109,14 @@ class Survey:
 
     async def unready(self, view: StatusView) -> dict[str, str]:
         """Return the brokers of a view that are not ready, each with the reason."""
-        voting = [node for node in view.nodes if node.role in ("leader", "follower")]
+        roles = ("leader", "follower", "standby")
+        joined = [
+            node for node in view.nodes if node.role in roles and node.status and not node.status.joining
+        ]
         request = health_pb2.HealthCheckRequest(service=READINESS)
-        answers = await self.ask([node.address for node in voting], _CHECK, request)
-        unready = {node.node_id: f"is {node.role}" for node in view.nodes if node not in voting}
-        for node in voting:
+        answers = await self.ask([node.address for node in joined], _CHECK, request)
+        unready = {node.node_id: f"is {node.role}" for node in view.nodes if node not in joined}
+        for node in joined:
             assert node.status is not None
             answer = answers[node.address]
             if view.leader is None or not node.status.leader_id:

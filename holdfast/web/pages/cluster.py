@@ -10,6 +10,7 @@ from fastapi import APIRouter, Request, Response
 
 from holdfast import Client, Record
 from holdfast.errors import UnknownTopicError
+from holdfast.operations.sites import site_lines
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.reading import read_newest
 from holdfast.web.pages.rendering import attempt, page
@@ -26,7 +27,7 @@ _MAX_ROWS = 200
 async def brokers(request: Request, bus: Bus) -> Response:
     """Show the brokers, their releases, the feature level and the elections."""
     health, activity = await asyncio.gather(bus.cluster_health(), attempt(bus.activity()))
-    return page(request, "cluster.html", health=health, activity=activity)
+    return page(request, "cluster.html", health=health, activity=activity, sites=site_lines(health))
 
 
 @router.get("/access")

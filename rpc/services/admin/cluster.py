@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
+
 from holdfast.cluster.results import Role
 from holdfast.cluster.state.digest import read_digests
 from holdfast.rpc.access.policy import ADMINISTER, Need
@@ -118,6 +120,8 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
             member.match_index = peers[node_id].match_index
             if leading:
                 member.lag_entries = max(0, status.last_log_index - member.match_index)
+            if (lag := peers[node_id].standby_lag) is not None:
+                member.standby_lag.CopyFrom(cluster_pb2.StandbyLag(**asdict(lag)))
     return answer
 
 

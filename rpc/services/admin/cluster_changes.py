@@ -42,6 +42,8 @@ _STATUS = "/holdfast.v1.Cluster/GetStatus"
 _START_S = 10.0
 _ANSWER_S = 3.0
 _LINK_S = 10.0
+#: A switch is refused if a standby needs more seconds than this to confirm the log's present end.
+_CATCH_UP_S = 3.0
 #: Between two looks whether something has come about.
 _LOOK_S = 0.05
 
@@ -171,6 +173,10 @@ class MembershipService(Service):
         present = self._topology.configuration
         if wanted and wanted not in present:
             raise self._unknown(wanted, present)
+        if present.is_standby(wanted):
+            raise FailedPreconditionError(
+                f"{wanted} is a standby, so it cannot lead; `holdfast cluster switch` makes its site active"
+            )
         if wanted and wanted not in present.voters:
             raise FailedPreconditionError(f"{wanted} does not vote yet, so it cannot lead")
         if wanted == own or present.voters == {own}:
@@ -188,6 +194,26 @@ class MembershipService(Service):
             raise NoLeaderError(
                 f"{winner} has won the election instead of {wanted}", metadata={"leader": winner}
             )
+
+    @_cluster_change("SwitchSite", "switch site")
+    async def switch_site(self, request: cluster_pb2.SwitchSiteRequest, timeout: float) -> None:
+        """Begin a switch of sites, which the leaders then finish by themselves.
+
+        Raises:
+            FailedPreconditionError: the site is unknown or smaller, or one of its standbys is not ready.
+        """
+        site, present = request.site.strip().lower(), self._topology.configuration
+        if not is_node_id(site):
+            raise invalid("site", f"{request.site[:80]!r} is not the name of a site")
+        for member in present.members_of(site):
+            if present.is_standby(member.node_id) and (why := await self._why_unready(member)):
+                if self._bridge.progress.role is not Role.LEADER:
+                    raise NoLeaderError("the leader has changed; nothing was changed")
+                raise FailedPreconditionError(
+                    f"site {site} cannot take over: {member.node_id} {why}. Nothing was changed",
+                    metadata={"node": member.node_id},
+                )
+        await self._change(partial(sites.switched, site=site, allow_fewer=request.allow_fewer), timeout)
 
     @_cluster_change("RaiseLevel", "raise feature level")
     async def raise_level(self, request: cluster_pb2.RaiseLevelRequest, timeout: float) -> None:
@@ -240,6 +266,29 @@ class MembershipService(Service):
                 + (f"held back: {why}" if why else "run `holdfast cluster upgrade` to continue immediately")
             )
         return present
+
+    async def _why_unready(self, standby: Member) -> str:
+        """Return why a standby should not get a vote now, with advice; an empty text if it is ready."""
+        end = self._engine.status().last_log_index
+
+        def confirmed() -> int | None:
+            linked = (peer for peer in self._engine.status().peers if peer.connected)
+            return next(
+                (peer.confirmed_index or 0 for peer in linked if peer.node_id == standby.node_id), None
+            )
+
+        if not await self._comes_about(lambda: (confirmed() or 0) >= end, _CATCH_UP_S):
+            if confirmed() is None:
+                return "cannot be reached; start it, repair the network, or remove it"
+            return f"is more than {_CATCH_UP_S:.0f} s behind; `holdfast cluster status` shows its lag"
+        # A frozen standby of an idle cluster lacks nothing, so it has to answer as well.
+        try:
+            found = await self._ask(standby.client, _ANSWER_S)
+        except FailedPreconditionError:
+            return f"does not answer at {standby.client}; restart it, repair the network, or remove it"
+        if found.site != standby.site:
+            return f"now runs with site={found.site!r}; set it back to {standby.site}, or remove the broker"
+        return "" if found.accepting_writes or not found.leader_id else "is full; give it more space"
 
     def _check_addresses(self, broker: cluster_pb2.NewBroker, present: Configuration) -> None:
         """A cluster over several machines needs addresses that mean the same on each.

@@ -217,6 +217,7 @@ def test_what_a_client_can_do() -> None:
         "topic",
         "topics",
         "transaction",
+        "switch_site",
         "transfer_leadership",
         "update_topic",
         "change_topic",

@@ -166,6 +166,8 @@ async def cluster(test, bus):
     await bus.upgrade_cluster()
     await bus.transfer_leadership()
     await bus.rewind_clock()
+    with pytest.raises(FailedPreconditionError):
+        await bus.switch_site("west")
     other = {"client": "127.0.0.1:17450", "peer": "127.0.0.1:17451"}
     for change in (
         lambda: bus.add_broker("n2", **other),

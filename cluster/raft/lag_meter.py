@@ -1,0 +1,77 @@
+"""Measures how far the standbys are behind their leader, in seconds and in bytes."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from typing import NamedTuple
+
+from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.state import RaftState
+from holdfast.cluster.results import StandbyLag
+
+#: At this number of marks, those go that are closer to their predecessor than a share of their age.
+_MAX_MARKS = 4096
+_SHARE_OF_AGE = 0.02
+
+
+class _Mark(NamedTuple):
+    """Says when the log began to grow beyond an index, and how many bytes it had taken until then."""
+
+    last_index: int
+    appended_bytes: int
+    at: float
+
+
+class LagMeter:
+    """Notes the growth of a leader's log. It reads no entry, so it also works after the log was trimmed."""
+
+    def __init__(self, core: RaftState, roster: Roster) -> None:
+        self._core = core
+        self._roster = roster
+        self._term = 0
+        self._end = (0, 0)
+        #: Other threads read this list, so it only grows or is replaced as a whole.
+        self._marks: list[_Mark] = []
+
+    def tick(self, now: float) -> None:
+        """Note what the leader has appended since the last call."""
+        if not self._roster.configuration.active_site:
+            return
+        core = self._core
+        end = core.journal.last_index, core.journal.appended_bytes
+        if self._term != core.term:
+            self._marks, self._term = [_Mark(*end, now)], core.term
+        elif end != self._end:
+            self._marks.append(_Mark(*self._end, now))
+            if len(self._marks) >= _MAX_MARKS:
+                self._thin_out(now)
+        self._end = end
+
+    def read(self, peer: Follower) -> StandbyLag | None:
+        """Return a peer's lag if it is a standby and this node leads; from any thread."""
+        core, marks = self._core, self._marks
+        if not core.leading or self._term != core.term or not marks:
+            return None
+        if not self._roster.configuration.is_standby(peer.node_id):
+            return None
+        confirmed = core.confirmed_index(peer) or 0
+        if confirmed >= self._end[0]:
+            return StandbyLag(0.0, 0)
+        mark = _mark_at(marks, confirmed)
+        seconds = max(0.0, core.clock.monotonic() - mark.at)
+        return StandbyLag(seconds, self._end[1] - mark.appended_bytes, confirmed < mark.last_index)
+
+    def _thin_out(self, now: float) -> None:
+        core, marks = self._core, self._marks
+        in_use = {_mark_at(marks, core.confirmed_index(peer) or 0) for peer in core.followers.values()}
+        kept = marks[:1]
+        for mark in marks[1:]:
+            if mark in in_use or mark.at - kept[-1].at > _SHARE_OF_AGE * (now - mark.at):
+                kept.append(mark)
+        self._marks = kept
+
+
+def _mark_at(marks: list[_Mark], index: int) -> _Mark:
+    """Return the newest mark at or below an index, or else the first mark."""
+    return marks[max(0, bisect_right(marks, index, key=lambda mark: mark.last_index) - 1)]

@@ -1,0 +1,90 @@
+"""Describes the sites of a cluster, for ``holdfast cluster status``, the doctor and the console."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from holdfast import ClusterHealth, ClusterInfo, MemberInfo
+from holdfast.operations.findings import Finding
+from holdfast.text.rounding import duration
+from holdfast.text.shell import command
+from holdfast.text.sizes import human_bytes
+
+#: The alert ``HoldfastStandbyBehind`` has the same limit.
+_BEHIND_SECONDS = 30
+
+
+def leader_view(health: ClusterHealth) -> ClusterInfo:
+    """Return the leader's answer, which alone has the standbys' lag, or else another broker's."""
+    answers = (each.info for each in health.brokers if each.node_id == health.leader_id)
+    return next(answers, None) or health.info
+
+
+def describe_lag(standby: MemberInfo) -> str:
+    """Return a phrase such as "0.05 s and 1.5 KiB behind"."""
+    seconds = standby.lag_seconds
+    if seconds is None:
+        return "behind by an unknown amount"
+    time = f"{seconds:.2f} s" if seconds < _BEHIND_SECONDS else duration(seconds)
+    text = f"{'at least ' if standby.lag_is_minimum else ''}{time} and {human_bytes(standby.lag_bytes or 0)}"
+    return f"{text} behind" if standby.connected else f"{text} behind, and the leader cannot reach it"
+
+
+def site_lines(health: ClusterHealth) -> list[str]:
+    """Return a line about the active site, and one for each standby; none for a cluster without sites."""
+    info = leader_view(health)
+    if not info.active_site:
+        return []
+    active = ", ".join(each.node_id for each in info.members if each.site == info.active_site)
+    return [
+        f"site {info.active_site} is {'taking over' if _leaving(info) else 'active'}: {active}",
+        *(
+            f"standby {each.node_id} in site {each.site} is {describe_lag(each)}"
+            for each in info.members
+            if each.standby
+        ),
+    ]
+
+
+def of_sites(health: ClusterHealth) -> Iterator[Finding]:
+    """Yield the findings about an unfinished switch, lagging standbys, and settings that have no effect."""
+    info, status = leader_view(health), command("cluster status")
+    if leaving := _leaving(info):
+        advice = (
+            f"It continues once all brokers of {info.active_site} run and have caught up. Remove a broker "
+            f"that is lost, or switch back to {leaving[0].site}."
+        )
+        yield Finding(
+            "warn", f"The switch to site {info.active_site} has not finished", advice, command=status
+        )
+    answers = {each.node_id: each.info for each in health.brokers if each.role != "foreign"}
+    for member in info.members:
+        if (member.lag_seconds or 0) > _BEHIND_SECONDS:
+            advice = (
+                "A loss of the active site would lose those records. Check the standby, its free space and "
+                "the network between the sites."
+            )
+            yield Finding(
+                "warn", f"Standby {member.node_id} is {describe_lag(member)}", advice, command=status
+            )
+        answer = answers.get(member.node_id)
+        # A broker that does not know the caller tells neither its release nor any site.
+        if answer is not None and answer.version and info.version and answer.site != member.site:
+            title = f"The setting site={answer.site!r} of broker {member.node_id} has no effect"
+            yield Finding("warn", title, _site_advice(member), command=status)
+
+
+def _leaving(info: ClusterInfo) -> list[MemberInfo]:
+    return [each for each in info.members if not each.learner and each.site != info.active_site]
+
+
+def _site_advice(member: MemberInfo) -> str:
+    if not member.site:
+        return (
+            "The cluster's site gets its name when all brokers run with the same value, at feature level 5 "
+            "or later. For voters in several places, use the setting zone."
+        )
+    return (
+        f"The broker remains in site {member.site}. Set the value back. To move the broker, remove it and "
+        "add it again with an empty data directory."
+    )
