@@ -284,6 +284,9 @@ class RaftCore(Following, Leading, Voting, Applying):
                 self.transport.disconnect(event.node_id, "it is not a member of the cluster")
                 return
             follower = self.followers[event.node_id] = Follower(PeerNode(event.node_id))
+        if event.boot_id != follower.hello_boot_id:
+            follower.hello_boot_id = event.boot_id
+            self.snapshots.peer_restarted(follower)
         follower.connected = True
         follower.connected_at = now
         follower.hello = event.hello
@@ -363,6 +366,7 @@ class RaftCore(Following, Leading, Voting, Applying):
     def _checkCommandsToApply(self) -> None:
         """Append waiting operations and send them. PySyncObj calls this after it commits and applies."""
         now = self.clock.monotonic()
+        self.snapshots.tick(now)
         self.histories.tick(now)
         self.departures.disconnect_removed(self.snapshots.covered_index)
         self.founding.tick(now)

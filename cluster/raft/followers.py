@@ -29,6 +29,7 @@ class Follower:
         "connected_at",
         "decisive_index",
         "hello",
+        "hello_boot_id",
         "inflight",
         "inflight_bytes",
         "joining",
@@ -67,6 +68,8 @@ class Follower:
         self.connected_at = 0.0
         #: The peer's handshake on the current or the last link.
         self.hello = peer_pb2.Hello()
+        #: The id of the run of the peer's process in that handshake. It is known before the first frame.
+        self.hello_boot_id = 0
         #: The peer's last ack to this node as leader: its term, its index and the peer's data directory.
         self.confirmed_term = 0
         self.confirmed_index = 0

@@ -10,6 +10,9 @@ before that keeps the leader in office but counts for nothing.
 The follower then needs every entry that was appended during the transfer. The
 leader keeps these entries (``backlog``), or each snapshot would be
 outdated on arrival and the follower would never catch up.
+
+Both ends keep a transfer across a broken link. It ends when either process
+restarts, when the leader changes, or after ``snapshot_stall`` without progress.
 """
 
 from __future__ import annotations
@@ -50,12 +53,17 @@ class Backlog(NamedTuple):
 class _Sending:
     """One snapshot on its way to one follower."""
 
-    def __init__(self, store: Store, snapshot_id: int, now: float, chunk_bytes: int) -> None:
+    def __init__(
+        self, store: Store, follower: Follower, snapshot_id: int, now: float, chunk_bytes: int
+    ) -> None:
+        self.follower = follower
         self.snapshot_id = snapshot_id
         self.began = now
         self.progress_at = now
-        #: When the unacknowledged chunks were last resent. Resending does not count as progress.
-        self.resent_at = now
+        #: When the leader last checked for lost chunks. A check does not count as progress.
+        self.checked_at = now
+        #: The round that was sent behind the unacknowledged chunks to find out if they are lost; else 0.
+        self.check_round = 0
         self._context: AbstractContextManager[Reader] | None = store.read(whole_rows=True)
         reader = self._context.__enter__()
         #: The chunks that were read but are not acknowledged yet, as ``(offset, data, is last)``.
@@ -96,6 +104,11 @@ class _Sending:
         oldest = kept[0][0] if kept else self.taken
         return oldest <= next_offset
 
+    def rewind(self) -> None:
+        """Make the unacknowledged chunks the next ones to send."""
+        self.send_at = self.kept[0][0] if self.kept else self.taken
+        self.check_round = 0
+
     def close(self) -> None:
         """Let go of the read transaction."""
         context, self._context = self._context, None
@@ -118,6 +131,8 @@ class _Receiving:
         self.snapshot_id = chunk.snapshot_id
         self.importer = snapshot.Importer(store)
         self.next_offset = 0
+        #: When the leader last sent a frame of this transfer.
+        self.heard_at = 0.0
 
 
 class Replication(Protocol):
@@ -148,6 +163,8 @@ class Snapshots:
         self._sending: dict[str, _Sending] = {}
         self._receiving: _Receiving | None = None
         self._retry_at: dict[str, float] = {}
+        #: Followers whose transfer has stalled. They get no new snapshot before they answer again.
+        self._silent: set[str] = set()
         #: The size of the snapshot of each follower that has installed one and still lacks the log after it.
         self._catching_up: dict[str, int] = {}
 
@@ -182,23 +199,16 @@ class Snapshots:
         settings = core.settings
         sending = self._sending.get(follower.node_id)
         if sending is None:
-            if now < self._retry_at.get(follower.node_id, 0.0):
+            if follower.node_id in self._silent or now < self._retry_at.get(follower.node_id, 0.0):
                 return False
             sending = self._sending[follower.node_id] = _Sending(
-                core.store, core.rng.getrandbits(62) | 1, now, settings.snapshot_chunk_bytes
+                core.store, follower, core.rng.getrandbits(62) | 1, now, settings.snapshot_chunk_bytes
             )
-        if now - sending.progress_at > settings.snapshot_stall:
-            # An open read transaction keeps pages from being reused, so a stalled transfer is abandoned.
-            self._abandon(follower, now, "the follower makes no progress")
-            return False
-        if (
-            sending.kept
-            and sending.send_at > 0
-            and now - max(sending.progress_at, sending.resent_at) > settings.snapshot_retry
-        ):
-            # Something got lost: send what is not acknowledged again.
-            sending.send_at = sending.kept[0][0]
-            sending.resent_at = now
+        if now - max(sending.progress_at, sending.checked_at) > settings.snapshot_retry:
+            # The chunks may only be late, and copies would clog a slow link. A link keeps its order, so they
+            # are lost only if the follower answers a later round without having them.
+            sending.check_round = sending.check_round or core.start_round()
+            sending.checked_at = now
         sent = False
         for offset, data, last in list(sending.kept):
             if offset >= sending.send_at:
@@ -257,6 +267,7 @@ class Snapshots:
         counts = follower.trusted and not reply.uncounted
         if counts:
             self._replication.answered(follower, reply.round, now)
+        self._silent.discard(follower.node_id)
         sending = self._sending.get(follower.node_id)
         if sending is None or reply.snapshot_id != sending.snapshot_id:
             return
@@ -277,6 +288,9 @@ class Snapshots:
         elif reply.next_offset > sending.confirmed:
             sending.confirmed = reply.next_offset
             sending.progress_at = now
+            sending.check_round = 0
+        elif 0 < sending.check_round <= reply.round:
+            sending.rewind()
 
     def covered_index(self, follower: Follower) -> int:
         """Return the last index that a follower's present or next snapshot covers."""
@@ -312,9 +326,15 @@ class Snapshots:
             self._drop(follower)
 
     def link_lost(self, follower: Follower) -> None:
-        """Cancel the transfers to and from a peer. They restart on a new link."""
-        self._drop(follower)
+        """Prepare a transfer to continue on the next link, from the last acknowledged chunk."""
         self._catching_up.pop(follower.node_id, None)
+        sending = self._sending.get(follower.node_id)
+        if sending is not None:
+            sending.rewind()
+
+    def peer_restarted(self, follower: Follower) -> None:
+        """Cancel the transfers to and from a peer, whose new process knows nothing of them."""
+        self._drop(follower)
         receiving = self._receiving
         if receiving is not None and receiving.leader == follower.node_id:
             self.stop_receiving()
@@ -325,6 +345,7 @@ class Snapshots:
             sending.close()
         self._sending.clear()
         self._catching_up.clear()
+        self._silent.clear()
 
     def stop_receiving(self) -> None:
         receiving, self._receiving = self._receiving, None
@@ -360,8 +381,9 @@ class Snapshots:
                 reply.installed = True
             else:
                 self._take(follower, chunk, reply)
-        elif self._receiving is not None and self._receiving.snapshot_id == chunk.snapshot_id:
+        if self._receiving is not None and self._receiving.snapshot_id == chunk.snapshot_id:
             reply.next_offset = self._receiving.next_offset
+            self._receiving.heard_at = now
         core.outbox.hold(follower.node_id, core.envelope.snapshot_reply(core.term, reply))
 
     def _take(self, follower: Follower, chunk: peer_pb2.SnapshotChunk, reply: peer_pb2.SnapshotReply) -> None:
@@ -437,9 +459,27 @@ class Snapshots:
 
     # -- timers ---------------------------------------------------------------------------
 
+    def tick(self, now: float) -> None:
+        """End stalled transfers, because they take disk space at both ends.
+
+        The sender's read transaction keeps freed pages from being reused.
+        """
+        core = self._core
+        oldest = now - core.settings.snapshot_stall
+        if self._receiving is not None and self._receiving.heard_at < oldest:
+            self.stop_receiving()
+        for sending in list(self._sending.values()):
+            follower = sending.follower
+            if sending.progress_at < oldest:
+                self._abandon(follower, now, "the follower makes no progress")
+                self._silent.add(follower.node_id)
+            elif not follower.connected and not core.spare_room:
+                self._abandon(follower, now, "the link is broken, and the leader has no space to wait")
+
     def next_wakeup(self) -> float | None:
-        """Return when a transfer must be checked for lost chunks, or None if there is no transfer."""
+        """Return when a transfer must be checked for lost chunks, or None if no transfer has a link."""
         if not self._sending:
             return None
         retry = self._core.settings.snapshot_retry
-        return min(max(s.progress_at, s.resent_at) for s in self._sending.values()) + retry
+        linked = (sending for sending in self._sending.values() if sending.follower.connected)
+        return min((max(s.progress_at, s.checked_at) + retry for s in linked), default=None)

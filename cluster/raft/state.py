@@ -128,6 +128,11 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return self._SyncObj__raftLastApplied
 
     @property
+    def spare_room(self) -> int:
+        """Return the free bytes that may be spent on lagging peers. They run out before publishing stops."""
+        return max(0, self.room - self.settings.storage_reserve)
+
+    @property
     def ready_to_read(self) -> bool:
         """Tell whether this leader has committed an entry of its own term, and so knows the commit index."""
         noop = self._SyncObj__noopIDx

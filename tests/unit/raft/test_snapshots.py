@@ -196,7 +196,7 @@ def test_one_snapshot_suffices_though_the_log_outgrows_its_limit_during_the_tran
 @pytest.mark.parametrize("trouble", ["follower_dies", "too_many_bytes", "little_space"])
 def test_the_log_that_is_kept_for_a_snapshot_is_bounded(trouble: str, monkeypatch) -> None:
     monkeypatch.setattr("holdfast.cluster.raft.journal._MARK_BYTES", 1000)
-    settings = replace(SMALL_CHUNKS, keep_bytes_for_laggards=10_000)
+    settings = replace(SMALL_CHUNKS, keep_bytes_for_laggards=10_000, snapshot_stall=3.0)
     sim = SimCluster(3, seed=1, settings=settings)
     node = begin_slow_transfer(sim)
     sim.pause(node.node_id)
@@ -206,9 +206,78 @@ def test_the_log_that_is_kept_for_a_snapshot_is_bounded(trouble: str, monkeypatc
     assert log_length(sim) > 50
     if trouble == "follower_dies":
         sim.crash(node.node_id)
+        sim.run_for(settings.snapshot_stall)
     elif trouble == "little_space":
         sim.leader().store.disk_free = settings.storage_reserve + 100_000
     sim.run_for(0.2)
     for _ in range(12):
         assert sim.publish(b"x" * (10_000 if trouble == "too_many_bytes" else 1)).ok
     assert log_length(sim) < 40
+
+
+def watch_chunks(sim: SimCluster) -> list[peer_pb2.SnapshotChunk]:
+    """Return a list that collects every chunk with data that is sent from now on."""
+    chunks = []
+
+    def note(sender, receiver, frame):
+        if frame.snapshot_chunk.data:
+            chunks.append(frame.snapshot_chunk)
+        return frame
+
+    sim.network.taps.append(note)
+    return chunks
+
+
+@pytest.mark.parametrize("trouble", ["silence", "reset"])
+def test_a_snapshot_continues_after_a_broken_link(trouble: str) -> None:
+    sim = SimCluster(3, seed=1, settings=SMALL_CHUNKS)
+    chunks = watch_chunks(sim)
+    node = begin_slow_transfer(sim)
+    ends = sim.leader().node_id, node.node_id
+    for outage in range(3):
+        assert not installed(node)
+        if trouble == "reset":
+            sim.network.reconnect(*ends, refused=True)
+        else:
+            sim.network.cut(*ends)
+            sim.run_for(2.0)
+            for number in range(30):
+                assert sim.publish(b"%d.%d" % (outage, number)).ok
+            sim.network.heal(*ends)
+        sim.run_for(0.2)
+    sim.settle()
+    assert len({chunk.snapshot_id for chunk in chunks}) == len(installed(node)) == 1
+    repeated = sum(len(chunk.data) for chunk in chunks) - chunks[-1].offset
+    assert repeated <= 6 * SMALL_CHUNKS.snapshot_window_bytes
+    sim.check_nothing_lost()
+
+
+@pytest.mark.parametrize("trouble", ["long_outage", "little_space"])
+def test_both_ends_give_up_a_snapshot_whose_link_stays_broken(trouble: str) -> None:
+    sim = SimCluster(3, seed=1, settings=replace(SMALL_CHUNKS, snapshot_stall=3.0))
+    node = begin_slow_transfer(sim)
+    leader = sim.leader()
+    if trouble == "little_space":
+        leader.store.disk_free = sim.settings.storage_reserve + 100_000
+    sim.network.cut(leader.node_id, node.node_id)
+    sim.run_for(1.0)
+    assert bool(leader.engine.core.snapshots._sending) == (trouble == "long_outage")
+    sim.run_for(3.0)
+    assert not leader.engine.core.snapshots._sending
+    assert node.engine.core.snapshots._receiving is None
+    sim.network.heal_all()
+    sim.settle()
+    sim.check_nothing_lost()
+
+
+def test_a_frozen_follower_gets_no_chunk_twice_and_no_second_snapshot() -> None:
+    sim = SimCluster(3, seed=1, settings=replace(SMALL_CHUNKS, snapshot_stall=3.0))
+    chunks = watch_chunks(sim)
+    node = begin_slow_transfer(sim)
+    sim.pause(node.node_id)
+    sim.run_for(8.0)
+    assert len({chunk.offset for chunk in chunks}) == len(chunks)
+    assert not sim.leader().engine.core.snapshots._sending
+    sim.resume(node.node_id)
+    sim.settle()
+    sim.check_nothing_lost()
