@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from holdfast.cluster import events
 from holdfast.cluster.configuration import Configuration
-from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION
 from holdfast.cluster.raft.parts import RaftParts
 from holdfast.cluster.raft.state import LEADER
@@ -13,9 +12,6 @@ from holdfast.storage import configuration
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import scan_states
 from holdfast.v1 import log_pb2
-
-#: The base of the log moves in steps of about this many entries.
-_TRIM_STEP = 256
 
 
 class Applying(RaftParts):
@@ -124,60 +120,31 @@ class Applying(RaftParts):
         return True
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """Trim the log. Delete a bounded number of rows, and only in turns that write anyway."""
-        if not self.store.dirty:
+        """Trim the log. Delete a bounded number of rows, and only in turns that write anyway.
+
+        A broker that refuses records may have no such turns, so it trims while it has the space to write.
+        """
+        if not self.store.dirty and (self.no_room or not self.storage_low):
             return
         journal = self.journal
         limit = self.settings.trim_rows_per_turn
-        target = self._trim_target()
-        if target > journal.base_index:
+        base, target = journal.base_index, self.trimming.target()
+        if target > base:
             self._sweeping = True
             try:
                 visited = journal.trim(target, limit)
             except DamagedRowError as damage:
                 self.repair.want(damage)
                 return
+            self.trimming.report_left_behind(base)
             if self.emit is not None:
                 self.emit(events.LogTrimmed(target, visited))
         elif self._sweeping:
-            visited = journal.trim(journal.base_index, limit)
+            visited = journal.trim(base, limit)
         else:
             return
         if visited < limit:
             self._sweeping = False
-
-    def _trim_target(self) -> int:
-        """Return the index to trim to, keeping entries for restarting and for lagging followers."""
-        settings = self.settings
-        journal = self.journal
-        base = journal.base_index
-        applied = min(journal.stored_applied, journal.durable_index)
-        target = max(applied - settings.keep_entries, journal.index_behind(settings.keep_bytes))
-        target = min(target, applied)
-        # Trim in steps, so that not every turn has to write a new base index.
-        step = min(settings.keep_entries, _TRIM_STEP)
-        if self._SyncObj__raftState == LEADER and target - base >= step:
-            floor = max(
-                applied - settings.keep_entries_for_laggards,
-                journal.index_behind(settings.keep_bytes_for_laggards),
-            )
-            for follower in (f for f in self.followers.values() if f.fed):
-                target = min(target, max(floor, self.match_index(follower)), self._backlog_limit(follower))
-        return target if target - base >= step else base
-
-    def _backlog_limit(self, follower: Follower) -> int:
-        """Return the highest index that may be trimmed without outdating a follower's snapshot.
-
-        The number of entries is no limit here, because a transfer may take any time. The log may exceed its
-        usual maximum of bytes by the size of the snapshot; beyond that a new snapshot is cheaper. The excess
-        never takes more space than it leaves free, so that one follower cannot stop publishing.
-        """
-        backlog = self.snapshots.backlog(follower)
-        if backlog is None:
-            return self.journal.last_index
-        free = max(0, self.room - self.settings.storage_reserve)
-        maximum = self.settings.keep_bytes_for_laggards + min(backlog.snapshot_bytes, free)
-        return max(backlog.start, self.journal.index_behind(maximum))
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:
         raise InternalError("PySyncObj loads no state here")  # See faults 4 and 5.

@@ -61,6 +61,7 @@ from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.raft.shipping import Shipper
 from holdfast.cluster.raft.snapshots import Snapshots
 from holdfast.cluster.raft.state import LEADER
+from holdfast.cluster.raft.trimming import Trimming
 from holdfast.cluster.raft.voting import Voting
 from holdfast.errors import DataDirectoryError
 from holdfast.storage.port import Store
@@ -122,7 +123,8 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.departures = Departures(self, roster, self.released_peers, self.greeting)
         self.repair = Repair(self)
         self.snapshots = Snapshots(self, self.rejoin, self.hand_over, self.repair, replication=self)
-        self.shipper = Shipper(self, roster, self.departures, self.repair, self.snapshots)
+        self.trimming = Trimming(self, self.snapshots)
+        self.shipper = Shipper(self, roster, self.departures, self.repair, self.snapshots, self.trimming)
         self.lag_meter = LagMeter(self, roster)
         self.pre_vote = PreVote(settings, rng)
         #: The result of the engine's last check of free space; see ``RaftState``.

@@ -43,7 +43,9 @@ class Follower:
         "paused_until",
         "probe_sent",
         "probing",
+        "reached_index",
         "sent_round",
+        "standby",
         "storage_low",
         "told_commit",
         "trusted",
@@ -58,6 +60,8 @@ class Follower:
         self.node_id: str = node.id
         #: The peer's entry in the newest configuration, or None if the peer is not a member.
         self.member: Member | None = None
+        #: Whether that configuration makes the peer a standby.
+        self.standby = False
         #: The index of the configuration that removed the peer, while the peer must still receive it; else
         #: 0.
         self.leaving_at = 0
@@ -74,6 +78,8 @@ class Follower:
         self.confirmed_term = 0
         self.confirmed_index = 0
         self.confirmed_directory = b""
+        #: The peer's applied index at that ack. A later leader may replace entries after it, but none before.
+        self.reached_index = 0
         #: The peer's process is known to be gone.
         self.link_broken = False
         #: The id of the run of the peer's process that this link belongs to.

@@ -28,6 +28,7 @@ class Following(RaftParts):
         self.snapshots.heard_append(follower.node_id)
         append = frame.append
         self.heard_commit = append.commit_index
+        self.trimming.hear_standby_index(append.standby_index)
         fault = messages.append_fault(append)
         if fault is None and self.cures.refuse_foreign_kinds and messages.has_foreign_kind(append):
             fault = "foreign_kind"

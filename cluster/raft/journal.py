@@ -31,6 +31,8 @@ from holdfast.storage.port import Reader, Store
 
 _BASE = Command(NO_OP, b"")
 _MARK_BYTES = 1 << 20
+#: Small commands take several times their size in memory, so the cache limits their number too.
+_CACHE_ENTRIES = 16_384
 
 
 class LazySlice:
@@ -493,7 +495,9 @@ class StoreJournal:
     def _remember(self, index: int, command: Command) -> None:
         self._cache[index] = command
         self._cache_bytes += len(command.data)
-        while self._cache_bytes > self._cache_limit and self._cache_low < index:
+        while self._cache_low < index and (
+            self._cache_bytes > self._cache_limit or len(self._cache) > _CACHE_ENTRIES
+        ):
             old = self._cache.pop(self._cache_low, None)
             if old is not None:
                 self._cache_bytes -= len(old.data)

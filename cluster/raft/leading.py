@@ -47,6 +47,7 @@ class Leading(RaftParts):
             if reply.match_index > commit:
                 follower.decisive_index = reply.match_index
         if reply.success:
+            follower.reached_index = reply.applied_index
             self._acked(follower, reply.match_index, now, counts=counts)
         else:
             self._refused(follower, reply, now)
@@ -80,6 +81,7 @@ class Leading(RaftParts):
         """Resume sending the log to a follower that has installed a snapshot up to ``index``."""
         self.set_next_index(follower, index + 1)
         follower.reset()
+        follower.reached_index = index
         self._acked(follower, index, now, counts=counts)
 
     def _refused(self, follower: Follower, reply: Any, now: float) -> None:

@@ -49,6 +49,7 @@ class Envelope:
         round_number: int,
         entries: Sequence[Entry] = (),
         apart: bool = False,
+        standby_index: int = 0,
     ) -> PeerFrame:
         """Build an append frame. With ``apart`` it omits the commands, which are sent separately."""
         frame = PeerFrame(term=term, boot_id=self.boot_id)
@@ -57,6 +58,8 @@ class Envelope:
         body.prev_term = prev_term
         body.commit_index = commit_index
         body.round = round_number
+        if standby_index:
+            body.standby_index = standby_index
         add = body.entries.add
         for (kind, data), index, entry_term in entries:
             add(index=index, term=entry_term, command=b"" if apart else data, kind=kind)

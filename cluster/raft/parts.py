@@ -18,6 +18,7 @@ from holdfast.cluster.raft.repair import Repair
 from holdfast.cluster.raft.shipping import Shipper
 from holdfast.cluster.raft.snapshots import Snapshots
 from holdfast.cluster.raft.state import RaftState
+from holdfast.cluster.raft.trimming import Trimming
 
 
 class RaftParts(RaftState):
@@ -35,6 +36,7 @@ class RaftParts(RaftState):
     departures: Departures
     repair: Repair
     snapshots: Snapshots
+    trimming: Trimming
     shipper: Shipper
     lag_meter: LagMeter
     pre_vote: PreVote

@@ -226,7 +226,7 @@ class Repair:
         if not peers:
             return
         leader = core.leader_id
-        peers.sort(key=lambda follower: (follower.node_id != leader, follower.node_id))
+        peers.sort(key=lambda follower: (follower.node_id != leader, follower.standby, follower.node_id))
         peer = peers[wanted.tries % len(peers)]
         wanted.tries += 1
         request = peer_pb2.RowRequest(id=wanted.request_id)

@@ -70,7 +70,8 @@ class EngineSettings:
     apply_time: float = 0.02
 
     # -- log trimming: what is kept behind the applied index, whichever is less,
-    # for followers that were away for a moment, and for those that lag.
+    # for followers that were away for a moment, and for those that lag. Only the bytes limit what is
+    # kept for standbys (``trimming.py``).
     keep_entries: int = 8_192
     keep_bytes: int = 256 * MIB
     keep_entries_for_laggards: int = 200_000

@@ -17,6 +17,7 @@ from holdfast.cluster.raft.pacing import Pacer
 from holdfast.cluster.raft.repair import Repair
 from holdfast.cluster.raft.snapshots import Snapshots
 from holdfast.cluster.raft.state import RaftState
+from holdfast.cluster.raft.trimming import Trimming
 from holdfast.storage.damage import DamagedRowError
 
 
@@ -33,13 +34,20 @@ class Shipper:
     """Sends what each follower lacks, as far as its window allows."""
 
     def __init__(
-        self, core: RaftState, roster: Roster, departures: Departures, repair: Repair, snapshots: Snapshots
+        self,
+        core: RaftState,
+        roster: Roster,
+        departures: Departures,
+        repair: Repair,
+        snapshots: Snapshots,
+        trimming: Trimming,
     ) -> None:
         self._core = core
         self._roster = roster
         self._departures = departures
         self._repair = repair
         self._snapshots = snapshots
+        self._trimming = trimming
         #: If this is set, every follower gets a message even if there are no new entries.
         self.beat = False
         self._commit_since: float | None = None
@@ -197,6 +205,7 @@ class Shipper:
             prev_term=core.journal.term(first - 1) or 0,
             commit_index=commit,
             round_number=core.round,
+            standby_index=self._trimming.announce_standby_index(),
             entries=entries,
             apart=apart,
         )
@@ -212,9 +221,10 @@ class Shipper:
             prev_term=core.journal.term(next_index - 1) or 0,
             commit_index=commit,
             round_number=core.round,
+            standby_index=self._trimming.announce_standby_index(),
         )
         if pause_ms:
             frame.append.pause_ms = pause_ms
-        if core.outbox.send(follower.node_id, frame):
+        if core.skips_heartbeat(follower) or core.outbox.send(follower.node_id, frame):
             follower.sent_round = core.round
             follower.told_commit = commit

@@ -254,7 +254,8 @@ class Snapshots:
         chunk = peer_pb2.SnapshotChunk(round=core.round)
         if sending is not None:
             chunk.snapshot_id = sending.snapshot_id
-        if core.outbox.send(follower.node_id, core.envelope.snapshot_chunk(core.term, chunk)):
+        frame = core.envelope.snapshot_chunk(core.term, chunk)
+        if core.skips_heartbeat(follower) or core.outbox.send(follower.node_id, frame):
             follower.sent_round = core.round
             follower.told_commit = core.commit_index
 
@@ -291,6 +292,11 @@ class Snapshots:
             sending.check_round = 0
         elif 0 < sending.check_round <= reply.round:
             sending.rewind()
+
+    def sending_index(self, follower: Follower) -> int:
+        """Return the last index of the snapshot that is on its way to a follower, or else 0."""
+        sending = self._sending.get(follower.node_id)
+        return 0 if sending is None else sending.covers.last_index
 
     def covered_index(self, follower: Follower) -> int:
         """Return the last index that a follower's present or next snapshot covers."""

@@ -147,6 +147,10 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def set_next_index(self, follower: Follower, index: int) -> None:
         self._SyncObj__raftNextIndex[follower.node] = index
 
+    def skips_heartbeat(self, follower: Follower) -> bool:
+        """Tell whether a heartbeat would only wait in memory, behind other frames for a slow standby."""
+        return follower.standby and self.transport.backlog(follower.node_id) > 0
+
     def confirmed_index(self, follower: Follower) -> int | None:
         """Return the index that a follower has confirmed to this leader, or None before its first ack.
 

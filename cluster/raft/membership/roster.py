@@ -100,6 +100,7 @@ class Roster:
             own is not None and own.votes and self.accepts_directory(own.directory, core.directory.name)
         )
         for follower in core.followers.values():
+            follower.standby = configuration.is_standby(follower.node_id)
             self.identify(follower)
         self.update_voters()
 

@@ -1,0 +1,150 @@
+"""An absent standby catches up from the log, and costs the active site a bounded amount of space."""
+
+from dataclasses import replace
+
+import pytest
+
+from holdfast.chaos.sim import SimCluster
+from holdfast.chaos.sim.network import address_of, peer_address_of
+from holdfast.cluster.configuration import Member
+from holdfast.cluster.levels import LATEST
+from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.storage.port import Table
+
+from .test_snapshots import installed
+
+SETTINGS = EngineSettings(max_level=LATEST, keep_entries=4, keep_entries_for_laggards=8)
+EAST = ["n1", "n2", "n3"]
+#: No log is longer than this unless it is kept for a standby.
+SHORT = 16
+
+
+@pytest.fixture(autouse=True)
+def _measure_small_logs(monkeypatch):
+    monkeypatch.setattr("holdfast.cluster.raft.journal._MARK_BYTES", 500)
+
+
+def two_sites(standbys=1, **settings):
+    west = ["n4", "n5"][:standbys]
+    sites = dict.fromkeys(EAST, "east") | dict.fromkeys(west, "west")
+    sim = SimCluster(3, spares=standbys, sites=sites, settings=replace(SETTINGS, **settings))
+    sim.elect()
+    assert sim.run_until(lambda: sim.configuration.active_site == "east")
+    for name in west:
+        directory = sim.start(name).directory
+        member = Member(name, address_of(name), peer_address_of(name), directory, votes=False, site="west")
+        assert sim.reconfigure(lambda old, member=member: old.with_member(member)).ok
+        sim.settle()
+    publish(sim, 20)
+    sim.run_for(0.2)
+    for name in west:
+        sim.nodes[name].events.clear()
+    return sim
+
+
+def publish(sim, count, size=10):
+    for _ in range(count):
+        assert sim.publish(b"%d" % len(sim.calls) + bytes(size)).ok
+
+
+def log_lengths(sim):
+    return [len(sim.nodes[name].engine.core.journal) for name in EAST]
+
+
+def change_leader(sim):
+    old = sim.leader().node_id
+    sim.crash(old)
+    sim.elect()
+    sim.start(old)
+    sim.run_for(0.2)
+
+
+@pytest.mark.parametrize("event", ["nothing", "elections", "hand_overs", "all_restart"])
+def test_a_standby_needs_no_snapshot_after_an_outage(event):
+    sim = two_sites()
+    sim.network.partition(EAST, ["n4"])
+    for _ in range(3):
+        publish(sim, 25)
+        if event == "elections":
+            change_leader(sim)
+        elif event == "hand_overs":
+            sim.leader().engine.hand_over("", 1.0)
+            sim.run_for(0.5)
+        elif event == "all_restart":
+            for name in EAST:
+                sim.restart(name)
+            sim.elect()
+    assert min(log_lengths(sim)) > 75
+    sim.network.heal_all()
+    sim.settle()
+    assert not installed(sim.nodes["n4"])
+    sim.check_nothing_lost()
+    publish(sim, 10)
+    assert max(log_lengths(sim)) < SHORT
+
+
+@pytest.mark.parametrize("trouble", [SimCluster.pause, SimCluster.crash])
+def test_the_log_for_a_standby_is_given_up_at_its_limit(trouble, caplog):
+    sim = two_sites(keep_bytes_for_laggards=40_000, window_messages=4, snapshot_stall=1.0)
+    trouble(sim, "n4")
+    publish(sim, 30, size=1000)
+    assert min(log_lengths(sim)) > 30
+    publish(sim, 15, size=1000)
+    sim.run_for(2.0)
+    publish(sim, 20)
+    assert max(log_lengths(sim)) < SHORT
+    assert caplog.text.count("the standby n4 lacks more of the log") == 1
+    sim.restart("n4")
+    sim.settle()
+    sim.check_nothing_lost()
+
+
+def test_a_standby_that_is_lost_does_not_cost_another_one_its_log():
+    sim = two_sites(standbys=2, keep_bytes_for_laggards=20_000)
+    sim.crash("n5")
+    publish(sim, 30, size=1000)
+    sim.crash("n4")
+    publish(sim, 30)
+    change_leader(sim)
+    publish(sim, 10)
+    standby = sim.start("n4")
+    sim.settle()
+    assert not installed(standby)
+
+
+def test_full_brokers_free_the_log_of_a_standby_without_any_write():
+    sim = two_sites(trim_rows_per_turn=8)
+    sim.crash("n4")
+    publish(sim, 60)
+    for name in EAST:
+        sim.nodes[name].engine.core.commit_store()
+        sim.nodes[name].store.disk_free = SETTINGS.storage_reserve - 1
+    sim.run_for(2.0)
+    assert max(len(sim.nodes[name].store.keys(Table.JOURNAL)) for name in EAST) < SHORT
+
+
+def test_removing_an_absent_standby_frees_its_log():
+    sim = two_sites()
+    sim.crash("n4")
+    publish(sim, 30)
+    assert sim.reconfigure(lambda old: old.without("n4")).ok
+    publish(sim, 5)
+    assert max(log_lengths(sim)) < SHORT
+
+
+def test_a_frozen_standby_takes_bounded_memory(monkeypatch):
+    monkeypatch.setattr("holdfast.cluster.raft.journal._CACHE_ENTRIES", 20)
+    sim = two_sites(window_messages=4)
+    leader, standby = sim.leader(), sim.nodes["n4"]
+    sim.pause("n4")
+    monkeypatch.setattr(
+        type(leader.transport), "backlog", lambda _, name: len(standby.transport.inbox) * (name == "n4")
+    )
+    publish(sim, 50)
+    sim.run_for(2.0)
+    assert len(standby.transport.inbox) < 10
+    assert len(leader.engine.core.journal._cache) == 20
+    sim.resume("n4")
+    sim.settle()
+    assert not installed(standby)
+    sim.check_nothing_lost()
