@@ -17,6 +17,7 @@ ORDER = (
     "rolling-upgrade",
     "grow-and-shrink",
     "replace-broker",
+    "site-switch",
     "restore",
     "restore-under-clients",
     "kill-all",

@@ -14,10 +14,10 @@ class MembershipDrill(Drill):
 
     needs: ClassVar[frozenset[str]] = frozenset({"processes"})
 
-    async def add(self, scene: Scene, count: int) -> None:
-        """Add brokers, and wait until they vote."""
+    async def add(self, scene: Scene, count: int, site: str = "") -> None:
+        """Add brokers, and wait until they vote or stand by in another site."""
         operator = await scene.load.connect()
-        added = [await _target(scene).newcomer() for _ in range(count)]
+        added = [await _target(scene).newcomer(site) for _ in range(count)]
         for broker in added:
             await operator.add_broker(broker.node_id, client=broker.client_address, peer=broker.peer_address)
         await self._welcome(scene, added)

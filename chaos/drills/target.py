@@ -86,9 +86,9 @@ class LocalTarget:
 
     # -- members that come and go ------------------------------------------------------
 
-    async def newcomer(self) -> BrokerProcess:
+    async def newcomer(self, site: str = "") -> BrokerProcess:
         """Start a broker that waits to be added to the cluster; then ``admit`` it."""
-        return await asyncio.to_thread(self.cluster.start_waiting)
+        return await asyncio.to_thread(self.cluster.start_waiting, site=site)
 
     def admit(self, node: str) -> None:
         """From now on a broker that waited is a member, to be read and judged like the others."""

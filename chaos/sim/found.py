@@ -44,8 +44,11 @@ def found_by() -> dict[str, list[Plan]]:
 
 def search(sabotage: Sabotage) -> Iterator[tuple[Plan, str]]:
     """Plans that find a planted bug and pass without it, made smaller; and the promise first broken."""
+    # A bug that only one scenario has found is looked for in that scenario.
+    scenarios = {plan.scenario for plan in found_by().get(sabotage.name, [])}
+    scenario = scenarios.pop() if len(scenarios) == 1 else ""
     for seed in range(1, _SEEDS + 1):
-        plan = make_plan(seed)
+        plan = make_plan(seed, scenario=scenario)
         violations = run(plan, sabotage).violations
         if not violations:
             continue

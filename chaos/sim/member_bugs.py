@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
@@ -11,6 +12,7 @@ from holdfast.cluster.configuration import Configuration, applied_level
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.membership import changes, sites
 from holdfast.cluster.raft.membership.changes import Changes
 from holdfast.cluster.raft.membership.departures import Departures
 from holdfast.cluster.raft.membership.founding import Founding
@@ -122,6 +124,25 @@ def _removal_sent_early() -> AbstractContextManager[None]:
     )
 
 
+def _switch_at_once() -> AbstractContextManager[None]:
+    """Promote the whole new site with one entry, so that two majorities need not share a voter."""
+    stock = sites.switched
+
+    def switched(old: Configuration, site: str, *, allow_fewer: bool) -> Configuration:
+        members = tuple(replace(each, votes=each.votes or each.site == site) for each in old.members)
+        return replace(stock(old, site, allow_fewer=allow_fewer), members=members)
+
+    return together(replaced(sites, "switched", switched), replaced(changes, "check_step", lambda *_: None))
+
+
+def _demotion_sent_early() -> AbstractContextManager[None]:
+    """Send a voter the entry that makes it a standby before that entry is committed."""
+    stock = Departures.withholds_entries
+    return replaced(
+        Departures, "withholds_entries", lambda self, peer: peer.member is None and stock(self, peer)
+    )
+
+
 def _any_directory() -> AbstractContextManager[None]:
     """A voter that comes back with an empty disk is believed as the one that it was."""
     return replaced(Roster, "accepts_directory", lambda *_: True)
@@ -154,5 +175,7 @@ PLANTED = (
     Planted("votes_of_old", "votes are counted by the members before the last change", _votes_of_old),
     Planted("last_of_two_leads", "one of two voters leads alone if the other is empty", _last_of_two_leads),
     Planted("removal_sent_early", "a broker gets its removal before that is committed", _removal_sent_early),
+    Planted("switch_at_once", "one entry promotes all brokers of the new site", _switch_at_once),
+    Planted("demotion_sent_early", "a voter gets its demotion before the commit", _demotion_sent_early),
     Planted("any_directory", "a voter is trusted whatever its data directory", _any_directory),
 )

@@ -10,7 +10,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, replace
 
-from holdfast.chaos.sim.changes import with_changes
+from holdfast.chaos.sim.changes import draw_fault, with_changes
 from holdfast.chaos.sim.fault import Fault
 from holdfast.chaos.sim.losses import with_losses
 from holdfast.cluster.cuts import CUTS
@@ -134,8 +134,10 @@ GUEST_LEVELS: dict[str, int] = {
 SCENARIOS: dict[str, tuple[str, ...]] = {
     "lost_disks": ("lose_majority", "lose_majority", "lose_all"),
     "restores": (),
+    "site_switch": ("power", "power", "crash", "crash_all", "cut", "split"),
 }
-#: How many seeds play each scenario.
+#: The scenarios that seeds draw by themselves, and the share of seeds for each. The others run on request.
+_DRAWN_SCENARIOS = ("lost_disks", "restores")
 _SCENARIO_SHARE = 0.03
 
 #: No run is longer, seconds.
@@ -232,7 +234,7 @@ class Plan:
         guests: clients beside the usual ones, of ``GUESTS``; they draw from streams of their own.
         level: the highest feature level that the founders know at first: 1 for the first release.
         spares: brokers that wait to be added, in a run whose members and releases change; None: all stay.
-        scenario: of ``SCENARIOS``, for a run in which the history ends (``scenario.py``); empty: it goes on.
+        scenario: of ``SCENARIOS``, for a run with clients and checks of its own (``scenario.py``).
         batched: leaders feed followers without readers in batches, as brokers do by default.
     """
 
@@ -282,7 +284,13 @@ class Plan:
 
 
 def make_plan(
-    seed: int, *, kinds: tuple[str, ...] = (), nodes: int = 0, settings: int = -1, changes: bool = True
+    seed: int,
+    *,
+    kinds: tuple[str, ...] = (),
+    nodes: int = 0,
+    settings: int = -1,
+    changes: bool = True,
+    scenario: str = "",
 ) -> Plan:
     """Draw a plan.
 
@@ -290,9 +298,10 @@ def make_plan(
         changes: False: members and releases stay, and the plan has none of ``LOSSES``.
         kinds: draw from these only, and no changes of members.
         nodes, settings: instead of drawing them; with ``nodes`` members stay, too.
+        scenario: play this one of ``SCENARIOS``, whatever the seed.
     """
-    if changes and not kinds and not nodes and (scenario := _scenario_plan(seed, settings)):
-        return scenario
+    if changes and not kinds and not nodes and (drawn := _scenario_plan(seed, settings, scenario)):
+        return drawn
     rng = random.Random(f"plan/{seed}")
     count = nodes or rng.choices((1, 3, 5), (0.05, 0.77, 0.18))[0]
     choice = rng.randrange(len(SETTINGS))
@@ -338,13 +347,15 @@ def make_plan(
     )
 
 
-def _scenario_plan(seed: int, settings: int) -> Plan | None:
-    """Draw the plan of a scenario for a few seeds, from a stream of its own; None for all others."""
+def _scenario_plan(seed: int, settings: int, name: str) -> Plan | None:
+    """Draw the plan of a scenario from a stream of its own. Without a name, most seeds give None."""
     rng = random.Random(f"scenarios/{seed}")
     place = int(rng.random() / _SCENARIO_SHARE)
-    if place >= len(SCENARIOS):
+    if not name and place >= len(_DRAWN_SCENARIOS):
         return None
-    name = list(SCENARIOS)[place]
+    name = name or _DRAWN_SCENARIOS[place]
+    if name == "site_switch":
+        return _switch_plan(seed, rng)
     nodes = rng.choice((3, 3, 5))
     faults = []
     for number in range(rng.randint(1, 3) if SCENARIOS[name] else 0):
@@ -355,3 +366,13 @@ def _scenario_plan(seed: int, settings: int) -> Plan | None:
         faults.append(Fault(number, kind, target, other, round(span, 4), round(rng.random(), 3)))
     choice = rng.randrange(len(SETTINGS)) if settings < 0 else settings
     return Plan(seed, nodes, choice, len(faults), tuple(faults), level=LATEST, scenario=name)
+
+
+def _switch_plan(seed: int, rng: random.Random) -> Plan:
+    """Draw the sizes of two sites, and a fault at some step of each of three switches."""
+    east, west = rng.choices((1, 3, 3), k=2)
+    ids = [f"n{each + 1}" for each in range(east + west)]
+    kinds = rng.choices(SCENARIOS["site_switch"], k=3)
+    faults = tuple(draw_fault(rng, rng.randrange(len(ids) + 2), kind, rng.choice(ids), ids) for kind in kinds)
+    plan = Plan(seed, east, rng.randrange(len(SETTINGS)), len(faults), faults, level=LATEST, spares=west)
+    return replace(plan, scenario="site_switch", batched=rng.random() < _BATCHED)

@@ -37,6 +37,9 @@ PROMISES: dict[str, str] = {
     "restore-skips-records": "Groups get every record of a restored cluster, and running replays fail.",
     "restore-stops-client": "Publishers and members notice a restore once, and continue.",
     "restore-spoils-records": "A restored cluster stores a retried record, and a transaction's result, once.",
+    # Around a switch of sites.
+    "switch-stuck": "An interrupted switch ends with all votes in the new site.",
+    "switch-loses-records": "After a switch, every broker has every acknowledged record once.",
     # Of the simulation itself.
     "simulation-diverged": "Virtual time advances, and all replicas apply the same entries.",
 }

@@ -39,6 +39,7 @@ from holdfast.chaos.sim.routing import read_routes, routes_have_caught_up
 from holdfast.chaos.sim.sabotage import NONE, Sabotage
 from holdfast.chaos.sim.scenario import Scenario
 from holdfast.chaos.sim.services import Front
+from holdfast.chaos.sim.site_switch import SiteSwitch
 from holdfast.chaos.sim.timeline import Timeline
 from holdfast.chaos.sim.timers import caught_up, read_timers
 from holdfast.chaos.sim.work_progress import WorkProgress
@@ -77,7 +78,11 @@ _SPOILING = frozenset(("rot", "torn", "bad_snapshot", "foreign"))
 #: Passes over all rows within which damage must be gone: a node may need a new disk in between.
 _SCRUBS = 8
 #: What plays the scenarios that plans name.
-_SCENARIOS: dict[str, type[Scenario]] = {"lost_disks": LostDisks, "restores": Restores}
+_SCENARIOS: dict[str, type[Scenario]] = {
+    "lost_disks": LostDisks,
+    "restores": Restores,
+    "site_switch": SiteSwitch,
+}
 
 
 @dataclass(frozen=True, slots=True)

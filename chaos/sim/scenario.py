@@ -1,6 +1,6 @@
-"""Holds what every scenario needs: a run in which the cluster's history ends and another one begins.
+"""Holds what every scenario needs: a run with a second history, or with a second site.
 
-The judges of an ordinary run (``run.py``) take one log for granted. A scenario brings its own clients and
+The judges of an ordinary run (``run.py``) assume one log and one site. A scenario brings its clients and
 checks instead. Its plan names it, and it is seeded, shrunk and sabotaged like any other run.
 """
 

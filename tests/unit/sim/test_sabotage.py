@@ -73,6 +73,7 @@ WANTED: dict[str, set[str]] = {
     "delivery stands still in silence": {"silent_pause"},
     "what runs handlers": {"lane_freed_early", "stop_charges", "let_go_early", "open_unhooked"},
     "a new leader does not know what an old one does": {"lease_outlives_term"},
+    "a switch of sites": {"switch_at_once", "demotion_sent_early"},
     "members change": {"two_changes", "votes_of_old", "any_directory"},
     "a minority decides, or a majority cannot": {"last_of_two_leads", "removal_sent_early"},
     "histories are mixed up": {"any_history", "writes_before_id"},
