@@ -110,6 +110,8 @@ class Shipper:
                 self._snapshots.feed(follower, now, beat)
                 continue
             self._snapshots.not_needed(follower)
+            if follower.standby and not beat and not follower.can_send(core.settings):
+                continue  # A standby with a full window may be frozen, and must not cost a frame per commit.
             due = beat or follower.sent_round < core.round
             if not due and self._pacer.may_wait(follower, next_index, now, appended=appended):
                 paced.append(follower)

@@ -148,3 +148,13 @@ def test_a_frozen_standby_takes_bounded_memory(monkeypatch):
     sim.settle()
     assert not installed(standby)
     sim.check_nothing_lost()
+
+
+def test_a_frozen_standby_costs_no_frame_for_each_commit():
+    sim = two_sites(window_messages=4)
+    sim.pause("n4")
+    publish(sim, 5)
+    inbox = sim.nodes["n4"].transport.inbox
+    before, began = len(inbox), sim.world.now
+    publish(sim, 50)
+    assert len(inbox) - before <= 2 + (sim.world.now - began) / SETTINGS.heartbeat
