@@ -339,11 +339,8 @@ class Snapshots:
             sending.rewind()
 
     def peer_restarted(self, follower: Follower) -> None:
-        """Cancel the transfers to and from a peer, whose new process knows nothing of them."""
+        """Cancel the transfer to a peer, whose new process knows nothing of it."""
         self._drop(follower)
-        receiving = self._receiving
-        if receiving is not None and receiving.leader == follower.node_id:
-            self.stop_receiving()
 
     def stop_sending(self) -> None:
         """Cancel all outgoing transfers, because leadership is lost or the engine stops."""

@@ -11,7 +11,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.storage.port import Table
 
-from .test_snapshots import installed
+from .test_snapshots import installed, watch_chunks
 
 SETTINGS = EngineSettings(max_level=LATEST, keep_entries=4, keep_entries_for_laggards=8)
 EAST = ["n1", "n2", "n3"]
@@ -24,16 +24,20 @@ def _measure_small_logs(monkeypatch):
     monkeypatch.setattr("holdfast.cluster.raft.journal._MARK_BYTES", 500)
 
 
+def add_standby(sim, name):
+    directory = sim.start(name).directory
+    member = Member(name, address_of(name), peer_address_of(name), directory, votes=False, site="west")
+    assert sim.reconfigure(lambda old: old.with_member(member)).ok
+
+
 def two_sites(standbys=1, **settings):
     west = ["n4", "n5"][:standbys]
-    sites = dict.fromkeys(EAST, "east") | dict.fromkeys(west, "west")
-    sim = SimCluster(3, spares=standbys, sites=sites, settings=replace(SETTINGS, **settings))
+    sites = dict.fromkeys(EAST, "east") | dict.fromkeys(["n4", "n5"], "west")
+    sim = SimCluster(3, spares=2, sites=sites, settings=replace(SETTINGS, **settings))
     sim.elect()
     assert sim.run_until(lambda: sim.configuration.active_site == "east")
     for name in west:
-        directory = sim.start(name).directory
-        member = Member(name, address_of(name), peer_address_of(name), directory, votes=False, site="west")
-        assert sim.reconfigure(lambda old, member=member: old.with_member(member)).ok
+        add_standby(sim, name)
         sim.settle()
     publish(sim, 20)
     sim.run_for(0.2)
@@ -158,3 +162,17 @@ def test_a_frozen_standby_costs_no_frame_for_each_commit():
     before, began = len(inbox), sim.world.now
     publish(sim, 50)
     assert len(inbox) - before <= 2 + (sim.world.now - began) / SETTINGS.heartbeat
+
+
+def test_the_first_snapshot_of_a_new_standby_continues_after_a_broken_link():
+    """The new broker knows no members yet, so it forgets its leader together with the link."""
+    sim = two_sites(standbys=0, snapshot_chunk_bytes=1000, snapshot_window_bytes=2000)
+    publish(sim, 30, size=1000)
+    chunks, leader = watch_chunks(sim), sim.leader().node_id
+    sim.network.slow_down(leader, "n4", (0.025, 0.025))
+    add_standby(sim, "n4")
+    assert sim.run_until(lambda: len(chunks) > 15)
+    sim.network.reconnect(leader, "n4")
+    sim.settle()
+    assert len({chunk.snapshot_id for chunk in chunks}) == 1
+    sim.check_nothing_lost()
