@@ -12,6 +12,7 @@ from holdfast.chaos.processes import LocalCluster
 from tests.waiting import eventually
 
 from .conftest import command_line, environment
+from .http_api.serving import serve
 
 PUBLISHER = """
 import select, sys, holdfast
@@ -48,6 +49,8 @@ async def test_a_standby_serves_readers_and_takes_over(tmp_path):
             assert "from 3 to 1" in shell("cluster", "switch", "west", status=2).stderr
             assert "n4 leads" in shell("cluster", "switch", "west", "--yes").stdout
             assert "standby n1 in site east is" in shell("cluster", "status").stdout
+            async with serve(east) as http:
+                assert "Standby n1 in site east is" in (await http.get("/cluster")).text
             publisher.stdin.close()
             published = [b"0", *publisher.stdout.read().split()]
         assert publisher.returncode == 0

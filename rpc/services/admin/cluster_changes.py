@@ -128,10 +128,11 @@ class MembershipService(Service):
             if broker.replaces and broker.replaces not in present:
                 raise self._unknown(broker.replaces, present)
             self._check_addresses(broker, present)
-            greeted = await self._greet(broker)
-            newcomers.append(sites.placed(greeted, self._topology.configuration, self._status().site))
+            newcomers.append(await self._greet(broker))
+            # This only checks. The change places the broker, because the site may get its name meanwhile.
+            sites.placed(newcomers[-1], self._topology.configuration, self._status().site)
         for member in newcomers:
-            await self._change(partial(_with, member), timeout)
+            await self._change(partial(_with, member, self._status().site), timeout)
             await self._linked(member, min(timeout, _LINK_S))
 
     @_cluster_change("RemoveBroker", "remove broker")
@@ -389,11 +390,11 @@ class MembershipService(Service):
         )
 
 
-def _with(member: Member, old: Configuration) -> Configuration:
+def _with(member: Member, leader_site: str, old: Configuration) -> Configuration:
     known = old.member(member.node_id)
     if known is not None and known.directory != member.directory:
         raise BrokerExistsError(f"{member.node_id} is a member of this cluster")
-    return old if known is not None else old.with_member(member)
+    return old if known is not None else old.with_member(sites.placed(member, old, leader_site))
 
 
 def _without(node_id: str, old: Configuration) -> Configuration:

@@ -8,6 +8,7 @@ from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.sites import two_sites
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError
+from holdfast.operations.checkup import check_up
 from holdfast.operations.sites import of_sites, site_lines
 
 from .test_services import OPTIONS
@@ -87,6 +88,9 @@ def test_a_changed_setting_changes_no_vote_and_is_reported(front):
     front.cluster.run_for(2)
     assert front.cluster.configuration.is_standby("n2")
     assert titles(front) == ["The setting site='east' of broker n2 has no effect"]
+    assert titles(front)[0] in [
+        each.title for each in call(front, lambda bus: check_up(bus, limit=5)).findings
+    ]
     refuses(front, "west", "now runs with site='east'")
 
 
@@ -98,3 +102,11 @@ def test_a_switch_that_outlasts_its_caller_is_reported_and_continues(front):
     assert titles(front) == ["The switch to site west has not finished"]
     front.cluster.network.heal_all()
     assert front.cluster.run_until(lambda: front.cluster.configuration.voters == {"n2"})
+
+
+def test_a_full_standby_is_refused(front, monkeypatch):
+    store = front.cluster.nodes["n2"].store
+    usage = store.usage()
+    monkeypatch.setattr(store, "usage", lambda: replace(usage, quota=usage.used + 200 * 2**20))
+    front.cluster.run_for(1)
+    refuses(front, "west", "n2 is full")

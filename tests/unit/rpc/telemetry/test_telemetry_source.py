@@ -11,7 +11,7 @@ from rpc_fakes import Served, make_engine
 
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import LATEST
-from holdfast.cluster.results import EngineStatus, PeerStatus, Role
+from holdfast.cluster.results import EngineStatus, PeerStatus, Role, StandbyLag
 from holdfast.rpc.telemetry import source as telemetry_source
 from holdfast.rpc.telemetry.gauges import (
     BacklogUse,
@@ -35,10 +35,11 @@ async def test_followers_have_a_lag_once_they_have_answered_this_leader() -> Non
         peers = (
             PeerStatus("n2", True, 0, None),
             PeerStatus("n3", True, 80, 80),
-            PeerStatus("n4", True, 0, 0),
+            PeerStatus("n4", True, 0, 0, standby_lag=StandbyLag(2.5, 900)),
         )
         status = replace(served.engine.status(), last_log_index=100, peers=peers)
         assert read(served, status).followers == (FollowerLag("n3", 20), FollowerLag("n4", 100))
+        assert read(served, status).standbys == (("n4", StandbyLag(2.5, 900)),)
         assert read(served, replace(status, role=Role.FOLLOWER)).followers == ()
 
 
