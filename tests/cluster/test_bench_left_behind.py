@@ -13,16 +13,13 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.compare.document import Document
 from holdfast.chaos.keeper import INTERRUPTED
 from tests.waiting import eventually_sync
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="looks into /proc")
 
 ROOT = Path(__file__).resolve().parents[2]
-if str(ROOT) not in sys.path:
-    sys.path.append(str(ROOT))
-
-from benchmarks.compare.document import Document  # noqa: E402  (no part of the installed package)
 
 _SECONDS = 60.0
 #: Starts a process as the systems' are started, with one more in its session, and stays.

@@ -8,10 +8,9 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT))
+from benchmarks.__main__ import BENCHMARKS
 
-from benchmarks.__main__ import BENCHMARKS  # noqa: E402  (no part of the installed package)
+ROOT = Path(__file__).resolve().parents[2]
 
 #: These benchmarks start processes for each of their parts, so the test runs only some parts.
 PARTS = {
