@@ -27,8 +27,21 @@ class Bundler:
         self._wanted, self._arrived = asyncio.Event(), asyncio.Event()
 
     def in_order(self, callback: Callable[..., object]) -> Callable[..., None]:
-        """Wrap a callback of the replay, so that it runs only after the batches before it were used."""
-        return lambda *arguments: self._add(partial(callback, *arguments))
+        """Wrap a callback of the replay, so that it runs only after the batches before it were used.
+
+        Of consecutive calls that wait, only the last one runs. A replay whose filter matches nothing reports
+        progress for as long as the caller is busy, and those calls would pile up.
+        """
+        latest: Callable[[], object] | None = None
+
+        def defer(*arguments: object) -> None:
+            nonlocal latest
+            if self._ready and self._ready[-1] is latest:
+                self._ready.pop()
+            latest = partial(callback, *arguments)
+            self._add(latest)
+
+        return defer
 
     async def bundles(self, batches: AsyncGenerator[Batch, None]) -> AsyncGenerator[list[Batch], None]:
         """Yield the batches in lists. An error of the replay comes after the batches before it."""

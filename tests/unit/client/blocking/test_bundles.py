@@ -54,3 +54,23 @@ async def test_a_busy_caller_stops_the_reading_and_leaving_ends_it():
     await bundles.aclose()
     await ended.wait()
     assert read.empty()
+
+
+async def test_progress_without_batches_does_not_pile_up_while_the_caller_is_busy():
+    bundler, calls, busy, ended = Bundler(), [], asyncio.Event(), asyncio.Event()
+    on_progress, on_caught_up = bundler.in_order(calls.append), bundler.in_order(lambda: calls.append("end"))
+
+    async def batches():
+        yield "a"
+        await busy.wait()
+        for done in range(1_000):
+            on_progress(done)
+        on_caught_up()
+        ended.set()
+
+    bundles = bundler.bundles(batches())
+    assert await anext(bundles) == ["a"]
+    busy.set()
+    await ended.wait()
+    assert await anext(bundles, None) is None
+    assert calls == [999, "end"]
