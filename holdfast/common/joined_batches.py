@@ -34,6 +34,12 @@ def can_join(batch: bytes) -> bool:
     )
 
 
+def matches_checksum(batch: bytes) -> bool:
+    """Tell whether a batch has the checksum that its producer computed."""
+    envelope = records_pb2.RecordBatch.FromString(batch)
+    return bool(google_crc32c.value(envelope.records) == envelope.crc32c)
+
+
 def join_batches(batches: Sequence[bytes]) -> bytes:
     """Serialise one RecordBatch with the records of batches that ``can_join`` accepts.
 

@@ -13,9 +13,10 @@ from itertools import islice, takewhile
 
 import msgspec
 
-from holdfast.common.joined_batches import SMALL_BYTES, can_join, join_batches
+from holdfast.common.joined_batches import SMALL_BYTES, can_join, join_batches, matches_checksum
 from holdfast.common.redrives import MARK
 from holdfast.common.time_window import TimeWindow
+from holdfast.errors import CorruptBatchError
 from holdfast.records import encode_records
 from holdfast.storage import bits, partitions
 from holdfast.storage.damage import DamagedRowError
@@ -112,9 +113,19 @@ def join_following(
         batches += found
         if len(found) < len(more):
             break
-    if len(rows) == 1:
+    try:
+        return _join(start, rows, batches)
+    except CorruptBatchError:
+        # A batch that was damaged before it was stored matches the hash in its row.
+        intact = list(takewhile(matches_checksum, batches))
+        return _join(start, rows[: len(intact)], intact)
+
+
+def _join(start: Slice, rows: list[IndexRow], batches: list[bytes]) -> Slice:
+    """Return one slice of the batches that begin with ``start``, or ``start`` if no batch follows it."""
+    if len(rows) <= 1:
         return start
-    data, end = join_batches(batches), rows[-1].next_offset
+    head, data, end = start.row, join_batches(batches), rows[-1].next_offset
     holes = [row for row in rows if not row.length]
     whole = msgspec.structs.replace(
         head,
