@@ -12,7 +12,13 @@ from dataclasses import dataclass
 from operator import itemgetter
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.log.reading import PartitionRef, read_step, size_when_read, topic_deleted
+from holdfast.cluster.delivery.log.reading import (
+    PartitionRef,
+    read_step,
+    size_when_read,
+    size_with_blanks,
+    topic_deleted,
+)
 from holdfast.cluster.delivery.log.slices import Slice, may_lie_in
 from holdfast.cluster.delivery.log.windows import out_of_range
 from holdfast.common.time_window import TimeWindow
@@ -112,7 +118,7 @@ class MergedLog:
         while heads and max_rows > 0:
             _, row, span = heads[0]
             if window is None or may_lie_in(window, row):
-                max_bytes -= row.length if self._with_blanks else size_when_read(reader, row)
+                max_bytes -= size_with_blanks(row) if self._with_blanks else size_when_read(reader, row)
                 if max_bytes < 0 and stops:
                     break
             max_rows -= 1

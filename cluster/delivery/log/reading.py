@@ -104,7 +104,7 @@ def read_step(
         if row.is_hole:
             step.next_offset = min(row.next_offset, limit)
             continue
-        if step.slices and step.bytes + row.length > max_bytes:
+        if step.slices and step.bytes + size_with_blanks(row) > max_bytes:
             return step
         first = max(offset, row.base_offset)
         wanted = min(limit, first + max_records - step.records)
@@ -135,7 +135,7 @@ def read_step(
         else:
             step.slices.append(item)
             step.next_offset = item.last + 1
-            step.bytes += item.row.length
+            step.bytes += size_with_blanks(item.row)
             step.records += item.records - item.blanks
         if step.records >= max_records or step.bytes >= max_bytes or step.next_offset < row.next_offset:
             return step
@@ -159,6 +159,11 @@ def read_all(reader: Reader, ref: PartitionRef) -> list[Slice]:
         slices += step.slices
         offset = step.next_offset
     return slices
+
+
+def size_with_blanks(row: partitions.IndexRow) -> int:
+    """Return the bytes of a batch and of its bitmap, which can be far larger than the compressed blanks."""
+    return row.length + (row.removed.bit_length() + 7) // 8
 
 
 def size_when_read(reader: Reader, row: partitions.IndexRow) -> int:

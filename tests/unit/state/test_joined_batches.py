@@ -9,6 +9,7 @@ import pytest
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
+from holdfast.cluster.delivery.log.merging import MergedLog, Span
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
 from holdfast.cluster.delivery.log.slices import MAX_JOINED_BYTES, MAX_JOINED_RECORDS
 from holdfast.cluster.routing.router import Router
@@ -17,6 +18,7 @@ from holdfast.common.redrives import MARK
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import CorruptBatchError
 from holdfast.records import Compression, check_batch, decode_batch, encode_batch
+from holdfast.rpc.services.consume.delivery_wire import batches_field
 from holdfast.storage import journal, partitions
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Table
@@ -152,6 +154,38 @@ def test_a_new_checksum_never_covers_a_wrong_one():
     good = encode_batch([b"abc"])
     with pytest.raises(CorruptBatchError):
         join_batches([good, good.replace(b"abc", b"abd")])
+
+
+def append(log, data, count):
+    op = log_pb2.AppendOp(topic_id=1)
+    op.batches.add(count=count, length=len(data))
+    log.do(encode_op(log_pb2.Op(append=op), [data]))
+
+
+def test_a_batch_that_was_stored_with_a_wrong_checksum_does_not_hold_up_its_neighbours():
+    log, good = Routed("t"), encode_batch([b"abc"])
+    bad = good.replace(b"abc", b"abd")
+    for data in (good, good, bad, good, good):
+        append(log, data, 1)
+    slices = read_step(log.w, REF, 0, joins=True, **UNLIMITED).slices
+    assert [(item.first, item.last) for item in slices] == [(0, 1), (2, 2), (3, 4)]
+    assert slices[1].data == bad
+    assert BatchCache().at(log.w, 1, 0, 0, 5).values == [b"abc"] * 2
+
+
+def test_the_bitmaps_of_removed_records_count_towards_the_size_of_a_message():
+    log, count, max_bytes = Routed("t"), 8_000, 3_000
+    for _ in range(12):
+        append(log, encode_batch([b"v"] * count), count)
+    for row in list(partitions.index_scan(log.w, 1, 0, 0)):
+        draft = RewriteDraft()
+        draft.remove(log.w, row, range(row.base_offset + 1, row.next_offset))
+        log.do(encode_op(draft.op, draft.batches))
+    merged = MergedLog(None, with_blanks=True)
+    merged.add(log.w, [Span(REF, 0, 12 * count)])
+    single = read_step(log.w, REF, 0, with_blanks=True, **UNLIMITED | {"max_bytes": max_bytes})
+    for step in (single, merged.step(log.w, max_bytes, 999)):
+        assert 0 < batches_field("t", step.slices)[1] <= max_bytes
 
 
 def test_a_batch_that_names_its_compression_last_is_not_joined():
