@@ -11,7 +11,7 @@ broker with any majority of the next.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, fields, replace
 
 from google.protobuf.message import DecodeError
 
@@ -25,6 +25,8 @@ from holdfast.v1 import log_pb2
 MAX_MEMBERS = 32
 #: From this level on a configuration names the brokers that were removed last, at most ``MAX_MEMBERS``.
 _REMOVED_SINCE = 4
+#: A configuration remembers so many promotions. All of them must fit into a handshake.
+MAX_PARENTS = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +52,40 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True)
+class Parent:
+    """Describes a history that ended with the promotion of a standby.
+
+    Attributes:
+        commit_index: both histories certainly have the same entries up to here.
+        last_index, last_term: the end of the standby's log.
+        last_delayed: the number of the last delayed record that the standby had applied.
+        node_id, directory, starts: the standby, its former data directory, and the count of starts on it.
+        lost_sites: the other sites that had voters.
+    """
+
+    history: bytes
+    commit_index: int
+    last_index: int
+    last_term: int
+    last_delayed: int
+    node_id: str
+    directory: bytes
+    starts: int
+    lost_sites: tuple[str, ...]
+
+    def to_proto(self) -> log_pb2.ParentHistory:
+        """Return the stored form."""
+        return log_pb2.ParentHistory(**asdict(self))
+
+    @classmethod
+    def from_proto(cls, message: log_pb2.ParentHistory) -> Parent:
+        """Read the stored form."""
+        values = {each.name: getattr(message, each.name) for each in fields(cls)}
+        values["lost_sites"] = tuple(message.lost_sites)
+        return cls(**values)
+
+
+@dataclass(frozen=True, slots=True)
 class Configuration:
     """Members sorted by id, and the feature level.
 
@@ -58,6 +94,8 @@ class Configuration:
         release: the first release that knows the level.
         removed: ids of former members, oldest first. They tell a repeated removal from a misspelt name.
         active_site: the site whose members vote, or will vote once a switch has finished.
+        parents: the histories from which this one was promoted, oldest first.
+        unfenced: the brokers of lost sites that have neither confirmed their fence nor been removed.
     """
 
     members: tuple[Member, ...]
@@ -66,6 +104,8 @@ class Configuration:
     history: bytes = b""
     removed: tuple[str, ...] = ()
     active_site: str = ""
+    parents: tuple[Parent, ...] = ()
+    unfenced: tuple[Member, ...] = ()
     #: Ids of the members that vote.
     voters: frozenset[str] = field(init=False, compare=False)
 
@@ -94,18 +134,32 @@ class Configuration:
         """Return the members of one site."""
         return [member for member in self.members if member.site == site]
 
+    def parent(self, history: bytes) -> Parent | None:
+        """Return the end of ``history`` if this history descends from it by promotions, or else None."""
+        return next((parent for parent in self.parents if parent.history == history), None)
+
+    def has_fenced(self, history: bytes) -> bool:
+        """Tell whether ``history`` is a parent, and all brokers of lost sites are fenced or declared gone."""
+        return self.parent(history) is not None and not self.unfenced
+
+    def is_unfenced(self, node_id: str) -> bool:
+        """Tell whether a broker of a lost site might still run in a parent history."""
+        return any(member.node_id == node_id for member in self.unfenced)
+
     def with_member(self, member: Member) -> Configuration:
         """Return a copy with this member added, replacing any member of the same id."""
-        others = [other for other in self.members if other.node_id != member.node_id]
+        rest = self.without(member.node_id)
         removed = tuple(node_id for node_id in self.removed if node_id != member.node_id)
-        return replace(self, members=(*others, member), removed=removed)
+        return replace(rest, members=(*rest.members, member), removed=removed)
 
     def without(self, node_id: str) -> Configuration:
-        """Return the configuration without a member."""
+        """Return the configuration without a member, or without a broker of a lost site."""
         removed = self.removed
-        if node_id in self and self.level >= _REMOVED_SINCE:
+        if (node_id in self or self.is_unfenced(node_id)) and self.level >= _REMOVED_SINCE:
             removed = (*removed, node_id)[-MAX_MEMBERS:]
-        return replace(self, members=tuple(m for m in self.members if m.node_id != node_id), removed=removed)
+        members = tuple(member for member in self.members if member.node_id != node_id)
+        unfenced = tuple(member for member in self.unfenced if member.node_id != node_id)
+        return replace(self, members=members, removed=removed, unfenced=unfenced)
 
     def encode(self) -> bytes:
         """Encode the content of a configuration entry."""
@@ -115,6 +169,8 @@ class Configuration:
             history=self.history,
             removed=self.removed,
             active_site=self.active_site,
+            parents=[parent.to_proto() for parent in self.parents],
+            unfenced=[_to_proto(member) for member in self.unfenced],
             members=[_to_proto(member) for member in self.members],
         ).SerializeToString(deterministic=True)
 
@@ -131,7 +187,14 @@ class Configuration:
             raise StorageError(f"a configuration entry does not parse: {error}") from error
         members = tuple(_from_proto(member) for member in found.members)
         return cls(
-            members, found.level, found.release, found.history, tuple(found.removed), found.active_site
+            members,
+            found.level,
+            found.release,
+            found.history,
+            tuple(found.removed),
+            found.active_site,
+            tuple(map(Parent.from_proto, found.parents)),
+            tuple(map(_from_proto, found.unfenced)),
         )
 
 

@@ -16,8 +16,12 @@ CUTS = Feature(4, "cuts need")
 
 def applied_history(reader: Reader) -> bytes:
     """Return the id of the history that the store shows; empty if the store names none."""
+    return _applied_configuration(reader).history
+
+
+def _applied_configuration(reader: Reader) -> Configuration:
     applied = read_applied(reader)
-    return b"" if applied is None else Configuration.decode(applied.content).history
+    return Configuration(()) if applied is None else Configuration.decode(applied.content)
 
 
 def check_cut(reader: Reader, cut: bus_pb2.Cut) -> None:
@@ -27,7 +31,16 @@ def check_cut(reader: Reader, cut: bus_pb2.Cut) -> None:
         InvalidArgumentError: it does not. ``metadata["applied_index"]`` is set if the cause may be that this
             broker is behind.
     """
-    history, applied = applied_history(reader), journal.read_meta(reader).applied_index
+    configuration = _applied_configuration(reader)
+    history, applied = configuration.history, journal.read_meta(reader).applied_index
+    if parent := configuration.parent(cut.history):
+        if cut.index <= parent.commit_index:
+            return
+        raise InvalidArgumentError(
+            f"the cut names log entry {cut.index}, but the standby {parent.node_id} was promoted with the "
+            f"committed entries up to {parent.commit_index}. Use an earlier cut, or a time",
+            metadata={"field": "cut", "history": history.hex()},
+        )
     if history and cut.history != history:
         raise InvalidArgumentError(
             f"the cut belongs to history {short_id(cut.history)}, and this cluster has history "

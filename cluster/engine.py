@@ -276,6 +276,7 @@ class Engine:
             if follower.member is not None
         )
         full = self._full or self._requests.storage_full
+        fence = core.succession.fence
         return EngineStatus(
             node_id=core.node_id,
             role=core.role,
@@ -298,6 +299,8 @@ class Engine:
             directory=core.directory.name,
             history=core.journal.history,
             other_histories=core.histories.foreign,
+            parent_histories=() if fence else tuple(parent.history for parent in core.succession.parents),
+            fence=fence,
             waits_for_founding=core.rejoin.waits_for_founding,
             usage=self._usage,
             queue=self._requests.queue_clock.read(),
@@ -509,6 +512,7 @@ class Engine:
             groups,
             core.access_index,
             core.journal.history,
+            core.succession.fence,
         )
 
     def _check_room(self, now: float) -> None:

@@ -52,6 +52,7 @@ class PeerRefused:
     node_id: str
     reason: str
     message: str
+    hello: peer_pb2.Hello = field(default_factory=peer_pb2.Hello, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

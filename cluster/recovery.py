@@ -65,10 +65,15 @@ def recover(w: Writer, own: Member, history: bytes) -> None:
     """
     if journal.is_blank(w):
         raise StorageError("there is nothing to recover: the data directory has never held any data")
-    meta = journal.read_meta(w)
     notes = configuration.read_notes(w)
     before = Configuration.decode(notes[-1].content).level if notes else FIRST
-    alone = _alone(own, before, history)
+    append_history(w, own, _alone(own, before, history))
+
+
+def append_history(w: Writer, own: Member, alone: Configuration) -> None:
+    """Append and commit the first configuration of a new history, in which only ``own`` votes."""
+    meta = journal.read_meta(w)
+    notes = configuration.read_notes(w)
     term = journal.verified_term(w, meta.last_index)
     if term is None:
         raise StorageError(f"log entry {meta.last_index} has no term")
@@ -106,6 +111,7 @@ def _begin(w: Writer, own: Member, number: int, min_term: int = 0) -> None:
     configuration.write_founders(w, [own.node_id])
     # No older release has run on this directory under its new name.
     incarnation.write(w, Incarnation(own.directory, 0, LATEST))
+    incarnation.clear_successor(w)
     mark_store(w, number)
     term = max(journal.read_meta(w).term + _SKIPPED_TERMS, min_term)
     journal.set_term_and_vote(w, term, None)

@@ -53,7 +53,8 @@ class Progress(msgspec.Struct, frozen=True):
     coordinator has changed since; ``topics_index`` is the last applied entry that may have
     changed a topic's definition or the feature level, and ``access_index`` the last that changed grants or
     tokens.
-    ``history`` is the id of the log's history. It is empty until this node knows it, and then never changes.
+    ``history`` is the id of the log's history. It is empty until this node knows it, and then changes
+    only when this node follows a promoted standby. ``fence`` says why this node serves no clients, if so.
     """
 
     applied_index: int
@@ -67,6 +68,7 @@ class Progress(msgspec.Struct, frozen=True):
     groups: frozenset[str] = frozenset()
     access_index: int = 0
     history: bytes = b""
+    fence: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,6 +163,10 @@ class EngineStatus:
     history: bytes = b""
     #: The members that had another history when they were last heard.
     other_histories: frozenset[str] = frozenset()
+    #: The histories that promotions have replaced with this one.
+    parent_histories: tuple[bytes, ...] = ()
+    #: Why it is fenced after a promotion; empty if it is not.
+    fence: str = ""
     #: It is empty, knows of no cluster, and may not found one without an operator.
     waits_for_founding: bool = False
     #: The space that the store used at the last measurement.

@@ -85,13 +85,18 @@ def totals(r: Reader, topic_id: int = ALL_TOPICS) -> Totals:
     return Totals(*_summary(r, topic_id)[:2])
 
 
+def last_number(r: Reader) -> int:
+    """Return the number of the record that was added last, or 0."""
+    last = r.get(Table.CURSORS, _LAST_NUMBER)
+    return 0 if last is None else int(_NUMBER.unpack(last)[0])
+
+
 class Edit:
     """Adds and removes records. ``finish`` then updates the summaries, once for all changes."""
 
     def __init__(self, w: Writer) -> None:
         self._w = w
-        last = w.get(Table.CURSORS, _LAST_NUMBER)
-        self._number = self._stored_number = 0 if last is None else int(_NUMBER.unpack(last)[0])
+        self._number = self._stored_number = last_number(w)
         self._records = Counter[int]()
         self._sizes = Counter[int]()
 

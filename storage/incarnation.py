@@ -18,6 +18,7 @@ _OWN = b"incarnation"
 _SEEN = b"incarnations"
 _FIRST_TERM = b"history.first_term"
 _SOURCE = b"history.source"
+_SUCCESSOR = b"history.successor"
 _ABLE = b"levels.able"
 _REMOVED = b"incarnation.removed"
 _ROW = struct.Struct(">16sQI")
@@ -85,6 +86,21 @@ def read_source(r: Reader) -> bytes:
 def write_source(w: Writer, history: bytes) -> None:
     """Note the id of the history that this directory's log comes from."""
     w.put(Table.META, _SOURCE, history)
+
+
+def read_successor(r: Reader) -> bytes:
+    """Return the serialised ``Successor`` of log.proto; empty if no peer has reported a promotion."""
+    return bytes(r.get(Table.META, _SUCCESSOR) or b"")
+
+
+def write_successor(w: Writer, successor: bytes) -> None:
+    """Store what ``read_successor`` returns."""
+    w.put(Table.META, _SUCCESSOR, successor)
+
+
+def clear_successor(w: Writer) -> None:
+    """Forget the reported promotions, because this directory begins a history of its own."""
+    w.delete(Table.META, _SUCCESSOR)
 
 
 def read_removed(r: Reader) -> bytes:

@@ -18,6 +18,7 @@ ORDER = (
     "grow-and-shrink",
     "replace-broker",
     "site-switch",
+    "site-lost",
     "restore",
     "restore-under-clients",
     "kill-all",

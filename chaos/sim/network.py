@@ -303,7 +303,9 @@ class SimNetwork:
             refusal = host and host.refusal(self._hello(one), self._transports[one].boot_id)
             if refusal:
                 if not self._transports[two].first_release:  # which just hangs up
-                    self._transports[one].push(PeerRefused(two, refusal.reason, refusal.message))
+                    self._transports[one].push(
+                        PeerRefused(two, refusal.reason, refusal.message, self._hello(two))
+                    )
                 return False
         return True
 

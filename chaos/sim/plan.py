@@ -134,6 +134,7 @@ GUEST_LEVELS: dict[str, int] = {
 SCENARIOS: dict[str, tuple[str, ...]] = {
     "lost_disks": ("lose_majority", "lose_majority", "lose_all"),
     "restores": (),
+    "site_loss": (),
     "site_switch": ("power", "power", "crash", "crash_all", "cut", "split"),
 }
 #: The scenarios that seeds draw by themselves, and the share of seeds for each. The others run on request.
@@ -365,7 +366,8 @@ def _scenario_plan(seed: int, settings: int, name: str) -> Plan | None:
         kind = rng.choice(SCENARIOS[name])
         faults.append(Fault(number, kind, target, other, round(span, 4), round(rng.random(), 3)))
     choice = rng.randrange(len(SETTINGS)) if settings < 0 else settings
-    return Plan(seed, nodes, choice, len(faults), tuple(faults), level=LATEST, scenario=name)
+    spares = rng.randint(1, 3) if name == "site_loss" else None
+    return Plan(seed, nodes, choice, len(faults), tuple(faults), level=LATEST, spares=spares, scenario=name)
 
 
 def _switch_plan(seed: int, rng: random.Random) -> Plan:

@@ -33,6 +33,9 @@ PROMISES: dict[str, str] = {
     "worker-stuck": "A defined group with a willing member settles all there is but what is parked for good.",
     "timer-stuck": "Delayed records and ticks that are due are appended.",
     "not-repaired": "Damaged rows are repaired, or the broker asks for a new disk.",
+    # Around a promotion.
+    "promotion-loses-more": "A promoted site keeps all that its standby had, and its brokers agree.",
+    "old-site-returns": "The old site is fenced once one of its brokers meets the promoted site.",
     # Around a restore.
     "restore-skips-records": "Groups get every record of a restored cluster, and running replays fail.",
     "restore-stops-client": "Publishers and members notice a restore once, and continue.",

@@ -17,7 +17,7 @@ from holdfast.storage.port import Table
 
 _T = TypeVar("_T")
 #: A publish outlasts the restore, and a connection that broke without notice.
-_OPTIONS = ClientOptions(trace_context=False, delivery_timeout=90.0)
+CLIENT_OPTIONS = ClientOptions(trace_context=False, delivery_timeout=90.0)
 
 Backup = dict[Table, list[tuple[bytes, bytes]]]
 
@@ -33,7 +33,7 @@ class Restores(Scenario):
         self._operate(self.front.endpoints, clients.create_topics)
         for name in clients.publishers | clients.readers:
             process = self.front.process(name)
-            process.loop.create_task(clients.run(name, process.client(_OPTIONS)))
+            process.loop.create_task(clients.run(name, process.client(CLIENT_OPTIONS)))
         cluster.run_until(lambda: clients.at_work, 20.0)
         node_id = rng.choice(cluster.ids)
         backup = self.back_up(node_id)
@@ -95,7 +95,7 @@ class Restores(Scenario):
         process = self.front.process("operator")
 
         async def program() -> _T:
-            async with process.client(_OPTIONS, endpoints=endpoints) as bus:
+            async with process.client(CLIENT_OPTIONS, endpoints=endpoints) as bus:
                 return await work(bus)
 
         task = process.loop.create_task(program())

@@ -39,6 +39,7 @@ from holdfast.chaos.sim.routing import read_routes, routes_have_caught_up
 from holdfast.chaos.sim.sabotage import NONE, Sabotage
 from holdfast.chaos.sim.scenario import Scenario
 from holdfast.chaos.sim.services import Front
+from holdfast.chaos.sim.site_loss import SiteLoss
 from holdfast.chaos.sim.site_switch import SiteSwitch
 from holdfast.chaos.sim.timeline import Timeline
 from holdfast.chaos.sim.timers import caught_up, read_timers
@@ -81,6 +82,7 @@ _SCRUBS = 8
 _SCENARIOS: dict[str, type[Scenario]] = {
     "lost_disks": LostDisks,
     "restores": Restores,
+    "site_loss": SiteLoss,
     "site_switch": SiteSwitch,
 }
 

@@ -31,6 +31,7 @@ from holdfast.chaos.sim import (
     handler_bugs,
     load_bugs,
     member_bugs,
+    promotion_bugs,
     receive_bugs,
     replay_bugs,
     restore_bugs,
@@ -331,6 +332,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *route_bugs.PLANTED,
                 *load_bugs.PLANTED,
                 *restore_bugs.PLANTED,
+                *promotion_bugs.PLANTED,
             )
         ),
     )

@@ -54,6 +54,7 @@ from holdfast.cluster.raft.membership.histories import Histories
 from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.membership.released_peers import ReleasedPeers
 from holdfast.cluster.raft.membership.roster import Roster, removed
+from holdfast.cluster.raft.membership.succession import Succession
 from holdfast.cluster.raft.messages import PeerFrame
 from holdfast.cluster.raft.outbox import Outbox
 from holdfast.cluster.raft.repair import Repair
@@ -110,12 +111,13 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.roster = roster = Roster(self, founding)
         self.released_peers = ReleasedPeers(self, roster)
         self.histories = Histories(self, roster)
+        self.succession = Succession(self, roster, self.histories)
         self.rejoin = Rejoin(self, roster)
-        self.greeting = Greeting(self, self.histories, self.rejoin)
+        self.greeting = Greeting(self, self.histories, self.rejoin, self.succession)
         self.hand_over = HandOver(self, roster)
         self.changes = Changes(self, roster, self.hand_over)
         self.automatic_changes = AutomaticChanges(
-            self, roster, self.histories, self.rejoin, self.hand_over, self.changes, own
+            self, roster, self.histories, self.rejoin, self.hand_over, self.changes, self.succession, own
         )
         self.founding = Founding(
             self, roster, self.histories, self.rejoin, self.changes, self.automatic_changes
@@ -335,6 +337,7 @@ class RaftCore(Following, Leading, Voting, Applying):
             DataDirectoryError: this node's data directory is an outdated copy.
             RemovedError: this node was removed from the cluster.
         """
+        self.succession.hear(event.hello)
         if event.reason == OLD_COPY:
             # With a new name, the directory is not bound by the votes and acks that it has forgotten.
             self.directory.renew()
@@ -356,6 +359,10 @@ class RaftCore(Following, Leading, Voting, Applying):
     def tick(self) -> None:
         """Run elections, then commit, apply, append and send entries."""
         self._commit_floor = self._SyncObj__raftCommitIndex
+        if self.succession.tick(self.clock.monotonic()):
+            # In a new term a leader steps down, and a follower forgets its leader.
+            self._adopt_term(Follower(PeerNode(self.node_id)), self.term + 1)
+            self.snapshots.stop_receiving()
         self.rejoin.tick(self.clock.monotonic())
         self.repair.tick(self.clock.monotonic())
         self._stock_tick(0.0)

@@ -38,6 +38,13 @@ class Following(RaftParts):
             self._drop(follower.node_id, fault)
             return
         journal = self.journal
+        if (
+            not append.entries
+            and not self.roster.votes
+            and self.roster.configuration.is_standby(self.node_id)
+        ):
+            # A promotion keeps cuts valid up to the stored commit index, and no further entry may store it.
+            journal.flush_commit_index()
         verdict = examine(
             append, messages.entries_of(append, commands), journal, self._SyncObj__raftCommitIndex, self.cures
         )

@@ -138,7 +138,7 @@ class StoreJournal:
 
         An uncommitted configuration does not count: two leaders may each have drawn an id, and the entry of
         one of them will be truncated. Nor does one from before this broker's time: a recovered log begins
-        with configurations of the history before. Once known, the id never changes.
+        with configurations of the history before. Once known, the id changes only by ``continue_in``.
         """
         if not self._history:
             for note in self._notes:
@@ -146,6 +146,10 @@ class StoreJournal:
                 if note.index <= self._commit and any(m.directory == self.directory for m in found.members):
                     self._history = found.history
         return self._history
+
+    def continue_in(self, history: bytes) -> None:
+        """Take the id of a promoted history, of whose log this log is a prefix."""
+        self._history = history
 
     def _note_configurations(self, notes: list[StoredConfiguration]) -> None:
         """Store the configuration notes and the level's format in the same transaction as the entry."""
@@ -461,6 +465,12 @@ class StoreJournal:
         if self._stored_commit != self._commit:
             rows.set_commit(self._store.writer(), self._commit)
             self._stored_commit = self._commit
+
+    def flush_commit_index(self) -> None:
+        """Ask for a flush if the stored commit index is out of date."""
+        if self._stored_commit != self._commit:
+            self.before_flush()
+            self.needs_commit = True
 
     def on_flush(self) -> None:
         """Note that the open transaction has become durable."""

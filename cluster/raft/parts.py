@@ -14,6 +14,7 @@ from holdfast.cluster.raft.membership.histories import Histories
 from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.membership.released_peers import ReleasedPeers
 from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.membership.succession import Succession
 from holdfast.cluster.raft.repair import Repair
 from holdfast.cluster.raft.shipping import Shipper
 from holdfast.cluster.raft.snapshots import Snapshots
@@ -27,6 +28,7 @@ class RaftParts(RaftState):
     roster: Roster
     released_peers: ReleasedPeers
     histories: Histories
+    succession: Succession
     rejoin: Rejoin
     greeting: Greeting
     hand_over: HandOver

@@ -18,6 +18,7 @@ from holdfast.cli.commands import (
     delayed,
     doctor,
     erase,
+    export_lost,
     group,
     local,
     publish,
@@ -94,6 +95,7 @@ app.command("push", rich_help_panel=_DATA)(push.push)
 app.add_typer(backup.app, name="backup", rich_help_panel=_SAFETY)
 app.command("restore", rich_help_panel=_SAFETY)(backup.restore)
 app.command("recover", rich_help_panel=_SAFETY)(recover.recover)
+app.command("export-lost", rich_help_panel=_SAFETY)(export_lost.export_lost)
 app.command("vacuum", rich_help_panel=_BROKERS)(vacuum.vacuum)
 app.command("export", rich_help_panel=_DATA)(transfer.export_topic)
 app.command("import", rich_help_panel=_DATA)(transfer.import_topic)

@@ -47,7 +47,7 @@ def site_lines(health: ClusterHealth) -> list[str]:
 
 
 def of_sites(health: ClusterHealth) -> Iterator[Finding]:
-    """Yield the findings about an unfinished switch, lagging standbys, and settings that have no effect."""
+    """Yield the findings about an unfinished switch or fence, lagging standbys, and ignored settings."""
     info, status = leader_view(health), command("cluster status")
     if leaving := _leaving(info):
         advice = (
@@ -57,6 +57,10 @@ def of_sites(health: ClusterHealth) -> Iterator[Finding]:
         yield Finding(
             "warn", f"The switch to site {info.active_site} has not finished", advice, command=status
         )
+    if info.unfenced:
+        title = f"These brokers of the lost site are not fenced yet: {', '.join(info.unfenced)}"
+        advice = "They may accept records until they reach this site. If they are gone for good, remove them."
+        yield Finding("warn", title, advice, command=command("cluster remove", *info.unfenced))
     answers = {each.node_id: each.info for each in health.brokers if each.role != "foreign"}
     for member in info.members:
         if (member.lag_seconds or 0) > _BEHIND_SECONDS:

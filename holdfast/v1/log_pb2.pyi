@@ -1031,20 +1031,58 @@ class MarkedRecord(_message.Message):
     def __init__(self, batch: _Optional[int] = ..., index: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class Configuration(_message.Message):
-    __slots__ = ("level", "release", "history", "members", "removed", "active_site")
+    __slots__ = ("level", "release", "history", "members", "removed", "active_site", "parents", "unfenced")
     LEVEL_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     ACTIVE_SITE_FIELD_NUMBER: _ClassVar[int]
+    PARENTS_FIELD_NUMBER: _ClassVar[int]
+    UNFENCED_FIELD_NUMBER: _ClassVar[int]
     level: int
     release: str
     history: bytes
     members: _containers.RepeatedCompositeFieldContainer[ClusterMember]
     removed: _containers.RepeatedScalarFieldContainer[str]
     active_site: str
-    def __init__(self, level: _Optional[int] = ..., release: _Optional[str] = ..., history: _Optional[bytes] = ..., members: _Optional[_Iterable[_Union[ClusterMember, _Mapping]]] = ..., removed: _Optional[_Iterable[str]] = ..., active_site: _Optional[str] = ...) -> None: ...
+    parents: _containers.RepeatedCompositeFieldContainer[ParentHistory]
+    unfenced: _containers.RepeatedCompositeFieldContainer[ClusterMember]
+    def __init__(self, level: _Optional[int] = ..., release: _Optional[str] = ..., history: _Optional[bytes] = ..., members: _Optional[_Iterable[_Union[ClusterMember, _Mapping]]] = ..., removed: _Optional[_Iterable[str]] = ..., active_site: _Optional[str] = ..., parents: _Optional[_Iterable[_Union[ParentHistory, _Mapping]]] = ..., unfenced: _Optional[_Iterable[_Union[ClusterMember, _Mapping]]] = ...) -> None: ...
+
+class ParentHistory(_message.Message):
+    __slots__ = ("history", "commit_index", "last_index", "last_term", "last_delayed", "node_id", "directory", "starts", "lost_sites")
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
+    LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    LAST_TERM_FIELD_NUMBER: _ClassVar[int]
+    LAST_DELAYED_FIELD_NUMBER: _ClassVar[int]
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    STARTS_FIELD_NUMBER: _ClassVar[int]
+    LOST_SITES_FIELD_NUMBER: _ClassVar[int]
+    history: bytes
+    commit_index: int
+    last_index: int
+    last_term: int
+    last_delayed: int
+    node_id: str
+    directory: bytes
+    starts: int
+    lost_sites: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, history: _Optional[bytes] = ..., commit_index: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., last_delayed: _Optional[int] = ..., node_id: _Optional[str] = ..., directory: _Optional[bytes] = ..., starts: _Optional[int] = ..., lost_sites: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class Successor(_message.Message):
+    __slots__ = ("history", "parents", "fenced", "copies")
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
+    PARENTS_FIELD_NUMBER: _ClassVar[int]
+    FENCED_FIELD_NUMBER: _ClassVar[int]
+    COPIES_FIELD_NUMBER: _ClassVar[int]
+    history: bytes
+    parents: _containers.RepeatedCompositeFieldContainer[ParentHistory]
+    fenced: bool
+    copies: _containers.RepeatedCompositeFieldContainer[ParentHistory]
+    def __init__(self, history: _Optional[bytes] = ..., parents: _Optional[_Iterable[_Union[ParentHistory, _Mapping]]] = ..., fenced: bool = ..., copies: _Optional[_Iterable[_Union[ParentHistory, _Mapping]]] = ...) -> None: ...
 
 class ClusterMember(_message.Message):
     __slots__ = ("node_id", "directory", "role", "addresses", "zone", "replaces", "site")

@@ -1,4 +1,5 @@
 from holdfast.v1 import errors_pb2 as _errors_pb2
+from holdfast.v1 import log_pb2 as _log_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -52,7 +53,7 @@ class PeerFrame(_message.Message):
     def __init__(self, term: _Optional[int] = ..., boot_id: _Optional[int] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., append: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ..., forward_request: _Optional[_Union[ForwardRequest, _Mapping]] = ..., forward_reply: _Optional[_Union[ForwardReply, _Mapping]] = ..., read_index_request: _Optional[_Union[ReadIndexRequest, _Mapping]] = ..., read_index_reply: _Optional[_Union[ReadIndexReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., forward_requests: _Optional[_Union[ForwardRequests, _Mapping]] = ..., forward_replies: _Optional[_Union[ForwardReplies, _Mapping]] = ..., join_query: _Optional[_Union[JoinQuery, _Mapping]] = ..., join_reply: _Optional[_Union[JoinReply, _Mapping]] = ..., row_request: _Optional[_Union[RowRequest, _Mapping]] = ..., row_reply: _Optional[_Union[RowReply, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("protocol_version", "cluster_id", "node_id", "software_version", "client_address", "max_level", "directory", "starts", "history", "configuration_index", "made_at_level", "refusal", "last_index", "peer_address", "joining", "tls", "term", "commit_index", "site")
+    __slots__ = ("protocol_version", "cluster_id", "node_id", "software_version", "client_address", "max_level", "directory", "starts", "history", "configuration_index", "made_at_level", "refusal", "last_index", "peer_address", "joining", "tls", "term", "commit_index", "site", "parents", "fenced")
     PROTOCOL_VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -72,6 +73,8 @@ class Hello(_message.Message):
     TERM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
     SITE_FIELD_NUMBER: _ClassVar[int]
+    PARENTS_FIELD_NUMBER: _ClassVar[int]
+    FENCED_FIELD_NUMBER: _ClassVar[int]
     protocol_version: int
     cluster_id: str
     node_id: str
@@ -91,7 +94,9 @@ class Hello(_message.Message):
     term: int
     commit_index: int
     site: str
-    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., software_version: _Optional[str] = ..., client_address: _Optional[str] = ..., max_level: _Optional[int] = ..., directory: _Optional[bytes] = ..., starts: _Optional[int] = ..., history: _Optional[bytes] = ..., configuration_index: _Optional[int] = ..., made_at_level: _Optional[int] = ..., refusal: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., last_index: _Optional[int] = ..., peer_address: _Optional[str] = ..., joining: bool = ..., tls: bool = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., site: _Optional[str] = ...) -> None: ...
+    parents: _containers.RepeatedCompositeFieldContainer[_log_pb2.ParentHistory]
+    fenced: bool
+    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., software_version: _Optional[str] = ..., client_address: _Optional[str] = ..., max_level: _Optional[int] = ..., directory: _Optional[bytes] = ..., starts: _Optional[int] = ..., history: _Optional[bytes] = ..., configuration_index: _Optional[int] = ..., made_at_level: _Optional[int] = ..., refusal: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., last_index: _Optional[int] = ..., peer_address: _Optional[str] = ..., joining: bool = ..., tls: bool = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., site: _Optional[str] = ..., parents: _Optional[_Iterable[_Union[_log_pb2.ParentHistory, _Mapping]]] = ..., fenced: bool = ...) -> None: ...
 
 class LogEntry(_message.Message):
     __slots__ = ("index", "term", "command", "kind")

@@ -8,8 +8,6 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-import grpc
-
 from holdfast.cluster.results import Progress
 from holdfast.errors import HoldfastError, UnauthenticatedError
 from holdfast.rpc.access.certified import CallerCertificates, Shown
@@ -18,7 +16,7 @@ from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import CALLER, Caller
 from holdfast.rpc.node.handlers import Context
-from holdfast.rpc.node.status import abort
+from holdfast.rpc.node.status import end_call
 
 logger = logging.getLogger(__name__)
 
@@ -26,8 +24,6 @@ logger = logging.getLogger(__name__)
 _LOOK_S = 0.5
 #: Every so many looks members are held against the definitions of their groups.
 _GROUPS = 10
-#: How long a call may take to stop, before its caller is told all the same.
-_STOP_S = 0.3
 
 
 class _Open:
@@ -117,7 +113,7 @@ class OpenCalls:
                 self._calls.discard(call)
                 if self._policy.refusals is not None:
                     self._policy.refusals.hear(error)
-                task = asyncio.create_task(_end(call, error))
+                task = asyncio.create_task(end_call(call.task, call.context, error))
                 self._ending.add(task)
                 task.add_done_callback(self._ending.discard)
 
@@ -161,16 +157,3 @@ class OpenCalls:
             if missing is not None:
                 return refusal(caller.identity, missing)
         return None
-
-
-async def _end(call: _Open, error: HoldfastError) -> None:
-    """Stop serving a call, and tell the caller why."""
-    if call.task is not None:
-        call.task.cancel()
-        await asyncio.wait((call.task,), timeout=_STOP_S)
-    try:
-        await abort(call.context, error)
-    except grpc.aio.AbortError:
-        pass
-    except Exception as failure:  # noqa: BLE001  (it has ended by itself in the meantime)
-        logger.debug("a call had already ended when the broker tried to end it: %r", failure)

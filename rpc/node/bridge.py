@@ -413,6 +413,8 @@ class EngineBridge:
         if standing != self._told:
             self._told = standing
             self._tell_listeners(latest)
+        if latest.fence:
+            self.close(UnavailableError(latest.fence))
 
     def _tell_listeners(self, progress: Progress) -> None:
         for listener in tuple(self._listeners):

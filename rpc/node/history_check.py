@@ -1,4 +1,4 @@
-"""Refuses the calls of clients that mean another history than this broker's.
+"""Refuses the calls of clients that mean another history than this broker's, and all calls after a fence.
 
 gRPC reconnects without telling its caller, so a status call proves nothing about the broker that gets the
 next call. Therefore clients name their history in the metadata of each call.
@@ -6,17 +6,20 @@ next call. Therefore clients name their history in the metadata of each call.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+import asyncio
+from collections.abc import AsyncIterator
 from contextlib import aclosing
 from inspect import isasyncgenfunction
 from typing import TYPE_CHECKING, Any
 
 import grpc
 
-from holdfast.errors import HistoryChangedError, UnavailableError
+from holdfast.cluster.results import Progress, Role
+from holdfast.errors import HistoryChangedError, OutcomeUnknownError, UnavailableError
 from holdfast.headers import HISTORY_METADATA
+from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.handlers import Context
-from holdfast.rpc.node.status import abort
+from holdfast.rpc.node.status import abort, end_call
 
 if TYPE_CHECKING:
     Method = grpc.RpcMethodHandler[Any, Any]
@@ -49,14 +52,30 @@ def check_history(named: str, own: bytes) -> None:
 class HistoryCheck(Handler):
     """Serves the methods of one service behind the check. Calls that name no history pass.
 
-    Args:
-        own: returns this broker's history; empty: it is not known yet.
+    A standby changes its history when it follows a promoted one. Its open calls end then, because they may
+    hold offsets of the former history.
     """
 
-    def __init__(self, service: Handler, own: Callable[[], bytes]) -> None:
+    def __init__(self, service: Handler, bridge: EngineBridge) -> None:
         self._service = service
-        self._own = own
+        self._bridge = bridge
         self._methods: dict[str, Method] = {}
+        #: The tasks of the open calls, each with the history in which its call began.
+        self._open: dict[asyncio.Task[Any], tuple[Context, bytes]] = {}
+        self._ending: set[asyncio.Task[None]] = set()
+        self._history = b""
+        bridge.listen(self._end_outdated)
+
+    def _end_outdated(self, progress: Progress) -> None:
+        if progress.history == self._history:
+            return
+        self._history = progress.history
+        for task, (context, history) in self._open.items():
+            if history not in (b"", progress.history):
+                error = OutcomeUnknownError("a standby was promoted during this call")
+                ending = task.get_loop().create_task(end_call(task, context, error))
+                self._ending.add(ending)
+                ending.add_done_callback(self._ending.discard)
 
     def service(self, details: grpc.HandlerCallDetails) -> Method | None:
         """Find the method of a call; None if this service lacks it."""
@@ -68,18 +87,19 @@ class HistoryCheck(Handler):
             if inner is None:
                 return None
             kind = next(kind for kind in _KINDS if getattr(inner, kind) is not None)
-            self._methods[path] = inner._replace(**{kind: self._checked(getattr(inner, kind))})
+            checked = self._checked(getattr(inner, kind), lasts="stream" in kind)
+            self._methods[path] = inner._replace(**{kind: checked})
         return self._methods[path]
 
-    def _checked(self, behaviour: Any) -> Any:
+    def _checked(self, behaviour: Any, *, lasts: bool) -> Any:
         async def answer(request: Any, context: Context) -> Any:
-            await self._check(context)
+            await self._admit(context, lasts=lasts)
             served = behaviour(request, context)
             del request  # see status.abort
             return await served
 
         async def stream(request: Any, context: Context) -> AsyncIterator[Any]:
-            await self._check(context)
+            await self._admit(context, lasts=lasts)
             served = behaviour(request, context)
             del request  # see status.abort
             async with aclosing(served) as answers:
@@ -89,10 +109,19 @@ class HistoryCheck(Handler):
 
         return stream if isasyncgenfunction(behaviour) else answer
 
-    async def _check(self, context: Context) -> None:
+    async def _admit(self, context: Context, *, lasts: bool) -> None:
+        progress = self._bridge.progress
+        if progress.fence:
+            await abort(context, UnavailableError(progress.fence))
         for key, value in context.invocation_metadata() or ():
             if key == HISTORY_METADATA:
                 try:
-                    check_history(str(value), self._own())
+                    check_history(str(value), progress.history)
                 except (HistoryChangedError, UnavailableError) as error:
                     await abort(context, error)
+        # A leader's unary calls end before it could be a standby, so they are spared this work.
+        if lasts or progress.role is not Role.LEADER:
+            task = asyncio.current_task()
+            assert task is not None
+            self._open[task] = context, progress.history
+            task.add_done_callback(self._open.pop)

@@ -7,6 +7,7 @@ BadRequest naming the field when one is at fault.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import traceback
 from typing import Any, NoReturn
@@ -20,6 +21,9 @@ from holdfast.rpc.node.caller import as_told
 from holdfast.v1 import errors_pb2
 
 logger = logging.getLogger("holdfast.rpc.status")
+
+#: How long a call may take to stop, before its caller is told all the same.
+_STOP_S = 0.3
 
 DOMAIN = "holdfast"
 _DETAILS_KEY = "grpc-status-details-bin"
@@ -98,3 +102,18 @@ def _facts(error: HoldfastError) -> dict[str, str]:
     if "leader_address" in facts:
         facts["leader_address"] = as_told(facts["leader_address"])
     return facts
+
+
+async def end_call(
+    task: asyncio.Task[Any] | None, context: grpc.aio.ServicerContext[Any, Any], error: HoldfastError
+) -> None:
+    """Cancel the task that serves a call, and tell the caller why."""
+    if task is not None:
+        task.cancel()
+        await asyncio.wait((task,), timeout=_STOP_S)
+    try:
+        await abort(context, error)
+    except grpc.aio.AbortError:
+        pass
+    except Exception as failure:  # noqa: BLE001  (it has ended by itself in the meantime)
+        logger.debug("a call had already ended when the broker tried to end it: %r", failure)

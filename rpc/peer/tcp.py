@@ -517,7 +517,7 @@ class TcpTransport:
         self._drop(link, gone=False, why=message)
         if is_known:
             # The engine acts on it; anybody could say that this broker was removed.
-            self._events.append(PeerRefused(hello.node_id, reason, message))
+            self._events.append(PeerRefused(hello.node_id, reason, message, hello))
 
     def _note_fault(self, link: Link, fault: TlsFault) -> None:
         who = link.node_id or f"a broker at {link.host}"

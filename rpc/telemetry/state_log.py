@@ -184,7 +184,9 @@ def _diagnose(status: EngineStatus) -> tuple[str, list[str]]:
     away = sorted(voters - there)
     needed = quorum.majority(len(voters))
     emptied = {peer.node_id for peer in status.peers if peer.lost_data}
-    if status.other_histories:
+    if status.fence:
+        what = status.fence
+    elif status.other_histories:
         what = (
             f"this broker has history {short_id(status.history) or 'without an id'}, and another one is on "
             f"{_names(sorted(status.other_histories))}. If the others started on empty data directories, "

@@ -16,7 +16,13 @@ from holdfast.common.contexts import ContextFile
 from holdfast.common.target import Target
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = ("start/quickstart.md", "operate/upgrading.md", "operate/brokers.md", "operate/security.md")
+PAGES = (
+    "start/quickstart.md",
+    "operate/upgrading.md",
+    "operate/brokers.md",
+    "operate/security.md",
+    "operate/standby.md",
+)
 
 #: A block after `<!-- walk -->` is typed into the one shell of its page; the block after `<!-- prints -->` is
 #: what that prints. Numbers and the width of columns may differ, and `…` stands for the rest of a line.

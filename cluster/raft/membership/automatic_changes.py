@@ -27,6 +27,7 @@ from holdfast.cluster.raft.membership.hand_over import HandOver
 from holdfast.cluster.raft.membership.histories import Histories
 from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.membership.succession import Succession
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import LevelStatus
 from holdfast.errors import FailedPreconditionError, HoldfastError
@@ -52,6 +53,7 @@ class AutomaticChanges:
         rejoin: Rejoin,
         hand_over: HandOver,
         changes: Changes,
+        succession: Succession,
         own: Member,
     ) -> None:
         self._core = core
@@ -60,6 +62,7 @@ class AutomaticChanges:
         self._rejoin = rejoin
         self._hand_over = hand_over
         self._changes = changes
+        self._succession = succession
         self._own = own
         self._next_look = 0.0
         with core.store.read() as reader:
@@ -203,6 +206,7 @@ class AutomaticChanges:
             or self._with_voter(old)
             or sites.leave_former_site(self._core, self._hand_over, old)
             or self._with_addresses(old)
+            or self._succession.without_fenced(old)
             or sites.with_site_name(self._core, old)
         )
 

@@ -10,6 +10,7 @@ from holdfast.cluster.levels import FIRST, level
 from holdfast.cluster.ports import Refusal
 from holdfast.cluster.raft.membership.histories import Histories
 from holdfast.cluster.raft.membership.rejoin import Rejoin
+from holdfast.cluster.raft.membership.succession import Succession
 from holdfast.cluster.raft.state import RaftState
 from holdfast.storage import incarnation
 from holdfast.storage.incarnation import Incarnation
@@ -19,6 +20,8 @@ from holdfast.v1 import peer_pb2
 OLD_RELEASE = "OLD_RELEASE"
 #: The peer's log goes back to another founding, restore or recovery, so that its indexes mean something else.
 OTHER_HISTORY = "OTHER_HISTORY"
+#: One of the two brokers belongs to a history that a promotion has ended.
+FENCED = "FENCED"
 #: The peer is not one of the members that the settings name.
 STRANGER = "STRANGER"
 #: The peer was removed from the cluster.
@@ -30,10 +33,11 @@ OLD_COPY = "OLD_COPY"
 class Greeting:
     """This node's part in handshakes, and its memory of the data directories of others."""
 
-    def __init__(self, core: RaftState, histories: Histories, rejoin: Rejoin) -> None:
+    def __init__(self, core: RaftState, histories: Histories, rejoin: Rejoin, succession: Succession) -> None:
         self._core = core
         self._histories = histories
         self._rejoin = rejoin
+        self._succession = succession
         with core.store.read() as reader:
             self._seen = incarnation.read_seen(reader)
         #: The boot id of each peer's process. These ids are kept only in memory.
@@ -53,6 +57,8 @@ class Greeting:
             commit_index=self._histories.commit_without_id,
             joining=self._rejoin.joining,
             term=core.term,
+            parents=self._succession.parents,
+            fenced=bool(self._succession.fence),
             site=core.settings.site,
         )
 
@@ -80,6 +86,9 @@ class Greeting:
                 f"the cluster is at feature level {needed.number}; start {hello.node_id} with "
                 f"release {needed.release} or a newer one",
             )
+        self._succession.hear(hello)
+        if self._succession.fence or hello.fenced:
+            return Refusal(FENCED, self._succession.fence or f"{hello.node_id} is fenced after a promotion")
         if self._histories.differs(hello):
             self._histories.note_foreign(hello.node_id)
             return Refusal(OTHER_HISTORY, self._histories.explain(hello))

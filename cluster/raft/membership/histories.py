@@ -45,6 +45,8 @@ class Histories:
         self._core = core
         self._roster = roster
         self._checked_with = b""
+        #: This node follows no leader before this monotonic time.
+        self.follows_from = float("-inf")
         #: A peer with a history was refused as a stranger since the last tick.
         self._stranger_called = False
         self.foreign: frozenset[str] = frozenset()
@@ -85,7 +87,8 @@ class Histories:
         its, others = (short_id(ids[node_id]) or "no id" for node_id in (one, other))
         return (
             f"{one} has another history ({its}) than {other} ({others}): one side was founded on empty data "
-            "directories, restored or recovered. Both keep their data, and neither replicates to the other. "
+            "directories, restored, recovered or promoted. "
+            "Both keep their data, and neither replicates to the other. "
             "Run `holdfast cluster status` to see what to do, before you empty any data directory"
         )
 
@@ -105,6 +108,8 @@ class Histories:
 
     def may_follow(self, leader: Follower, now: float) -> bool:
         """Tell whether a leader is known to be of this node's history; if not, ask for its id again."""
+        if now < self.follows_from:
+            return False
         own, hello = self.shown, leader.hello
         if not own or hello.history == own:
             self._note_source(hello.history)

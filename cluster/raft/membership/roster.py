@@ -45,6 +45,7 @@ class Roster:
         self.holds_at = 0
         #: This node was removed, and exits at this applied index unless it was added again.
         self._removed_until = 0
+        self._left: set[bytes] = set()
         self.adopt(core.journal.configuration or founding)
 
     @property
@@ -97,12 +98,20 @@ class Roster:
                 self.forget_stranger(follower)
         own = configuration.member(core.node_id)
         self.votes = (
-            own is not None and own.votes and self.accepts_directory(own.directory, core.directory.name)
+            own is not None
+            and own.votes
+            and configuration.history not in self._left
+            and self.accepts_directory(own.directory, core.directory.name)
         )
         for follower in core.followers.values():
             follower.standby = configuration.is_standby(follower.node_id)
             self.identify(follower)
         self.update_voters()
+
+    def leave(self, histories: set[bytes]) -> None:
+        """Give up this node's place as a voter in histories that a promotion has ended."""
+        self._left = histories
+        self.adopt(self.configuration)
 
     def accepts_directory(self, expected: bytes, directory: bytes) -> bool:
         """Tell whether a node's data directory passes for the one that the configuration expects."""
@@ -207,6 +216,7 @@ class Roster:
             )
 
     def addresses(self) -> dict[str, str]:
-        """Return the other members' addresses. An empty address stands for the one in the settings."""
+        """Return the addresses to dial. An empty address stands for the one in the settings."""
         own = self._core.node_id
-        return {member.node_id: member.peer for member in self.configuration.members if member.node_id != own}
+        dialled = (*self.configuration.members, *self.configuration.unfenced)
+        return {member.node_id: member.peer for member in dialled if member.node_id != own}

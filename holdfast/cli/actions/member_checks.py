@@ -36,7 +36,8 @@ def still_to_remove(status: ClusterInfo, node_ids: Collection[str]) -> list[str]
         UnknownBrokerError: the cluster does not know a name.
         FailedPreconditionError: the brokers that stay would have no majority.
     """
-    check_names(status, node_ids)
+    lost = [node_id for node_id in status.unfenced if node_id in node_ids]
+    check_names(status, [node_id for node_id in node_ids if node_id not in lost])
     members = {member.node_id: member for member in status.members}
     leaving = [node_id for node_id in dict.fromkeys(node_ids) if node_id in members]
     staying = [each for each in status.members if not each.learner and each.node_id not in leaving]
@@ -51,7 +52,7 @@ def still_to_remove(status: ClusterInfo, node_ids: Collection[str]) -> list[str]
             f"without {', '.join(leaving)} the cluster has no majority that is up: {', '.join(away)} cannot "
             "be reached. Nothing was changed"
         )
-    return sorted(leaving, key=lambda node_id: members[node_id].connected)
+    return lost + sorted(leaving, key=lambda node_id: members[node_id].connected)
 
 
 def still_to_add(status: ClusterInfo, brokers: Addresses) -> Addresses:

@@ -18,6 +18,15 @@ def recover(
     data_dir: Annotated[
         Path, typer.Argument(metavar="DIR", help="The data directory of the surviving broker.")
     ],
+    promote: Annotated[
+        bool,
+        typer.Option(
+            "--promote", help="Make this standby the cluster, and fence the lost site. Not for rehearsals."
+        ),
+    ] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Promote although other brokers answer or have more data.")
+    ] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     as_json: Json = False,
 ) -> None:
@@ -25,9 +34,18 @@ def recover(
 
     The command first shows what may be lost. If several brokers survived, use the one with the longest log.
     Start the other brokers with `holdfast serve --join` on empty data directories, then add them with
-    `holdfast cluster add`.
+    `holdfast cluster add`. With --promote, the other standbys keep their data and follow by themselves.
     """
     require_broker_system("a recovery")
+    if promote:
+        _promote(data_dir, force=force, yes=yes, as_json=as_json)
+    elif force:
+        raise typer.BadParameter("it needs --promote.", param_hint="'--force'")
+    else:
+        _recover(data_dir, yes=yes, as_json=as_json)
+
+
+def _recover(data_dir: Path, *, yes: bool, as_json: bool) -> None:
     import secrets
     import time
 
@@ -53,6 +71,7 @@ def recover(
             note(f"the last {doubtful} of its entries may never have been acknowledged; they are kept")
         if found.learner:
             note(f"{node_id} did not vote: a voting broker may have more data")
+            note("if it is a standby and the active site is lost, use --promote, which fences that site")
         if others:
             note(f"do not start {', '.join(others)} again on the old data")
         if not yes and not _agrees():
@@ -65,6 +84,47 @@ def recover(
     print_result(
         f"{node_id} is a cluster of its own now: start it without `members`",
         {"node_id": node_id, "cluster_id": cluster_id, "last_index": found.last_index, "removed": others},
+        as_json=as_json,
+    )
+
+
+def _promote(data_dir: Path, *, force: bool, yes: bool, as_json: bool) -> None:
+    import asyncio
+    import secrets
+    import time
+
+    from holdfast.cli.actions.promotion_checks import objections
+    from holdfast.cli.framework.confirming import confirm
+    from holdfast.cli.output.printing import note, print_result
+    from holdfast.cluster import promotion
+    from holdfast.errors import FailedPreconditionError
+    from holdfast.rpc.access.audit import AuditEvent, append_offline
+    from holdfast.storage.identity import open_existing
+    from holdfast.text.time_text import format_time
+
+    with open_existing(data_dir) as (store, cluster_id, node_id):
+        with store.read() as reader:
+            plan = promotion.plan(reader, node_id)
+        last_index, lost = plan.parent.last_index, [member.node_id for member in plan.lost]
+        moment = format_time(plan.time_us) if plan.time_us else "the founding"
+        note(f"{node_id} has the data up to {moment} (log entry {last_index}); later changes are lost")
+        down = {member.node_id: member.peer for member in (*plan.lost, plan.own)}
+        siblings = {member.node_id: member.client for member in plan.siblings}
+        for reason in asyncio.run(objections(down, siblings, plan.before.history.hex(), last_index)):
+            if not force:
+                raise FailedPreconditionError(f"{reason}. Nothing was changed; --force overrides this check")
+            note(f"warning: {reason}")
+        note(f"if the site of {', '.join(lost)} is only cut off, it accepts records until the sites meet")
+        confirm(yes, "a promotion cannot be undone", f"Promote {node_id}?", "nothing was changed")
+        writer = store.writer()
+        promotion.promote(writer, plan, secrets.token_bytes(16), secrets.token_bytes(16))
+        facts = {"site": plan.own.site, "last_index": last_index, "time_us": plan.time_us, "removed": lost}
+        event = AuditEvent("recover", "cluster", {"user": _system_user(), **facts})
+        append_offline(writer, event, node_id, time.time_ns() // 1000)
+        store.commit()
+    print_result(
+        f"site {plan.own.site} is the cluster now: start {node_id} with its usual settings",
+        {"node_id": node_id, "cluster_id": cluster_id, **facts},
         as_json=as_json,
     )
 

@@ -88,7 +88,7 @@ async def _find_listener(addresses: list[str]) -> None:
     began = loop.time()
     wait = _seconds_to_wait()
     while True:
-        tries = [asyncio.ensure_future(_takes_connections(address)) for address in addresses]
+        tries = [asyncio.ensure_future(takes_connections(address)) for address in addresses]
         try:
             for answer in asyncio.as_completed(tries, timeout=max(_SILENT_SECONDS, wait)):
                 if await answer:
@@ -111,12 +111,13 @@ async def _find_secured(addresses: list[str]) -> str:
         other = f"{host}:{int(port) + CERTIFICATE_PORT}"
         with suppress(TimeoutError, OverflowError):  # of a port that cannot be
             async with asyncio.timeout(_REFUSED_SECONDS):
-                if await _takes_connections(other):
+                if await takes_connections(other):
                     return other
     return ""
 
 
-async def _takes_connections(address: str) -> bool:
+async def takes_connections(address: str) -> bool:
+    """Tell whether anything listens at host:port."""
     host, _, port = address.rpartition(":")
     try:
         _, writer = await asyncio.open_connection(

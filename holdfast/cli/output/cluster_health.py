@@ -87,6 +87,7 @@ def status_dict(view: ClusterHealth) -> dict[str, Any]:
         return found
     rises_at = view.info.level_rises_at
     return found | {
+        "unfenced": list(view.info.unfenced),
         "level": view.info.level,
         "highest_level": view.info.highest_level,
         "level_blockers": dict(view.info.level_blockers),

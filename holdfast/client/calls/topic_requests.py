@@ -247,6 +247,7 @@ def to_cluster_info(status: cluster_pb2.ClusterStatus) -> ClusterInfo:
         site=status.site,
         active_site=status.active_site,
         removed=tuple(status.removed),
+        unfenced=tuple(status.unfenced),
         needs_vacuum=status.needs_vacuum,
         level=max(status.level, 1),
         highest_level=max(status.highest_level, 1),

@@ -20,7 +20,7 @@ class BrokerHealth:
 
     Attributes:
         role: "leader", "follower" or "candidate"; "joining", "standby" or "waiting" if it does not vote;
-            "foreign" if it has another history than the leader; or "unreachable".
+            "foreign" if it has another history than the leader; "fenced" after a promotion; or "unreachable".
         problem: why it gave no answer; then ``info`` is None.
         lag_entries: log entries by which it is behind the leader. With None, that is not known.
         unready: why it is not ready, or an empty text if it is. With None, readiness was not asked for.
@@ -77,6 +77,8 @@ class Node:
         ``waiting``: to be added, or for ``holdfast cluster found``.
         ``foreign``: it has another history than the leader. ``unreachable``.
         """
+        if self.status is not None and self.status.fence:
+            return "fenced"
         if self.status is not None and self.foreign and self.status.role != cluster_pb2.ROLE_LEADER:
             return "foreign"
         if self.status is not None and self.status.joining:
@@ -103,6 +105,8 @@ class StatusView:
     def leader_id(self) -> str | None:
         """Return the leader of the newest term, in the history that most brokers with a leader have."""
         known = [node.status for node in self.nodes if node.status is not None and node.status.leader_id]
+        replaced = {history for status in known for history in status.parent_histories}
+        known = [status for status in known if status.history not in replaced]
         # Terms of different histories cannot be compared. A broker that shows no history fits any.
         brokers = Counter(status.history for status in known if status.history)
         most = max(brokers.values(), default=0)
@@ -173,6 +177,8 @@ def _has_another_history(node: Node, leader: cluster_pb2.ClusterStatus) -> bool:
 
 def health_fault(view: StatusView) -> HoldfastError | None:
     """Return why the brokers are not one cluster with a leader, and what to do; None if they are."""
+    if advice := _after_promotion(view):
+        return FailedPreconditionError(advice)
     if view.strangers:
         return FailedPreconditionError(
             f"{view.leader_id} and {', '.join(view.strangers)} lead clusters of their own; each takes "
@@ -192,6 +198,19 @@ def health_fault(view: StatusView) -> HoldfastError | None:
     if view.leader_id is None:
         return NoLeaderError(f"no leader is known: {_why_no_leader(view)}")
     return None
+
+
+def _after_promotion(view: StatusView) -> str:
+    """Return what to do about brokers that a promotion has left behind; empty if none has answered."""
+    replaced = view.newest.parent_histories
+    answers = [node.status for node in view.nodes if node.status is not None]
+    if behind := [status.node_id for status in answers if status.history in replaced and not status.fence]:
+        return (
+            f"a standby was promoted, and these brokers have not heard of it: {', '.join(behind)}. Any "
+            "records that they accept are missing from the cluster. Stop them, or let them reach "
+            f"{view.newest.node_id}"
+        )
+    return next((status.fence for status in answers if status.fence), "")
 
 
 def _why_no_leader(view: StatusView) -> str:

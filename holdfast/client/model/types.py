@@ -532,6 +532,8 @@ class ClusterInfo:
     site: str = ""
     #: The site whose brokers vote, or will vote once a switch has finished.
     active_site: str = ""
+    #: After a promotion, the brokers of the lost site that are not known to be fenced.
+    unfenced: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -65,6 +65,8 @@ _FAREWELL_SECONDS = 5.0
 _LEAVING_AT_ONCE = 4
 #: A discovered address of another cluster is asked again after this time: its broker may have been replaced.
 _FOREIGN_SECONDS = 30.0
+#: A new client waits so long to hear whether a standby that its broker cannot reach was promoted.
+_PROMOTION_SECONDS = 0.5
 #: Calls whose names begin so go on in a new history. All others may name offsets, or remove something.
 _IN_ANY_HISTORY = ("Publish", "Get", "List", "Create", "Put", "Check")
 
@@ -130,6 +132,8 @@ class Connection:
         self._history_watch = HistoryWatch(self.history, self._move_to)
         #: Discovered addresses that lead to another cluster, and until when they are not used.
         self._foreign: dict[str, float] = {}
+        #: The brokers that may be promoted, or have been.
+        self._standbys: set[str] = set()
         self._dropping: set[asyncio.Task[None]] = set()
         self._closed = False
 
@@ -205,6 +209,8 @@ class Connection:
                 f"no broker answers at {where}: {error.metadata.get('last', 'no answer')}"
             ) from None
         self._credentials.accepted = True
+        if self._standbys:
+            await self._history_watch.wait(_PROMOTION_SECONDS)
         if self.effects.look_seconds:
             watching = check_after_sleep(lambda: self.endpoints, self.effects.wall_us)
             self._following.append(self.loop.create_task(watching))
@@ -470,6 +476,14 @@ class Connection:
             self.subscribed_at = None
         if self._knows_leader(status) and status.leader_address in self._endpoints:
             self._endpoints[status.leader_address].leads = True
+        discovered = self._discover(status)
+        standbys = [member for member in status.members if member.standby]
+        self._standbys = {member.client_address for member in standbys}
+        if not all(member.connected for member in standbys):
+            self.look_for_new_history()
+        return discovered
+
+    def _discover(self, status: cluster_pb2.ClusterStatus) -> list[Endpoint]:
         if not self._options.discover or self._closed:
             return []
         addresses = [member.client_address for member in status.members] + [status.leader_address]
@@ -540,6 +554,8 @@ class Connection:
     def belongs(self, endpoint: Endpoint, status: cluster_pb2.ClusterStatus) -> bool:
         """Tell by its status whether a broker belongs to the client's history, and stop using it if not."""
         if not self.history.matches(status):
+            if self.history.is_replaced_by(status):
+                self._standbys.add(endpoint.address)
             self._reject(endpoint)
             return False
         self.history.learn(status)
@@ -584,14 +600,15 @@ class Connection:
     def look_for_new_history(self) -> None:
         """Check in the background whether the cluster at the given addresses has a new history."""
         if not self._closed:
-            self._history_watch.check([self._endpoints[address] for address in self._seeds])
+            standbys = [endpoint for endpoint in self.endpoints if endpoint.address in self._standbys]
+            self._history_watch.check([self._endpoints[address] for address in self._seeds], standbys)
 
     def _reject(self, endpoint: Endpoint) -> None:
-        """Drop a discovered broker of another history; for a given one, check all given addresses."""
+        """Drop a discovered broker of another history; for a given one or a standby, check for a new one."""
         endpoint.verified = False
         if self._closed or endpoint not in self._breakers:
             return
-        if endpoint.address in self._seeds:
+        if endpoint.address in self._seeds or endpoint.address in self._standbys:
             self.look_for_new_history()
             return
         if endpoint.address not in self._foreign:
@@ -625,7 +642,7 @@ class Connection:
             endpoint.leads = False
             status = statuses.get(endpoint)
             endpoint.verified = status is not None and self.history.matches(status)
-            if endpoint.address not in self._seeds:
+            if endpoint.address not in self._seeds and not endpoint.verified:
                 self._drop(endpoint)
             elif status is new:
                 self._preferred = endpoint

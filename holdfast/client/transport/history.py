@@ -26,6 +26,7 @@ class KnownHistory:
         self.changes = 0
         self.metadata: tuple[tuple[str, str], ...] = ()
         self._cluster_id: str | None = None
+        self._parents: set[bytes] = set()
 
     def matches(self, status: ClusterStatus) -> bool:
         """Tell whether a broker may belong to this history; without a history id, the cluster id decides."""
@@ -33,11 +34,19 @@ class KnownHistory:
             return False
         return not (self.id and status.history) or self.id == status.history
 
+    def is_replaced_by(self, status: ClusterStatus) -> bool:
+        """Tell whether a broker's history has replaced this one by the promotion of a standby."""
+        return self.id in status.parent_histories
+
+    def has_replaced(self, status: ClusterStatus) -> bool:
+        """Tell whether a broker belongs to a site that a promotion has left behind."""
+        return status.history in self._parents
+
     def learn(self, status: ClusterStatus) -> None:
         """Remember the cluster and the history of a broker that ``matches``."""
         self._cluster_id = status.cluster_id
         if status.history and not self.id:
-            self.id = status.history
+            self.id, self._parents = status.history, set(status.parent_histories)
             self.metadata = ((HISTORY_METADATA, self.id.hex()),)
 
     def change(self, status: ClusterStatus) -> None:

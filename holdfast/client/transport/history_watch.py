@@ -2,6 +2,8 @@
 
 One broker's word is not enough: a given address may lead to a broker that is left over from an earlier
 history, or to another cluster by mistake. A client that followed each answer would write to two clusters.
+The exception is a promoted standby, which names the history that it replaces. A client follows it from any
+address, and never returns.
 """
 
 from __future__ import annotations
@@ -40,24 +42,34 @@ class HistoryWatch:
         self._move = move
         self._task: asyncio.Task[None] | None = None
 
-    def check(self, given: Sequence[Endpoint]) -> None:
+    def check(self, given: Sequence[Endpoint], standbys: Sequence[Endpoint]) -> None:
         """Start a check in the background, unless one is running."""
         if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._check(given))
+            self._task = asyncio.create_task(self._check(given, standbys))
+
+    async def wait(self, timeout: float) -> None:
+        """Wait up to ``timeout`` seconds for a running check."""
+        if self._task is not None:
+            await asyncio.wait([self._task], timeout=timeout)
 
     async def close(self) -> None:
         """Cancel a running check."""
         if self._task is not None:
             await cancel([self._task])
 
-    async def _check(self, given: Sequence[Endpoint]) -> None:
+    async def _check(self, given: Sequence[Endpoint], standbys: Sequence[Endpoint]) -> None:
         now = asyncio.get_running_loop().time
         began = now()
+        history, asked = self._history, list(dict.fromkeys((*given, *standbys)))
         while True:
-            answers = zip(given, await asyncio.gather(*map(_status_of, given)), strict=True)
+            answers = zip(asked, await asyncio.gather(*map(_status_of, asked)), strict=True)
             statuses = {endpoint: status for endpoint, status in answers if status is not None}
-            known = [status for status in statuses.values() if self._history.matches(status)]
-            new = [each for each in statuses.values() if each.leader_id and not self._history.matches(each)]
+            if promoted := next(filter(history.is_replaced_by, statuses.values()), None):
+                await self._move(promoted, statuses)
+                return
+            heard = [each for at, each in statuses.items() if at in given and not history.has_replaced(each)]
+            known = [status for status in heard if history.matches(status)]
+            new = [status for status in heard if status.leader_id and not history.matches(status)]
             stays = not new or any(status.leader_id for status in known)
             # An empty broker, which waits to be added to the restored cluster, elects nobody.
             may_elect = any(status.history == self._history.id for status in known)

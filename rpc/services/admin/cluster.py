@@ -90,9 +90,12 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
         level_rises_at_us=status.level.rises_at_us,
         configuration_index=status.configuration_index,
         history=status.history,
+        parent_histories=status.parent_histories,
+        fence=status.fence,
         directory=status.directory,
         other_histories=sorted(status.other_histories),
         waits_for_founding=status.waits_for_founding,
+        unfenced=[member.node_id for member in topology.configuration.unfenced],
         removed=topology.configuration.removed,
         zone=node.settings.zone,
         site=node.settings.site.lower(),
@@ -137,6 +140,8 @@ def _for_strangers(status: cluster_pb2.ClusterStatus) -> cluster_pb2.ClusterStat
         level=status.level,
         highest_level=status.highest_level,
         history=status.history,
+        parent_histories=status.parent_histories,
+        fence=status.fence,
         zone=status.zone,
         members=[
             cluster_pb2.Member(node_id=each.node_id, client_address=each.client_address)

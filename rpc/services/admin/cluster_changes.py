@@ -137,7 +137,7 @@ class MembershipService(Service):
 
     @_cluster_change("RemoveBroker", "remove broker")
     async def remove(self, request: cluster_pb2.RemoveBrokerRequest, timeout: float) -> None:
-        """Remove a broker.
+        """Remove a broker, or declare a broker of a lost site gone.
 
         Raises:
             UnknownBrokerError: it is no member.
@@ -145,8 +145,7 @@ class MembershipService(Service):
         """
         present = self._check_level()
         node_id = request.node_id
-        member = present.member(node_id)
-        if member is None:
+        if node_id not in present and not present.is_unfenced(node_id):
             raise self._unknown(node_id, present)
         left = present.voters - {node_id}
         if not left:

@@ -1,0 +1,83 @@
+"""Reads from a fenced broker's store the records that the promoted standby never got."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from holdfast.cluster.configuration import Parent
+from holdfast.cluster.delivery.dead_letters.record_format import column
+from holdfast.cluster.promotion import read_successor, shared_index
+from holdfast.cluster.state.machine import StateMachine
+from holdfast.errors import FailedPreconditionError
+from holdfast.records import decode_batch
+from holdfast.storage import configuration, delayed, journal, partitions
+from holdfast.storage.port import Writer
+from holdfast.storage.topics import TopicRow
+from holdfast.v1 import records_pb2
+
+
+class LostRecords:
+    """Reads through a transaction that the caller must not commit.
+
+    Attributes:
+        shared_index: the promoted history has the log up to here.
+        last_index: this broker's log ends here.
+
+    Raises:
+        FailedPreconditionError: the broker is not fenced.
+    """
+
+    def __init__(self, w: Writer, node_id: str) -> None:
+        successor = read_successor(w)
+        if not successor.fenced:
+            raise FailedPreconditionError(
+                f"{node_id} is not fenced, so it does not know what a promoted standby lacks. After a "
+                "promotion, run it where it reaches the promoted site, until its log says `fenced`"
+            )
+        self._w = w
+        self.parent = Parent.from_proto(successor.parents[0])
+        self.shared_index = shared_index(w, self.parent)
+        self.last_index = journal.read_meta(w).last_index
+        self._apply_rest()
+
+    def _apply_rest(self) -> None:
+        """Apply the rest of the log, because a leader acknowledges entries before this disk knows of that."""
+        w, machine = self._w, StateMachine()
+        for index in range(journal.read_meta(w).applied_index + 1, self.last_index + 1):
+            row = journal.expect(w, index)
+            if row.kind == journal.EntryKind.COMMAND:
+                machine.apply(w, index, row.command)
+            elif row.kind == journal.EntryKind.CONFIGURATION:
+                configuration.write_applied(w, configuration.StoredConfiguration(index, row.command))
+                machine.reset()
+
+    def appended(self, topic: TopicRow) -> Iterator[records_pb2.Record]:
+        """Yield a topic's lost records by partition and offset, without erased and compacted ones."""
+        for _, number, state in list(partitions.scan_states(self._w, topic.id)):
+            offset = partitions.offset_after(self._w, topic.id, number, state, self.shared_index)
+            while offset < state.next_offset:
+                row = partitions.index_at(self._w, topic.id, number, offset)
+                if row is None:
+                    raise partitions.missing_batch(self._w, topic.id, number, offset)
+                if not row.is_hole:
+                    yield from self._records_of(row)
+                offset = row.next_offset
+
+    def _records_of(self, row: partitions.IndexRow) -> Iterator[records_pb2.Record]:
+        batch = decode_batch(partitions.read_batch(self._w, row, verify=True))
+        for at in range(row.count):
+            if not row.removed >> at & 1:
+                record = column(batch, at)
+                yield records_pb2.Record(
+                    key=record.key,
+                    value=record.value,
+                    timestamp_us=record.timestamp_us,
+                    headers=[records_pb2.Header(name=name, value=value) for name, value in record.headers],
+                    partition=row.partition,
+                    offset=row.base_offset + at,
+                    append_time_us=row.append_time_us,
+                )
+
+    def waiting(self, topic: TopicRow) -> Iterator[delayed.DelayedRow]:
+        """Yield a topic's delayed records that the standby had not applied."""
+        return (row for row in delayed.scan(self._w, topic.id) if row.number > self.parent.last_delayed)

@@ -1,0 +1,167 @@
+"""Ends this node's part in its history when a handshake shows that a standby was promoted.
+
+* A standby follows the promoted history if that history has all entries that the standby has committed.
+* Any other node is fenced: it keeps its data, refuses all links and never leads. Its handshakes pass the
+  news on to the rest of its site.
+* A promotion counts only if the promoted data directory was a member's and has left this history. If the
+  member still runs on it, somebody has promoted a copy.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass, replace
+
+from holdfast.cluster import promotion
+from holdfast.cluster.configuration import MAX_PARENTS, Configuration, Parent
+from holdfast.cluster.raft.membership.histories import Histories
+from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.state import RaftState
+from holdfast.storage import incarnation
+from holdfast.v1 import log_pb2, peer_pb2
+
+logger = logging.getLogger(__name__)
+
+#: A link to a stopped broker breaks well within so many seconds, so a link that lasts proves a copy.
+_COPY_AFTER = 15.0
+#: A running broker makes a broken link again within so many seconds.
+_GONE_AFTER = 3.0
+
+
+@dataclass(slots=True)
+class _Claim:
+    """Holds a peer's handshake that names this node's history as a parent."""
+
+    hello: peer_pb2.Hello
+    #: The first of these is this node's history.
+    parents: list[log_pb2.ParentHistory]
+    heard_at: float
+    believed_at: float
+
+
+class Succession:
+    """Judges the promotions that peers report; on the engine's thread.
+
+    Attributes:
+        fence: why this node is fenced, or an empty text; for any thread.
+    """
+
+    def __init__(self, core: RaftState, roster: Roster, histories: Histories) -> None:
+        self._core = core
+        self._roster = roster
+        self._histories = histories
+        self._claim: _Claim | None = None
+        #: The brokers of a lost site that have reported their fence.
+        self._confirmed: set[str] = set()
+        self.fence = ""
+        with core.store.read() as reader:
+            self._successor = promotion.read_successor(reader)
+        if self._successor.parents:
+            self._take_effect()
+
+    @property
+    def parents(self) -> list[log_pb2.ParentHistory]:
+        """Return the promotions that this node reports in its handshakes."""
+        configuration = self._roster.configuration
+        if self.fence or configuration.history != self._histories.shown:
+            return list(self._successor.parents)
+        return [parent.to_proto() for parent in configuration.parents]
+
+    def hear(self, hello: peer_pb2.Hello) -> None:
+        """Note what an authenticated peer says of promotions. The next tick acts on it."""
+        if hello.fenced and self._roster.configuration.is_unfenced(hello.node_id):
+            self._confirmed.add(hello.node_id)
+        histories = [parent.history for parent in hello.parents]
+        if self.fence or self._claim is not None or self._histories.shown not in histories:
+            return
+        parents = hello.parents[histories.index(self._histories.shown) :]
+        if parents[0] not in self._successor.copies:
+            now = self._core.clock.monotonic()
+            self._claim = _Claim(hello, parents, now, now)
+            self._core.stirred = True
+
+    def without_fenced(self, old: Configuration) -> Configuration | None:
+        """Return the leader's step that records the reported fences, or None if there are none."""
+        self._confirmed = set(filter(old.is_unfenced, self._confirmed))
+        left = tuple(member for member in old.unfenced if member.node_id not in self._confirmed)
+        return replace(old, unfenced=left) if self._confirmed else None
+
+    def tick(self, now: float) -> bool:
+        """Judge a reported promotion, and return True if this node has just left its history."""
+        claim, core = self._claim, self._core
+        if claim is None:
+            return False
+        parent = Parent.from_proto(claim.parents[0])
+        peer = core.followers.get(parent.node_id)
+        if peer is None or peer.member is None or peer.member.directory != parent.directory:
+            self._claim = None
+            return False
+        linked = peer.connected and peer.hello.directory == parent.directory
+        if self._has_restarted(parent) or (linked and now - claim.heard_at >= _COPY_AFTER):
+            self._ignore_copy(parent)
+        elif linked:
+            claim.believed_at = now + _GONE_AFTER
+        elif now >= claim.believed_at:
+            self._claim = None
+            return self._leave(claim, parent)
+        return False
+
+    def _has_restarted(self, parent: Parent) -> bool:
+        with self._core.store.read() as reader:
+            seen = incarnation.read_seen(reader).get(parent.node_id)
+        return seen is not None and seen.directory == parent.directory and seen.starts > parent.starts
+
+    def _ignore_copy(self, parent: Parent) -> None:
+        logger.warning(
+            "a copy of the standby %s was promoted, and this broker ignores it. Stop the copy, and rehearse "
+            "with `holdfast recover` without --promote",
+            parent.node_id,
+        )
+        self._claim = None
+        self._successor.copies.append(parent.to_proto())
+        del self._successor.copies[:-MAX_PARENTS]
+        self._store()
+
+    def _leave(self, claim: _Claim, parent: Parent) -> bool:
+        core = self._core
+        core.journal.before_flush()  # This writes the commit index, on which the shared index depends.
+        shared = promotion.shared_index(core.store.writer(), parent)
+        own = self._roster.configuration.member(core.node_id)
+        site = core.settings.site if own is None else own.site
+        fenced = core.commit_index > shared or any(site in each.lost_sites for each in claim.parents)
+        if not fenced:
+            if claim.hello.fenced:
+                return False  # Only a broker of the promoted history can name that history.
+            logger.warning(
+                "the standby %s was promoted; this broker follows it from log entry %d, and drops %d "
+                "uncommitted entries",
+                parent.node_id,
+                shared,
+                core.journal.last_index - shared,
+            )
+            # The promoted log continues in the same term, so Raft would take these entries for equal ones.
+            core.journal.deleteEntriesFrom(shared + 1 - core.journal.base_index)
+            self._roster.refresh()
+            # Operations that wait for a leader were meant for the former history, so they must expire first.
+            self._histories.follows_from = core.clock.monotonic() + 2 * core.settings.leader_wait
+        history = b"" if fenced else claim.hello.history
+        self._successor = log_pb2.Successor(history=history, parents=claim.parents, fenced=fenced)
+        self._store()
+        self._take_effect()
+        core.count_voters(self._roster.voters)
+        for peer in list(core.followers.values()):
+            if peer.connected:
+                core.transport.disconnect(peer.node_id, f"{parent.node_id} was promoted")
+        return True
+
+    def _store(self) -> None:
+        incarnation.write_successor(self._core.store.writer(), self._successor.SerializeToString())
+        self._core.persist_store()
+
+    def _take_effect(self) -> None:
+        self._roster.leave({parent.history for parent in self._successor.parents})
+        if self._successor.fenced:
+            self.fence = promotion.explain_fence(self._core.node_id, self._successor)
+            logger.error("%s", self.fence)
+        else:
+            self._core.journal.continue_in(self._successor.history)

@@ -1,0 +1,101 @@
+"""``holdfast export-lost``: saves the records of a fenced broker that the promoted standby never got."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from holdfast.cli.framework.options import Json
+from holdfast.cli.output.printing import note, print_json, say, to_json
+from holdfast.common.portability import require_broker_system
+from holdfast.text.sizes import counted
+
+if TYPE_CHECKING:
+    from holdfast.cluster.lost_records import LostRecords
+    from holdfast.storage.topics import TopicRow
+    from holdfast.v1 import records_pb2
+
+
+def export_lost(
+    data_dir: Annotated[
+        Path, typer.Argument(metavar="DIR", help="The data directory of a fenced broker, which is stopped.")
+    ],
+    folder: Annotated[Path, typer.Option("--to", metavar="FOLDER", help="A new or empty folder.")],
+    as_json: Json = False,
+) -> None:
+    """Export the records that a promoted standby never got.
+
+    The command writes TOPIC.ndjson for `holdfast import`, and delayed/TOPIC.ndjson for records that were not
+    due yet. It does not change the broker's data. Use the old broker with the longest log.
+    """
+    require_broker_system("an export from a data directory")
+    from holdfast.cluster.lost_records import LostRecords
+    from holdfast.storage import topics
+    from holdfast.storage.identity import open_existing
+
+    if folder.exists() and any(folder.iterdir()):
+        raise typer.BadParameter(f"{folder} is not empty.", param_hint="'--to'")
+    files: dict[str, int] = {}
+    with open_existing(data_dir) as (store, _, node_id):
+        lost = LostRecords(store.writer(), node_id)
+        for topic in list(topics.scan_by_name(store.writer())):
+            appended = (_row(topic, record) for record in lost.appended(topic))
+            for place, rows in ((folder, appended), (folder / "delayed", _delayed_rows(lost, topic))):
+                path = place / f"{topic.name}.ndjson"
+                if count := _write(path, rows):
+                    files[str(path)] = count
+    if as_json:
+        print_json({"files": files, "shared_index": lost.shared_index, "last_index": lost.last_index})
+        return
+    for name, count in files.items():
+        say(f"{name}: {counted(count, 'record')}")
+    say(f"exported {counted(sum(files.values()), 'record')} that {lost.parent.node_id} never got")
+    note(f"both have the log up to entry {lost.shared_index}; that of {node_id} ends at {lost.last_index}")
+    if files:
+        note("publishers may have retried the newest records at the promoted site; check before you import")
+
+
+def _row(topic: TopicRow, message: records_pb2.Record) -> dict[str, object]:
+    from holdfast import Record
+    from holdfast.cli.actions.reading import as_row
+
+    record = Record(
+        topic.name,
+        message.partition,
+        message.offset,
+        message.key or None,
+        message.value,
+        message.timestamp_us,
+        message.append_time_us,
+        tuple((header.name, header.value) for header in message.headers),
+    )
+    return as_row(record) | {"partitions": topic.partitions}
+
+
+def _delayed_rows(lost: LostRecords, topic: TopicRow) -> Iterator[dict[str, object]]:
+    """Yield rows without a partition, so that ``holdfast import`` does not publish them before their time."""
+    from holdfast.text.time_text import format_time
+    from holdfast.v1 import records_pb2
+
+    for waiting in lost.waiting(topic):
+        row = _row(topic, records_pb2.Record.FromString(waiting.record))
+        del row["partition"], row["offset"], row["append_time_us"]
+        yield row | {"name": waiting.name, "due": format_time(waiting.due_us)}
+
+
+def _write(path: Path, rows: Iterator[dict[str, object]]) -> int:
+    """Write the rows and return their number; without rows, create no file."""
+    from holdfast.cli.actions.exports import whole_file
+
+    first, count = next(rows, None), 0
+    if first is not None:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with whole_file(path) as file:
+            for row in chain([first], rows):
+                file.write((to_json(row) + "\n").encode())
+                count += 1
+    return count

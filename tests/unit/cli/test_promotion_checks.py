@@ -1,0 +1,32 @@
+"""The reasons for which `holdfast recover --promote` refuses."""
+
+import socket
+from types import SimpleNamespace
+
+import pytest
+
+from holdfast.cli.actions import promotion_checks
+
+
+async def test_a_broker_that_answers_prevents_a_promotion():
+    with socket.socket() as port:
+        port.bind(("127.0.0.1", 0))
+        active = {"e1": f"127.0.0.1:{port.getsockname()[1]}"}
+        assert await promotion_checks.objections(active, {}, "aa", 7) == []
+        port.listen()
+        [reason] = await promotion_checks.objections(active, {}, "aa", 7)
+    assert "still answer: e1" in reason
+
+
+@pytest.mark.parametrize(
+    ("history", "last_index", "wanted"),
+    [("bb", 5, "promoted cluster already"), ("aa", 8, "has more data"), ("aa", 7, ""), ("aa", 0, "")],
+)
+async def test_the_other_standbys_are_compared(monkeypatch, capsys, history, last_index, wanted):
+    async def ask(*_):
+        return SimpleNamespace(history=history, last_log_index=last_index)
+
+    monkeypatch.setattr(promotion_checks, "_ask", ask)
+    reasons = await promotion_checks.objections({}, {"w2": ""}, "aa", 7)
+    assert [wanted in reason for reason in reasons] == [True] * bool(wanted)
+    assert ("could not be asked" in capsys.readouterr().err) == (not last_index)

@@ -1,0 +1,348 @@
+"""Promotion of a standby, and the return of the old site: real services and clients, in virtual time."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from holdfast.chaos.sim.network import address_of, peer_address_of
+from holdfast.chaos.sim.plan import Plan, make_plan
+from holdfast.chaos.sim.run import run
+from holdfast.chaos.sim.sabotage import NONE
+from holdfast.chaos.sim.site_loss import SiteLoss
+from holdfast.cli.actions.member_checks import still_to_remove
+from holdfast.cli.commands.export_lost import export_lost
+from holdfast.client.options import ClientOptions
+from holdfast.cluster import promotion
+from holdfast.cluster.configuration import MAX_PARENTS, Parent
+from holdfast.cluster.levels import LATEST
+from holdfast.cluster.lost_records import LostRecords
+from holdfast.errors import (
+    FailedPreconditionError,
+    HistoryChangedError,
+    InvalidArgumentError,
+    UnavailableError,
+)
+from holdfast.operations.sites import of_sites
+from holdfast.rpc.peer.tcp import HELLO_BYTES
+from holdfast.storage import topics
+from holdfast.storage.identity import open_store
+from holdfast.v1 import peer_pb2
+
+
+class Sites(SiteLoss):
+    """Runs n1 in site east and standbys from n2 on, with the record `a` in topic `t`."""
+
+    def __init__(self, standbys, **settings):
+        super().__init__(
+            Plan(1, nodes=1, settings=1, storm=0.0, faults=(), level=LATEST, spares=standbys), NONE
+        )
+        self.cluster.settings = replace(self.cluster.settings, **settings)
+        self.found()
+        self.process = self.front.process("client")
+        self.bus = self.client("n1")
+        self.run(self.bus.create_topic("t", partitions=1))
+        self.publish(b"a")
+
+    def applying(self, node, index, entry):
+        """Allow different entries within a site, because the tests promote the wrong standby, too."""
+
+    def client(self, *node_ids, **options):
+        options = ClientOptions(trace_context=False, **options)
+        return self.run(self.process.client(options, endpoints=list(map(address_of, node_ids))).start())
+
+    def run(self, work):
+        task = self.process.loop.create_task(work)
+        assert self.cluster.run_until(task.done, 90)
+        return task.result()
+
+    def publish(self, *values, bus=None):
+        self.run((bus or self.bus).publish_many("t", values))
+        self.cluster.run_for(0.2)
+
+    def values(self, node_id, **options):
+        bus = self.client(node_id, discover=False)
+
+        async def read():
+            return [record.value async for record in bus.replay("t", **options)]
+
+        return self.run(read())
+
+    def core(self, node_id):
+        return self.cluster.nodes[node_id].engine.core
+
+    def lose_east(self):
+        self.cluster.crash("n1")
+        self.promote("n2")
+        self.cluster.run_for(2)
+
+    def lost(self, node_id):
+        self.cluster.crash(node_id)
+        writer = self.cluster.nodes[node_id].store.writer()
+        return [record.value for record in LostRecords(writer, node_id).appended(topics.find(writer, "t"))]
+
+    def hello_of_copy(self):
+        """Return the handshake that a promoted copy of n2's directory would send."""
+        with self.cluster.nodes["n2"].store.read() as reader:
+            parents = [promotion.plan(reader, "n2").parent.to_proto()]
+        return peer_pb2.Hello(node_id="n2", max_level=LATEST, history=b"copy", parents=parents)
+
+
+@pytest.fixture
+def make():
+    made = []
+
+    def make(standbys=1, **settings):
+        made.append(Sites(standbys, **settings))
+        return made[-1]
+
+    yield make
+    for sites in made:
+        assert sites.violations == []
+        sites.front.close()
+
+
+def test_a_lone_standby_becomes_the_cluster_and_clients_follow(make):
+    """Covers etcd's report 13213: forcing a learner to lead removed all voters."""
+    sites = make()
+    sites.cut_off(["n2"])
+    sites.publish(b"lost")
+    sites.lose_east()
+    sites.publish(b"b")
+    assert sites.values("n2") == [b"a", b"b"]
+
+
+def test_the_other_standbys_keep_their_data_and_vote(make):
+    """Covers etcd's report 12285: a forced recovery failed if the log had added learners."""
+    sites = make(3)
+    directories = [sites.cluster.nodes[node_id].directory for node_id in ("n3", "n4")]
+    sites.cluster.crash("n4")
+    sites.publish(b"b")
+    sites.lose_east()
+    sites.cluster.start("n4")
+    assert sites.cluster.run_until(lambda: len(sites.cluster.configuration.voters) == 3)
+    sites.cluster.settle()
+    sites.cluster.crash("n2")
+    sites.publish(b"c")
+    assert sites.values("n3") == sites.values("n4") == [b"a", b"b", b"c"]
+    assert [sites.cluster.nodes[node_id].directory for node_id in ("n3", "n4")] == directories
+
+
+def test_a_snapshot_brings_no_old_member_back(make):
+    """Covers etcd's report 20893: members in a snapshot survived a forced recovery."""
+    sites = make(2, keep_entries=2, keep_entries_for_laggards=2)
+    sites.cluster.crash("n3")
+    for _ in range(8):
+        sites.publish(b"b")
+    sites.lose_east()
+    sites.core("n2").journal.trim(sites.core("n2").applied_index, 100)
+    sites.cluster.start("n3")
+    sites.cluster.settle()
+    sites.cluster.restart("n3")
+    assert [member.node_id for member in sites.core("n3").roster.configuration.members] == ["n2", "n3"]
+    assert sites.values("n3") == [b"a"] + [b"b"] * 8
+
+
+def test_a_standby_follows_a_topic_that_is_created_again(make):
+    """Covers nats-server's report 6206: a copy stalled after its origin was created again."""
+    sites = make()
+    sites.run(sites.bus.delete_topic("t"))
+    sites.run(sites.bus.create_topic("t", partitions=1))
+    sites.publish(b"new", bus=sites.client("n1"))
+    sites.lose_east()
+    assert sites.values("n2") == [b"new"]
+
+
+def test_the_old_site_becomes_a_standby_and_can_be_promoted_in_turn(make):
+    """Covers nats-server's report 6552, which asks for a promotion and a way back."""
+    sites = make()
+    cut = sites.run(sites.bus.cut())
+    sites.lose_east()
+    sites.publish(b"b")
+    sites.cluster.renew("n1")
+    sites.run(sites.client("n2").add_broker("n1", client=address_of("n1"), peer=peer_address_of("n1")))
+    sites.publish(b"c")
+    sites.cluster.settle()
+    sites.cluster.crash("n2")
+    sites.promote("n1")
+    sites.publish(b"d")
+    assert sites.values("n1") == [b"a", b"b", b"c", b"d"]
+    assert sites.values("n1", end=cut) == [b"a"]
+
+
+def test_calls_at_another_standby_do_not_slip_into_the_promoted_history(make):
+    sites = make(2)
+    near = sites.client("n3", discover=False)
+
+    async def follow():
+        return [record async for record in near.replay("t", follow=True)]
+
+    replay = sites.process.loop.create_task(follow())
+    sites.cluster.run_for(0.5)
+    sites.cluster.crash("n1")
+    sites.cluster.run_for(0.1)
+    delete = sites.process.loop.create_task(near.delete_topic("t"))
+    sites.cluster.run_for(0.1)
+    sites.promote("n2")
+    assert sites.cluster.run_until(lambda: replay.done() and delete.done())
+    assert [type(call.exception()) for call in (replay, delete)] == [HistoryChangedError] * 2
+    sites.cluster.settle()
+    assert sites.values("n2") == [b"a"]
+
+
+def test_a_cut_in_the_lost_part_is_refused(make):
+    sites = make()
+    sites.cut_off(["n2"])
+    sites.publish(b"lost")
+    cut = sites.run(sites.bus.cut())
+    sites.lose_east()
+    sites.publish(b"b")
+    with pytest.raises(InvalidArgumentError, match="n2 was promoted"):
+        sites.values("n2", end=cut)
+
+
+def test_a_cut_off_site_accepts_records_until_it_meets_the_promoted_one(make):
+    sites = make()
+    old, unaware = sites.core("n1").journal.history, sites.client("n1", discover=False)
+    sites.cut_off(["n2"])
+    sites.promote("n2")
+    sites.cluster.run_for(1)
+    sites.publish(b"lost", bus=unaware)
+    sites.publish(b"b", bus=sites.client("n1"))
+    assert "have not heard of it: n1" in sites.run(sites.bus.cluster_health()).problem
+    assert not sites.cluster.configuration.has_fenced(old)
+    sites.cluster.network.heal_all()
+    assert sites.cluster.run_until(lambda: sites.cluster.configuration.has_fenced(old))
+    sites.cut_off(["n2"])
+    for _ in ("before a restart", "after it"):
+        assert sites.fenced() == ["n1"]
+        with pytest.raises(UnavailableError, match="n1 is fenced"):
+            sites.run(unaware.topic("t", timeout=3))
+        sites.cluster.restart("n1")
+        sites.cluster.run_for(1)
+    assert [each.role for each in sites.run(sites.bus.cluster_health()).brokers] == ["fenced", "leader"]
+    assert sites.values("n2") == [b"a", b"b"]
+    assert sites.lost("n1") == [b"lost"]
+
+
+def test_the_export_has_lost_and_delayed_records_and_can_be_repeated(make, tmp_path):
+    sites = make()
+    sites.run(sites.bus.publish_later("t", b"kept", delay=3600))
+    sites.publish(b"b")
+    sites.cut_off(["n2"])
+    sites.run(sites.bus.publish_later("t", b"later", delay=3600))
+    sites.publish(b"lost")
+    sites.lose_east()
+    with pytest.raises(FailedPreconditionError, match="n1 is not fenced"):
+        sites.lost("n1")
+    sites.cluster.network.heal_all()
+    sites.cluster.start("n1")
+    assert sites.cluster.run_until(sites.fenced)
+    store = open_store(tmp_path / "n1", "sim", "n1", 1 << 24)
+    for table, rows in sites.back_up("n1").items():
+        for key, value in rows:
+            store.writer().put(table, key, value)
+    store.commit()
+    store.close()
+    for folder in (tmp_path / "first", tmp_path / "second"):
+        export_lost(tmp_path / "n1", folder)
+        assert json.loads((folder / "t.ndjson").read_text())["value"] == "lost"
+        assert json.loads((folder / "delayed/t.ndjson").read_text())["value"] == "later"
+
+
+def test_a_client_never_returns_to_the_old_site(make):
+    sites = make()
+    sites.lose_east()
+    sites.publish(b"b")
+    sites.cluster.crash("n2")
+    sites.cluster.start("n1")
+    publish = sites.process.loop.create_task(sites.bus.publish_many("t", [b"c"]))
+    assert not sites.cluster.run_until(publish.done, 8)
+    sites.cluster.start("n2")
+    assert sites.cluster.run_until(publish.done)
+    assert sites.values("n2") == [b"a", b"b", b"c"]
+
+
+def test_a_lost_broker_can_be_declared_gone_and_is_still_fenced_if_it_returns(make):
+    sites = make()
+    sites.lose_east()
+    bus = sites.client("n2")
+    assert "not fenced yet: n1" in next(of_sites(sites.run(bus.cluster_health()))).title
+    assert still_to_remove(sites.run(bus.status()), ["n1"]) == ["n1"]
+    sites.run(bus.remove_broker("n1"))
+    assert sites.run(bus.status()).unfenced == ()
+    sites.cluster.start("n1")
+    assert sites.cluster.run_until(sites.fenced)
+
+
+def test_a_standby_that_has_committed_more_is_fenced_with_its_data(make):
+    sites = make(2)
+    sites.cut_off(["n2"])
+    sites.publish(b"more")
+    sites.lose_east()
+    assert sites.fenced() == ["n3"]
+    assert sites.lost("n3") == [b"more"]
+
+
+def test_an_uncommitted_entry_does_not_pass_for_the_promotion(make):
+    sites = make(2)
+    sites.cut_off(["n2", "n3"])
+    log = sites.core("n3").journal
+    log.add(log.command(log.last_index), log.last_index + 1, log.last_term)
+    sites.lose_east()
+    sites.cluster.settle()
+    assert log.configuration == sites.core("n2").journal.configuration
+    assert sites.values("n3") == [b"a"]
+
+
+def test_two_promoted_standbys_keep_their_data_and_are_reported(make):
+    sites = make(2)
+    sites.cluster.crash("n3")
+    sites.lose_east()
+    sites.promote("n3")
+    sites.cluster.run_for(2)
+    assert "lead clusters of their own" in sites.run(sites.client("n2").cluster_health()).problem
+    assert sites.values("n2") == sites.values("n3") == [b"a"]
+    with pytest.raises(FailedPreconditionError, match="promoted already"):
+        sites.promote("n3")
+
+
+@pytest.mark.parametrize("original", ["restarted", "running", "removed"])
+def test_a_promoted_copy_does_not_stop_production(make, original):
+    sites = make()
+    hello = sites.hello_of_copy()
+    if original == "restarted":
+        sites.cluster.restart("n2")
+    elif original == "running":
+        sites.core("n1").greeting.refusal(hello, 1)
+        sites.cluster.run_for(1)
+        sites.cluster.network.reconnect("n1", "n2")
+        sites.cluster.run_for(15)
+    sites.publish(b"b")
+    sites.cluster.crash("n2")
+    if original == "removed":
+        sites.run(sites.bus.remove_broker("n2"))
+    sites.cluster.restart("n1")
+    assert sites.core("n1").greeting.refusal(hello, 1)
+    sites.cluster.run_for(4)
+    assert not sites.fenced()
+    sites.publish(b"c")
+
+
+def test_a_recovery_without_promotion_fences_nobody(make):
+    sites = make()
+    sites.restore("n2", sites.back_up("n2"))
+    sites.cluster.run_for(4)
+    sites.publish(b"b")
+    assert sites.values("n1") == [b"a", b"b"]
+
+
+def test_all_parents_fit_into_a_handshake():
+    parent = Parent(bytes(16), *[2**63] * 4, "n" * 63, bytes(16), 2**63, ("a" * 63, "b" * 63))
+    assert peer_pb2.Hello(parents=[parent.to_proto()] * MAX_PARENTS).ByteSize() < HELLO_BYTES - 1500
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 2])
+def test_a_site_is_lost_under_running_clients(seed):
+    assert run(make_plan(seed, scenario="site_loss")).violations == ()
