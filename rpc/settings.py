@@ -257,7 +257,8 @@ class Settings(Section, frozen=True):
     #: this broker.
     zone: str = ""
     #: Site in which this broker runs, such as `east`. A site contains zones. Only the brokers of the active
-    #: site vote; a broker that is added from another site is a standby. Letter case is ignored.
+    #: site vote; a broker that is added from another site is a standby. Letter case is ignored. Once a
+    #: cluster has two sites, a changed value has no effect, and `holdfast cluster status` reports it.
     site: str = ""
     #: Address on which the broker listens for clients. Port 0 picks a free port.
     listen: str = "127.0.0.1:7450"
