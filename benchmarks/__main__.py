@@ -35,6 +35,7 @@ BENCHMARKS = {
     "scrapes": ("scrapes", "the cost of a scrape of the metrics"),
     "security": ("security", "the same work with and without TLS and permissions"),
     "snapshots": ("snapshots", "the processor time to send and to receive a snapshot"),
+    "standby": ("standby", "a distant standby: its lag, a switch, a promotion, and its cost when frozen"),
     "tables": ("tables", "loading a table of a million keys"),
     "telemetry": ("telemetry", "the same work with and without traces and metrics"),
     "tenants": ("tenants", "how long tenants wait behind another tenant's backlog"),

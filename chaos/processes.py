@@ -87,17 +87,20 @@ class LocalCluster:
             env |= self.security.settings(node_id, only=True)
         return BrokerProcess(node_id, self._directory / node_id, client, peer, env, self._keep)
 
-    def start_waiting(self, timeout: float = 30.0, *, site: str = "") -> BrokerProcess:
+    def start_waiting(
+        self, timeout: float = 30.0, *, site: str = "", settings: Mapping[str, str] | None = None
+    ) -> BrokerProcess:
         """Start one more broker, which waits to be added: by ``holdfast cluster add``, then ``admit``.
 
         Args:
             site: the broker's site, if it differs from ``HOLDFAST_SITE`` in the cluster's settings.
+            settings: further variables of this broker alone.
 
         Raises:
             DeadlineExceededError: it does not answer within ``timeout`` seconds.
         """
         broker = self._make(*free_ports(1, run=_PORTS_OF_BROKER))
-        broker.env["HOLDFAST_JOIN"] = "true"
+        broker.env.update(settings or {}, HOLDFAST_JOIN="true")
         if site:
             broker.env["HOLDFAST_SITE"] = site
         self.waiting[broker.node_id] = broker
