@@ -164,7 +164,7 @@ CALLS: dict[str, Call] = {
     "Schemas/SetSchema": Call(
         schemas_pb2.SetSchemaRequest(topic="out", document="{}", warn_only=True), ("manage out",)
     ),
-    "Schemas/GetSchema": Call(schemas_pb2.GetSchemaRequest(topic="out"), ("publish out",)),
+    "Schemas/GetSchema": Call(schemas_pb2.GetSchemaRequest(topic="out"), ("consume out",)),
     "Schemas/DeleteSchema": Call(schemas_pb2.DeleteSchemaRequest(topic="out"), ("manage out",)),
     "Delays/Transact": Call(DELAY, ("publish out",)),
     "Delays/ListDelayed": Call(timers_pb2.ListDelayedRequest(topic="out"), ("consume out",)),
