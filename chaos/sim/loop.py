@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
 from concurrent.futures import Executor
@@ -217,6 +218,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._tasks_made = 0
         self._ages: WeakKeyDictionary[asyncio.Task[Any], int] = WeakKeyDictionary()
         self._burying = False
+        self._thread = threading.get_ident()
 
     # -- time ---------------------------------------------------------------------
 
@@ -236,6 +238,9 @@ class SimLoop(asyncio.AbstractEventLoop):
     def call_soon_threadsafe(
         self, callback: Callable[[Unpack[_Ts]], object], *args: *_Ts, context: Context | None = None
     ) -> asyncio.Handle:
+        # A real thread, such as a client's watch for blocked loops, would make a run depend on real time.
+        if threading.get_ident() != self._thread:
+            raise RuntimeError("a simulated loop is closed to other threads")
         return self.call_soon(callback, *args, context=context)
 
     def call_at(

@@ -52,5 +52,8 @@ def test_what_handlers_are_promised_holds_and_there_is_something_to_judge() -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [13, 24])
-def test_a_run_is_the_same_again(seed: int) -> None:
-    assert run(_plan(seed)).trace == run(_plan(seed)).trace
+def test_a_run_is_the_same_again(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    first = run(_plan(seed)).trace
+    # As on a slow machine, the thread that watches for blocked loops now wakes during the run.
+    monkeypatch.setattr("holdfast.client.handlers.loop_watch._ASKED", 1000)
+    assert run(_plan(seed)).trace == first
