@@ -7,7 +7,7 @@ from typing import Any
 
 from holdfast import GroupDefinition, GroupDiagnosis, GroupInfo, RetryingRecord
 from holdfast.cli.output import group_diagnosis
-from holdfast.cli.output.printing import print_json, print_table, say
+from holdfast.cli.output.printing import note, print_json, print_table, say
 from holdfast.text.durations import human_duration
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, readable
@@ -144,6 +144,21 @@ def print_retries(records: list[RetryingRecord], as_json: bool) -> None:
             for record in records
         ],
     )
+    _print_tracebacks(records)
+    note("to act on a record: holdfast group retry|dead-letter|discard GROUP 'RECORD'")
+
+
+def _print_tracebacks(records: list[RetryingRecord]) -> None:
+    """Print each distinct traceback once, on standard error so that scripts read only the table."""
+    places: dict[str, list[str]] = {}
+    for record in records:
+        if record.traceback:
+            place = format_place(record.topic, record.partition, record.offset)
+            places.setdefault(record.traceback, []).append(place)
+    for traceback, (first, *others) in places.items():
+        note(f"{first} and {len(others)} more failed at:" if others else f"{first} failed at:")
+        for line in traceback.splitlines():
+            note(f"  {plain(line)}")
 
 
 def _state(record: RetryingRecord) -> str:

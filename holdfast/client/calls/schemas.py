@@ -154,6 +154,8 @@ class SchemaCalls(Calls):
             schema = info.document
         if decode is None and inspect.isroutine(schema):
             decode = schema
+        # Replays and handlers pass deletions to the user's function, so the check does too.
+        decodes_deletions = decode is not None
         if decode is None and isinstance(schema, dict | bool):
             decode = _validating(schema)
         if (decoder := chosen_decoder(schema, decode)) is None:
@@ -167,7 +169,7 @@ class SchemaCalls(Calls):
         )
         async with aclosing(replay) as records:
             async for record in records:
-                if is_deletion(record.key, record.value, compacted=compacted):
+                if not decodes_deletions and is_deletion(record.key, record.value, compacted=compacted):
                     deletions += 1
                     continue
                 checked += 1

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import logging
 import math
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
@@ -29,6 +30,8 @@ from holdfast.client.model.types import Record
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import bus_pb2
+
+_log = logging.getLogger(__name__)
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -337,6 +340,13 @@ class Handler(Generic[P, R]):
 
     def _decoder(self) -> Decoder:
         if self.options.decode is not None:
+            if inspect.iscoroutinefunction(self.options.decode):
+                # This is no error, because a handler written for a release may await its payload.
+                _log.warning(
+                    "group %s: decode= is async, so the handler gets a coroutine in place of the payload. "
+                    "Define the decoder without async",
+                    self.options.group,
+                )
             return guarded(self.options.decode)
         if not self.signature.takes(signature.PAYLOAD):
             if self.options.payload is not None:

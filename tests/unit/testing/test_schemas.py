@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from holdfast import Ack, GroupDefinition, Nack, Transaction
+from holdfast import Ack, GroupDefinition, Nack, Transaction, subscriber
 from holdfast.client.transport.endpoint import PUBLISH, Method
 from holdfast.cluster.commands import encode_op
 from holdfast.errors import (
@@ -363,6 +363,23 @@ async def test_check_schema_uses_the_real_decoder_and_decode_upgrades_records(bu
     assert [each.payload async for each in bus.replay("raw", decode=upgrade)] == [Order(1)] * 4
     async with bus.table("raw", decode=upgrade) as table:
         assert dict(table) == {"a": Order(1)}
+
+
+async def test_a_check_passes_deletions_to_a_function_as_a_replay_does(bus):
+    await bus.create_topic("latest", compact_after_ms=3_600_000)
+    await bus.publish("latest", b"", key="gone")
+    assert (await bus.check_schema("latest", decode=json.loads)).failed == 1
+    assert (await bus.check_schema("latest", decode=lambda value: value or None)).ok
+    assert (await bus.check_schema("latest", {"type": "object"})).deletions == 1
+
+
+def test_a_handler_warns_of_an_async_decoder(caplog):
+    async def upgrade(value): ...
+
+    @subscriber("raw", group="billing", decode=upgrade)
+    async def handle(order): ...
+
+    assert "group billing: decode= is async" in caplog.text
 
 
 async def test_an_async_decoder_does_not_pass_a_check_unrun(bus):
