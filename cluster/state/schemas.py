@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from holdfast.cluster.state.context import EntryContext
-from holdfast.errors import FailedPreconditionError, LimitExceededError, UnavailableError
+from holdfast.errors import FailedPreconditionError, HoldfastError, LimitExceededError, UnavailableError
 from holdfast.storage import schemas, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -67,7 +67,14 @@ def check_revision(topic: TopicRow, revision: int) -> None:
 
 def schema_changed(topic: TopicRow) -> UnavailableError:
     """Return the error that makes a client send its records again, so that they are checked again."""
-    return UnavailableError(f"the schema of topic {topic.name!r} has just changed; retry")
+    return UnavailableError(
+        f"the schema of topic {topic.name!r} has just changed; retry", metadata={"changed": "schema"}
+    )
+
+
+def is_schema_change(error: HoldfastError) -> bool:
+    """Tell whether an error is from ``schema_changed``. The same operation can then never succeed."""
+    return error.metadata.get("changed") == "schema"
 
 
 def read_schema(r: Reader, topic: TopicRow, version: int = 0) -> schemas_pb2.SchemaVersion | None:

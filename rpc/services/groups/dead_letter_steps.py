@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from functools import partial
 
 from holdfast.cluster.delivery.dead_letters.redrive import (
@@ -15,6 +15,7 @@ from holdfast.cluster.delivery.dead_letters.redrive import (
     still_stored,
 )
 from holdfast.cluster.delivery.log.reading import PartitionRef
+from holdfast.cluster.state.schemas import is_schema_change
 from holdfast.errors import (
     AlreadySettledError,
     DeadlineExceededError,
@@ -46,6 +47,8 @@ _MAX_OFFSETS = 10_000
 
 #: An operation that takes these off the list, and its batches.
 Build = Callable[[Sequence[Found]], tuple[log_pb2.Op, list[bytes]]]
+#: Checks letters against the present schemas, and returns those that pass.
+Recheck = Callable[[Sequence[Found]], Awaitable[list[Found]]]
 
 _TRANSIENT = (
     UnavailableError,
@@ -202,10 +205,11 @@ class Steps:
         self._build = build
         self._time = time
 
-    async def take(self, chosen: Sequence[Found]) -> Taken:
+    async def take(self, chosen: Sequence[Found], recheck: Recheck | None = None) -> Taken:
         """Take dead letters off the list, skipping those that were taken off or erased meanwhile.
 
         A refused step is halved until the letter at fault stands alone; that letter stays listed.
+        A step that a new schema has overtaken goes through ``recheck``, and is built again.
 
         Raises:
             LimitExceededError: too many letters are settled beyond the first one that is still listed.
@@ -226,8 +230,11 @@ class Steps:
                 await self._bridge.barrier(CALL_SECONDS)
                 with self._store.read() as reader:
                     waiting.append(still_listed(reader, self._topic, step))
-            except (*_TRANSIENT, LimitExceededError):
-                raise
+            except (*_TRANSIENT, LimitExceededError) as error:
+                if recheck is None or not is_schema_change(error):
+                    raise
+                await self._bridge.barrier(CALL_SECONDS)
+                waiting.append(await recheck(step))
             except HoldfastError as error:
                 if len(step) > 1:
                     half = len(step) // 2
@@ -257,7 +264,7 @@ class Steps:
                 result, _ = await self._bridge.submit(op, CALL_SECONDS)
             except _TRANSIENT as error:
                 uncertain = uncertain or isinstance(error, OutcomeUnknownError | DeadlineExceededError)
-                if self._time.now() + pause >= deadline:
+                if is_schema_change(error) or self._time.now() + pause >= deadline:
                     raise
             else:
                 return uncertain or not result.transact.repeated_call

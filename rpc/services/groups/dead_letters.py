@@ -124,7 +124,7 @@ class DeadLetterService(Service):
                     for step in () if request.dry_run else cut(chosen, plan.max_records, _STEP_BYTES):
                         admitted = await plan.admit(step)
                         await self._time.sleep(spacing.take(len(admitted) / rate, self._time.now()))
-                        taken = await steps.take(admitted)
+                        taken = await steps.take(admitted, plan.recheck)
                         left -= taken.records
                         progress.redriven += taken.records
                         if taken.error is not None:

@@ -48,12 +48,13 @@ class RedriveSteps:
             if len(self._planned) >= most:
                 break
             self.progress.matched += 1
-            outcome = await self._node.pacer.run(partial(self._plan, found))
-            if isinstance(outcome, Planned):
-                self._planned[found] = outcome
-            else:
-                self.refuse(1, outcome)
+            await self._add(found)
         return list(self._planned)
+
+    async def recheck(self, step: Sequence[Found]) -> list[Found]:
+        """Plan chosen letters again under the present definitions, and return those that still pass."""
+        self._redrive = self._new_redrive()
+        return [found for found in step if await self._add(found)]
 
     @property
     def max_records(self) -> int:
@@ -91,6 +92,15 @@ class RedriveSteps:
         """Count letters that stay listed."""
         self.progress.refused += letters
         self.progress.last_error.CopyFrom(to_wire(error))
+
+    async def _add(self, found: Found) -> bool:
+        """Add a letter to the plan, or count it as refused and return False."""
+        outcome = await self._node.pacer.run(partial(self._plan, found))
+        if isinstance(outcome, HoldfastError):
+            self.refuse(1, outcome)
+            return False
+        self._planned[found] = outcome
+        return True
 
     def _new_redrive(self) -> Redrive:
         node, request = self._node, self._request

@@ -17,7 +17,6 @@ from holdfast.errors import (
     OutcomeUnknownError,
     SchemaError,
     SequenceGapError,
-    UnavailableError,
 )
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.publish import schema_check
@@ -185,9 +184,11 @@ async def test_handlers_redrives_and_schedules_store_once_across_a_schema_change
     set_schema_before_next_entry(test, monkeypatch, "orders", "true")
     await test.advance(5)
     assert test.attempts("copy") == [1, 1]
+    set_schema_before_next_entry(test, monkeypatch, "orders", "false")
+    result = await bus.redrive_dead_letters("dead", to="orders", force=True)
+    assert (result.matched, result.redriven, result.refused) == (1, 0, 1)
+    await bus.delete_schema("orders")
     set_schema_before_next_entry(test, monkeypatch, "orders", "{}")
-    with pytest.raises(UnavailableError, match="has just changed"):
-        await bus.redrive_dead_letters("dead", to="orders", force=True)
     assert (await bus.redrive_dead_letters("dead", to="orders", force=True)).redriven == 1
     await bus.set_schedule("tick", "orders", GOOD, every=86_400)
     await bus.run_schedule("tick")
