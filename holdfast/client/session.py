@@ -93,8 +93,8 @@ class Session:
         """End all parts, each whatever becomes of the others.
 
         Args:
-            failed: by an exception, which is what the caller hears of: consumers leave at once, and what was
-                published has a few seconds.
+            failed: by an exception, which is what the caller hears of: waiting records and acks have a few
+                seconds, and members end without leaving their groups.
 
         Raises:
             HoldfastError: the first thing that was lost; never when it has failed already.
@@ -106,7 +106,8 @@ class Session:
         loop_lives = True
         try:
             if failed:
-                await self._send_rest()
+                settling = [member.settled(LAST_SECONDS) for member in self.subscriptions]
+                await self._all([*settling, self._send_rest()])
             else:
                 await self._all([subscription.close() for subscription in list(self.subscriptions)])
                 await self._all([self.keyed.close(), self.producers.close()])

@@ -171,3 +171,23 @@ async def test_two_who_close_at_once_both_wait_for_the_end() -> None:
         assert [type(result) for result in results] == [UnknownTopicError, type(None)]
         with pytest.raises(ClosedError):
             bus.send("no", b"0")
+
+
+async def test_acks_before_an_exception_arrive_although_the_member_was_not_closed(monkeypatch) -> None:
+    async with FakeCluster() as cluster:
+
+        async def fail() -> None:
+            async with holdfast.connect(cluster.endpoints) as bus:
+                await bus.create_topic("t")
+                await bus.publish_many("t", [b"0", b"1"])
+                member = await bus.subscribe("t", "g").__aenter__()
+                (record,) = await member.take(1)
+                # The member keeps its acks, as it does during a broker's ack interval.
+                monkeypatch.setattr(member, "_soon", lambda: None)
+                await bus.publish("t", b"2")
+                record.ack()
+                raise ZeroDivisionError
+
+        with pytest.raises(ZeroDivisionError):
+            await fail()
+        assert list(cluster.committed.values()) == [1]
