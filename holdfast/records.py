@@ -102,10 +102,15 @@ class DecodedBatch:
         "_values",
         "count",
         "header_column",
+        "size",
     )
 
-    def __init__(self, records: records_pb2.Records, count: int, column: ValueColumn | None = None) -> None:
+    def __init__(
+        self, records: records_pb2.Records, count: int, column: ValueColumn | None = None, size: int = 0
+    ) -> None:
         self.count = count
+        #: The bytes of all records, without compression.
+        self.size = size
         self.header_column = HeaderColumn(records, count) if records.headers else None
         self._records = records
         #: Where the values are, when ``records`` holds the other columns only.
@@ -298,9 +303,9 @@ def decode_batch(data: bytes | OpenBatch, *, max_bytes: int = 64 << 20) -> Decod
         RecordTooLargeError: the records are larger than ``max_bytes``.
     """
     batch = data if isinstance(data, OpenBatch) else _open(data)
-    records, column, _ = _parse_records(batch, max_bytes)
+    records, column, size = _parse_records(batch, max_bytes)
     _check_columns(records, batch.count, column)
-    return DecodedBatch(records, batch.count, column)
+    return DecodedBatch(records, batch.count, column, size)
 
 
 def uncompressed_size(data: bytes) -> int:

@@ -12,10 +12,12 @@ from functools import partial
 from itertools import groupby
 from typing import cast
 
-from holdfast.client.model.types import Batch
+from holdfast.client.consuming.resuming import caller_waits
+from holdfast.client.model.types import Batch, decoded_extent
 
-#: A bundle ends with the batch that brings it to this many records.
+#: A bundle ends with the batch that brings it to this many records, or to this many newly decoded bytes.
 MAX_RECORDS = 64
+MAX_BYTES = 1 << 20
 
 
 class Bundler:
@@ -23,7 +25,9 @@ class Bundler:
 
     def __init__(self) -> None:
         self._ready: list[Batch | Callable[[], object]] = []
-        self._records = 0
+        self._records = self._bytes = 0
+        #: The base offset of the decoded batch that was counted last, by topic and partition.
+        self._counted: dict[tuple[str, int], int] = {}
         self._wanted, self._arrived = asyncio.Event(), asyncio.Event()
 
     def in_order(self, callback: Callable[..., object]) -> Callable[..., None]:
@@ -54,7 +58,7 @@ class Bundler:
                     await self._arrived.wait()
                     self._wanted.clear()
                 self._arrived.clear()
-                ready, self._ready, self._records = self._ready, [], 0
+                ready, self._ready, self._records, self._bytes = self._ready, [], 0, 0
                 for are_calls, items in groupby(ready, callable):
                     if not are_calls:
                         yield cast("list[Batch]", list(items))
@@ -68,17 +72,27 @@ class Bundler:
 
     async def _read(self, batches: AsyncGenerator[Batch, None]) -> Exception | None:
         """Read on while the caller waits, and return the error that ended the replay."""
+        caller_waits.set(self._wanted)
         try:
             async with aclosing(batches):
                 async for batch in batches:
                     self._add(batch)
-                    self._records += len(batch)
-                    if self._records >= MAX_RECORDS:
+                    self._count(batch)
+                    if self._records >= MAX_RECORDS or self._bytes >= MAX_BYTES:
                         self._wanted.clear()
                     await self._wanted.wait()
         except Exception as error:  # noqa: BLE001  (``bundles`` raises it, unless the caller has left)
             return error
         return None
+
+    def _count(self, batch: Batch) -> None:
+        """Count a batch. The parts of a merged replay share a decoded batch, whose bytes count once."""
+        self._records += len(batch)
+        place = batch.topic, batch.partition
+        base_offset, size = decoded_extent(batch)
+        if self._counted.get(place) != base_offset:
+            self._counted[place] = base_offset
+            self._bytes += size
 
     def _add(self, item: Batch | Callable[[], object]) -> None:
         self._ready.append(item)

@@ -6,6 +6,7 @@ import asyncio
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Callable, Iterator
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
@@ -31,6 +32,9 @@ _SILENCE_SECONDS = 5.0
 #: A replay that follows checks for a new history after this long without a message. Its broker may be left
 #: over from the old history, and would stay silent for ever.
 _IDLE_SECONDS = 10.0
+
+#: A task that reads ahead puts an event here, which is set while its caller waits for records.
+caller_waits: ContextVar[asyncio.Event | None] = ContextVar("caller_waits", default=None)
 
 _Request = TypeVar("_Request", bus_pb2.ReplayRequest, bus_pb2.ReplayMergedRequest)
 
@@ -153,7 +157,7 @@ class ResumingReplay(ABC, Generic[_Request]):
                 raise error
             if type(error) is not UnavailableError:
                 said = error
-            if answered:
+            if await _wait_for_busy_caller() or answered:
                 # A quiet topic and a slow caller are no time without a broker.
                 deadline = loop.time() + self._timeout
             delay = backoff.after(error)
@@ -222,3 +226,12 @@ class ResumingReplay(ABC, Generic[_Request]):
             except TimeoutError:
                 raise DeadlineExceededError(f"no answer to a replay of {self._name}") from None
         return response if isinstance(response, ReplayMessage) else None
+
+
+async def _wait_for_busy_caller() -> bool:
+    """Wait until the caller wants records, and tell whether it was busy."""
+    waits = caller_waits.get()
+    if waits is None or waits.is_set():
+        return False
+    await waits.wait()
+    return True

@@ -403,6 +403,11 @@ class Batch:
         return [column[index] for index in pick]
 
 
+def decoded_extent(batch: Batch) -> tuple[int, int]:
+    """Return the base offset and the bytes of the decoded batch that these records keep in memory."""
+    return batch.offsets[0] - batch._pick[0], batch._columns.size
+
+
 def select_copies(batch: Batch, keeps: Callable[[Headers], bool]) -> Batch:
     """Return a batch without the redriven copies that a test of their headers rejects."""
     if not may_have_copies(batch._columns):
