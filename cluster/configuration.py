@@ -61,6 +61,7 @@ class Parent:
         last_delayed: the number of the last delayed record that the standby had applied.
         node_id, directory, starts: the standby, its former data directory, and the count of starts on it.
         lost_sites: the other sites that had voters.
+        child: the promoted history. It tells the promotion of an idle standby from that of its copy.
     """
 
     history: bytes
@@ -72,6 +73,7 @@ class Parent:
     directory: bytes
     starts: int
     lost_sites: tuple[str, ...]
+    child: bytes = b""
 
     def to_proto(self) -> log_pb2.ParentHistory:
         """Return the stored form."""

@@ -45,6 +45,11 @@ def plan(r: Reader, node_id: str) -> Promotion:
         raise FailedPreconditionError(explain_fence(node_id, successor))
     notes, directory = configuration.read_notes(r), incarnation.read(r)
     before = Configuration.decode(notes[-1].content) if notes else Configuration(())
+    if successor.history not in (b"", before.history):
+        raise FailedPreconditionError(
+            f"{successor.parents[-1].node_id} was promoted already; start {node_id} as it is, and it "
+            "follows. If that broker is lost too, run `holdfast recover` without --promote"
+        )
     own = before.member(node_id)
     if own is None or directory is None or own.directory != directory.directory:
         raise FailedPreconditionError(
@@ -87,7 +92,7 @@ def promote(w: Writer, promotion: Promotion, directory: bytes, history: bytes) -
         members=(own, *(replace(member, votes=False, replaces="") for member in promotion.siblings)),
         history=history,
         active_site=own.site,
-        parents=(*before.parents, promotion.parent)[-MAX_PARENTS:],
+        parents=(*before.parents, replace(promotion.parent, child=history))[-MAX_PARENTS:],
         unfenced=(*before.unfenced, *promotion.lost)[-MAX_MEMBERS:],
     )
     append_history(w, own, promoted)
@@ -96,7 +101,9 @@ def promote(w: Writer, promotion: Promotion, directory: bytes, history: bytes) -
 def shared_index(r: Reader, parent: Parent) -> int:
     """Return the index up to which a log of the parent history certainly equals the promoted log."""
     meta = journal.read_meta(r)
-    committed = min(parent.commit_index, max(meta.commit_index, meta.applied_index))
+    # The leader that wrote the end of the promoted log had all entries that were committed up to its term.
+    certain = parent.last_index if meta.term <= parent.last_term else parent.commit_index
+    committed = min(certain, max(meta.commit_index, meta.applied_index))
     # Two logs that end in the same term are both prefixes of the log of that term's leader.
     for index in range(min(parent.last_index, meta.last_index), committed, -1):
         term = journal.verified_term(r, index)

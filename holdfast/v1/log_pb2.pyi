@@ -1051,7 +1051,7 @@ class Configuration(_message.Message):
     def __init__(self, level: _Optional[int] = ..., release: _Optional[str] = ..., history: _Optional[bytes] = ..., members: _Optional[_Iterable[_Union[ClusterMember, _Mapping]]] = ..., removed: _Optional[_Iterable[str]] = ..., active_site: _Optional[str] = ..., parents: _Optional[_Iterable[_Union[ParentHistory, _Mapping]]] = ..., unfenced: _Optional[_Iterable[_Union[ClusterMember, _Mapping]]] = ...) -> None: ...
 
 class ParentHistory(_message.Message):
-    __slots__ = ("history", "commit_index", "last_index", "last_term", "last_delayed", "node_id", "directory", "starts", "lost_sites")
+    __slots__ = ("history", "commit_index", "last_index", "last_term", "last_delayed", "node_id", "directory", "starts", "lost_sites", "child")
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -1061,6 +1061,7 @@ class ParentHistory(_message.Message):
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     STARTS_FIELD_NUMBER: _ClassVar[int]
     LOST_SITES_FIELD_NUMBER: _ClassVar[int]
+    CHILD_FIELD_NUMBER: _ClassVar[int]
     history: bytes
     commit_index: int
     last_index: int
@@ -1070,7 +1071,8 @@ class ParentHistory(_message.Message):
     directory: bytes
     starts: int
     lost_sites: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, history: _Optional[bytes] = ..., commit_index: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., last_delayed: _Optional[int] = ..., node_id: _Optional[str] = ..., directory: _Optional[bytes] = ..., starts: _Optional[int] = ..., lost_sites: _Optional[_Iterable[str]] = ...) -> None: ...
+    child: bytes
+    def __init__(self, history: _Optional[bytes] = ..., commit_index: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., last_delayed: _Optional[int] = ..., node_id: _Optional[str] = ..., directory: _Optional[bytes] = ..., starts: _Optional[int] = ..., lost_sites: _Optional[_Iterable[str]] = ..., child: _Optional[bytes] = ...) -> None: ...
 
 class Successor(_message.Message):
     __slots__ = ("history", "parents", "fenced", "copies")

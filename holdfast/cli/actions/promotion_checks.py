@@ -53,6 +53,9 @@ async def _check_sibling(node_id: str, address: str, history: str, last_index: i
     info = await _ask(node_id, address)
     if info is not None and info.history not in ("", history):
         return f"{node_id} belongs to a promoted cluster already; start this broker as it is, and it follows"
+    if info is not None and info.leader_id:
+        # The stopped standby may be cut off alone, or may have missed a switch to its own site.
+        return f"the cluster still works: {node_id} has the leader {info.leader_id}"
     if info is None or not info.last_log_index:  # A caller without credentials is told no indexes.
         note(f"warning: {node_id} could not be asked. Check that it was not promoted, and has no longer log")
     elif info.last_log_index > last_index:

@@ -18,13 +18,23 @@ async def test_a_broker_that_answers_prevents_a_promotion():
     assert "still answer: e1" in reason
 
 
+@pytest.mark.parametrize("last_index", [0, 7], ids=["without credentials", "idle"])
+async def test_a_standby_that_has_a_leader_prevents_a_promotion(monkeypatch, last_index):
+    async def ask(*_):
+        return SimpleNamespace(history="aa", last_log_index=last_index, leader_id="w3")
+
+    monkeypatch.setattr(promotion_checks, "_ask", ask)
+    [reason] = await promotion_checks.objections({}, {"w2": ""}, "aa", 7)
+    assert "w2 has the leader w3" in reason
+
+
 @pytest.mark.parametrize(
     ("history", "last_index", "wanted"),
     [("bb", 5, "promoted cluster already"), ("aa", 8, "has more data"), ("aa", 7, ""), ("aa", 0, "")],
 )
 async def test_the_other_standbys_are_compared(monkeypatch, capsys, history, last_index, wanted):
     async def ask(*_):
-        return SimpleNamespace(history=history, last_log_index=last_index)
+        return SimpleNamespace(history=history, last_log_index=last_index, leader_id=None)
 
     monkeypatch.setattr(promotion_checks, "_ask", ask)
     reasons = await promotion_checks.objections({}, {"w2": ""}, "aa", 7)

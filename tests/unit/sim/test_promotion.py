@@ -68,6 +68,18 @@ class Sites(SiteLoss):
 
         return self.run(read())
 
+    def follow(self, topics, bus=None, **options):
+        """Start a replay that follows, and return its task and the list of its records."""
+        records = []
+
+        async def read():
+            async for record in (bus or self.bus).replay(topics, follow=True, **options):
+                records.append(record)  # noqa: PERF401  (The test reads the list meanwhile.)
+
+        task = self.process.loop.create_task(read())
+        self.cluster.run_for(0.5)
+        return task, records
+
     def core(self, node_id):
         return self.cluster.nodes[node_id].engine.core
 
@@ -337,8 +349,88 @@ def test_a_recovery_without_promotion_fences_nobody(make):
     assert sites.values("n1") == [b"a", b"b"]
 
 
+def test_an_ignored_copy_does_not_hide_the_real_promotion(make):
+    sites = make()
+    sites.cluster.run_for(2)
+    hello = sites.hello_of_copy()
+    sites.core("n1").succession._ignore_copy(Parent.from_proto(hello.parents[0]))
+    sites.promote("n2")
+    assert sites.cluster.run_until(sites.fenced, 20)
+
+
+def test_a_standby_that_has_heard_of_a_promotion_cannot_be_promoted_beside_it(make):
+    sites = make(2)
+    old = sites.core("n3").journal.history
+    sites.cluster.crash("n1")
+    sites.cluster.run_for(1)
+    # Otherwise `recover --promote` would take the cluster for a working one.
+    assert sites.core("n3").leader_id is None
+    sites.promote("n2")
+    assert sites.cluster.run_until(lambda: sites.core("n3").journal.history != old)
+    with pytest.raises(FailedPreconditionError, match="n2 was promoted already"):
+        sites.promote("n3")
+
+
+def test_a_standby_that_missed_the_last_election_shares_all_that_it_committed(make):
+    sites = make(2)
+    sites.cluster.run_for(1)
+    committed = sites.core("n3").commit_index
+    sites.cut_off(["n3"])
+    sites.cluster.restart("n1")
+    sites.publish(b"b")
+    # A new leader may send its first entry with an older commit index.
+    parent = replace(Parent.from_proto(sites.hello_of_copy().parents[0]), commit_index=committed - 1)
+    with sites.cluster.nodes["n3"].store.read() as reader:
+        assert promotion.shared_index(reader, parent) == committed
+
+
+@pytest.mark.parametrize("voters", [1, 2, 3, 4])
+def test_a_promotion_during_a_switch_leaves_one_cluster(make, voters):
+    sites = make(3)
+    switch = sites.process.loop.create_task(sites.client("n1").switch_site("west"))
+    roster = sites.core("n2").roster
+    assert sites.cluster.run_until(
+        lambda: roster.configuration.is_switching and len(roster.configuration.voters) == voters
+    )
+    switch.cancel()
+    sites.cut_off(["n2", "n3", "n4"])
+    sites.cluster.run_for(0.02)
+    sites.lose_east()
+    sites.publish(b"b")
+    sites.cluster.network.heal_all()
+    sites.cluster.start("n1")
+    sites.cluster.run_for(5)
+    assert sites.fenced() == ["n1"]
+    assert sites.core("n2").roster.configuration.voters == {"n2", "n3", "n4"}
+    assert sites.values("n3") == sites.values("n4") == [b"a", b"b"]
+
+
+def test_a_client_that_connected_during_a_switch_follows_a_promotion(make):
+    sites = make()
+    sites.core("n1").hand_over.ask = lambda *_: None
+    switch = sites.process.loop.create_task(sites.bus.switch_site("west"))
+    sites.cluster.run_for(1)
+    switch.cancel()
+    bus = sites.client("n1")
+    sites.publish(b"b", bus=bus)
+    for _ in range(4):  # Replays make the client trust both brokers.
+        sites.follow("t", bus)[0].cancel()
+    sites.lose_east()
+    sites.publish(b"c", bus=bus)
+    assert sites.values("n2") == [b"a", b"b", b"c"]
+
+
+def test_a_fence_ends_open_replays(make):
+    sites = make()
+    replay, _ = sites.follow("t", sites.client("n1", discover=False), timeout=1)
+    sites.promote("n2")
+    assert sites.cluster.run_until(sites.fenced)
+    assert sites.cluster.run_until(replay.done, 1.5)
+    assert "n1 is fenced" in str(replay.exception())
+
+
 def test_all_parents_fit_into_a_handshake():
-    parent = Parent(bytes(16), *[2**63] * 4, "n" * 63, bytes(16), 2**63, ("a" * 63, "b" * 63))
+    parent = Parent(bytes(16), *[2**63] * 4, "n" * 63, bytes(16), 2**63, ("a" * 63, "b" * 63), bytes(16))
     assert peer_pb2.Hello(parents=[parent.to_proto()] * MAX_PARENTS).ByteSize() < HELLO_BYTES - 1500
 
 
