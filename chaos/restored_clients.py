@@ -121,7 +121,8 @@ class RestoredClients:
         for name in ("handler", "subscriber"):
             if skipped := sorted(stored.keys() - self._handled[name]):
                 broken.append(("restore-skips-records", f"{name} never got {len(skipped)}: {skipped[:5]}"))
-        if not self._replay_failed:
+        # After a promotion, a replay goes on if it has read no lost record.
+        if not self._replay_failed and self._handled["replayer"] != stored.keys():
             broken.append(("restore-skips-records", "the replay did not end with HistoryChangedError"))
         return broken
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from holdfast.cluster.configuration import Configuration, short_id
 from holdfast.cluster.levels import Feature
 from holdfast.errors import InvalidArgumentError
-from holdfast.storage import journal
+from holdfast.storage import journal, partitions
 from holdfast.storage.configuration import read_applied
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
@@ -22,6 +24,40 @@ def applied_history(reader: Reader) -> bytes:
 def _applied_configuration(reader: Reader) -> Configuration:
     applied = read_applied(reader)
     return Configuration(()) if applied is None else Configuration.decode(applied.content)
+
+
+def check_offsets(reader: Reader, history: bytes, reached: Iterable[tuple[int, int, int]]) -> None:
+    """Check that the records before a reader's offsets are the same here as in the reader's history.
+
+    Args:
+        history: the reader's history; empty if the reader names none.
+        reached: the topic id, the partition and the next offset of everything that the reader reads.
+
+    Raises:
+        InvalidArgumentError: the history is no parent of this one, or the promotion may have lost records.
+    """
+    if not history or applied_history(reader) in (b"", history):
+        return
+    parent = _applied_configuration(reader).parent(history)
+    if parent is None:
+        raise InvalidArgumentError(
+            "the bookmark is from another cluster, or from before a restore or recovery; start a new replay",
+            metadata={"field": "resume"},
+        )
+    fork = parent.commit_index
+    for topic_id, partition, offset in reached:
+        state = partitions.read_state(reader, topic_id, partition)
+        # Once retention has passed the fork, the partition no longer shows at which offset the fork was.
+        if offset and (
+            state is None
+            or state.trimmed_at > fork
+            or offset > partitions.offset_after(reader, topic_id, partition, state, fork)
+        ):
+            raise InvalidArgumentError(
+                f"the replay includes records that the standby {parent.node_id} may have lacked when it was "
+                "promoted, or that were deleted since; start a new replay",
+                metadata={"field": "resume"},
+            )
 
 
 def check_cut(reader: Reader, cut: bus_pb2.Cut) -> None:

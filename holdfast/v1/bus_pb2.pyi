@@ -249,7 +249,7 @@ class PartitionOffsets(_message.Message):
     def __init__(self, offsets: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class ReplayRequest(_message.Message):
-    __slots__ = ("topic", "partitions", "start", "end", "time_basis", "follow", "linearizable", "format", "max_message_bytes", "resume", "heartbeat_ms", "skips_blanks", "joins", "skips_removed")
+    __slots__ = ("topic", "partitions", "start", "end", "time_basis", "follow", "linearizable", "format", "max_message_bytes", "resume", "heartbeat_ms", "skips_blanks", "joins", "skips_removed", "history", "reached")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
@@ -264,6 +264,8 @@ class ReplayRequest(_message.Message):
     SKIPS_BLANKS_FIELD_NUMBER: _ClassVar[int]
     JOINS_FIELD_NUMBER: _ClassVar[int]
     SKIPS_REMOVED_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
+    REACHED_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partitions: _containers.RepeatedScalarFieldContainer[int]
     start: Position
@@ -278,7 +280,9 @@ class ReplayRequest(_message.Message):
     skips_blanks: bool
     joins: bool
     skips_removed: bool
-    def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., follow: bool = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., skips_blanks: bool = ..., joins: bool = ..., skips_removed: bool = ...) -> None: ...
+    history: bytes
+    reached: _containers.RepeatedCompositeFieldContainer[PartitionProgress]
+    def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., follow: bool = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., skips_blanks: bool = ..., joins: bool = ..., skips_removed: bool = ..., history: _Optional[bytes] = ..., reached: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ...) -> None: ...
 
 class ReplayMergedRequest(_message.Message):
     __slots__ = ("topics", "start", "end", "time_basis", "linearizable", "format", "max_message_bytes", "resume", "follow", "extend", "history", "joins", "skips_removed")

@@ -28,8 +28,10 @@ class BookmarkTrail:
         self._offsets[partition] = next_offset
         self._moves.append((partition, next_offset))
 
-    def within(self, partition: Partition) -> BookmarkAfter:
-        """Return the bookmarks of the batch that comes next."""
+    def within(self, history: str, partition: Partition) -> BookmarkAfter:
+        """Return the bookmarks of the batch that comes next, from a broker of ``history``."""
+        if history != self._empty.history:
+            self._empty = replace(self._empty, history=history)
         return partial(_bookmark, self._empty, self._moves, len(self._moves), partition)
 
 

@@ -75,14 +75,16 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
         if self._gives_bookmarks:
             start = self._request.start
             start_us = start.time_us if start.HasField("time_us") else None
-            self._trail = BookmarkTrail(Bookmark(self._connection.history.id.hex(), start_us=start_us))
+            self._trail = BookmarkTrail(Bookmark(start_us=start_us))
 
     def _take(self, response: ReplayMessage) -> Iterator[Batch]:
         for replayed, count in self._in_order(response):
             batch = replayed.take(count)
             at = self._progress[replayed.place]
             if batch is not None and self._trail is not None:
-                batch.bookmark_after = self._trail.within((at.topic, at.topic_id, at.partition))
+                batch.bookmark_after = self._trail.within(
+                    self._history_id.hex(), (at.topic, at.topic_id, at.partition)
+                )
             # A later batch of the message may be damaged, and the retry must not repeat this batch.
             self._move(at, replayed.next_offset)
             if batch is not None:
@@ -114,7 +116,7 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
     def _resumed(self) -> bus_pb2.ReplayMergedRequest:
         request = bus_pb2.ReplayMergedRequest()
         request.CopyFrom(self._request)
-        request.extend = False
+        request.extend, request.history = False, b""
         del request.resume[:]
         request.resume.extend(self._progress.values())
         return request

@@ -60,6 +60,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         #: Where the log ended at the time of the call, unless the replay follows.
         self._stops: dict[int, int] = {}
         self._first_offsets = 0
+        self._topic_id = 0
 
     @property
     def progress(self) -> tuple[int, int]:
@@ -90,9 +91,17 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
                 del request.end.offsets.offsets[partition]
         return request
 
+    def _name_reached(self, request: bus_pb2.ReplayRequest) -> None:
+        # A replay that ends at offsets must not give new records in the place of lost ones.
+        ends = {} if self._follow else dict(request.end.offsets.offsets)
+        for partition, offset in self._next.items():
+            reached = ends.get(partition, offset)
+            request.reached.add(topic_id=self._topic_id, partition=partition, next_offset=reached)
+
     def _begin(self, response: ReplayMessage, address: str) -> None:
         """The first message says where each partition stood at the time of the call."""
         ends = {progress.partition: progress.log_end_offset for progress in response.rest.progress}
+        self._topic_id = next((progress.topic_id for progress in response.rest.progress), 0)
         self._stops = dict(ends)
         self._bound_stops()
         self._next = {progress.partition: progress.next_offset for progress in response.rest.progress}

@@ -20,8 +20,11 @@ from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,
     HoldfastError,
+    InvalidArgumentError,
     NoLeaderError,
     UnavailableError,
+    UnknownPartitionError,
+    UnknownTopicError,
 )
 from holdfast.v1 import bus_pb2
 
@@ -32,6 +35,8 @@ _SILENCE_SECONDS = 5.0
 #: A replay that follows checks for a new history after this long without a message. Its broker may be left
 #: over from the old history, and would stay silent for ever.
 _IDLE_SECONDS = 10.0
+#: With these errors, a promoted cluster says that it lacks something that the replay has read.
+_LACKS = (InvalidArgumentError, UnknownTopicError, UnknownPartitionError)
 
 #: A task that reads ahead puts an event here, which is set while its caller waits for records.
 caller_waits: ContextVar[asyncio.Event | None] = ContextVar("caller_waits", default=None)
@@ -76,6 +81,8 @@ class ResumingReplay(ABC, Generic[_Request]):
         self._caught_up = False
         #: The replay belongs to the history of this moment, because its bounds may be offsets.
         self._history_changes = connection.history.changes
+        #: The history of the last broker that has answered.
+        self._history_id = b""
         #: Exact bounds of event time; brokers promise whole batches only.
         self._window = event_window(request)
 
@@ -93,6 +100,7 @@ class ResumingReplay(ABC, Generic[_Request]):
 
         Raises:
             HistoryChangedError: the cluster was restored, and the replay had begun or names offsets.
+                After a promotion, a replay that had begun fails only if it includes lost records.
             HoldfastError: refused, or no broker could be read from for ``timeout`` seconds.
         """
         loop, connection = asyncio.get_running_loop(), self._connection
@@ -103,12 +111,18 @@ class ResumingReplay(ABC, Generic[_Request]):
         said: HoldfastError | None = None
         while True:
             call = nearer = None
-            answered = False
+            answered = promoted = False
             try:
-                self._check_history()
+                promoted = self._check_history()
                 if self._begun or not endpoint.verified:
                     await connection.verify(endpoint)
-                call = endpoint.replay(self._resumed() if self._begun else self._request)
+                request = self._resumed() if self._begun else self._request
+                if promoted:
+                    # Only a broker that has caught up with its leader knows where the histories part.
+                    request.history, request.linearizable = self._history_id, True
+                    self._name_reached(request)
+                history_id, changes = connection.history.id, connection.history.changes
+                call = endpoint.replay(request)
                 while (response := await self._read(call)) is not None:
                     if response.rest.unconfirmed and not self._begun and endpoint is connection.near.known():
                         raise NoLeaderError(f"the near broker {endpoint.address} reaches no leader")
@@ -126,6 +140,7 @@ class ResumingReplay(ABC, Generic[_Request]):
                             (on_missed or self._warn_of_missed)(response.rest.missed)
                     if not answered:
                         connection.near.note_reading(endpoint)
+                        self._history_id, self._history_changes = history_id or connection.history.id, changes
                     answered = True
                     yield Heard(reconnected)
                     for batch in self._take(response):
@@ -153,6 +168,8 @@ class ResumingReplay(ABC, Generic[_Request]):
                 if call is not None:
                     call.cancel()
                 del call  # it would keep gRPC alive while this waits
+            if promoted and not answered and isinstance(error, _LACKS):
+                raise connection.history.error(f"the replay of {self._name} cannot continue: {error}")
             if not error.retriable and not self._lags(error):
                 raise error
             if type(error) is not UnavailableError:
@@ -183,6 +200,9 @@ class ResumingReplay(ABC, Generic[_Request]):
     def _resumed(self) -> _Request:
         """Return the request that goes on where the replay has come to."""
 
+    def _name_reached(self, request: _Request) -> None:
+        """Add any offsets that a promoted cluster must check, and that a resumed request lacks."""
+
     def _warn_of_missed(self, missed: int) -> None:
         logger.warning("the replay of %s is incomplete: %s", self._name, missed_in_words(missed))
 
@@ -190,20 +210,26 @@ class ResumingReplay(ABC, Generic[_Request]):
         """Tell whether a replica merely lacks records that another replica has served."""
         return False
 
-    def _check_history(self) -> None:
+    def _check_history(self) -> bool:
         """Check that the replay's offsets belong to the client's present history.
+
+        Returns:
+            True if a standby was promoted, so that only a broker can tell.
 
         Raises:
             HistoryChangedError: they do not.
         """
         history, request = self._connection.history, self._request
         if self._history_changes == history.changes:
-            return
+            return False
+        if history.descends_from(self._history_id):
+            return True
         kinds = {request.start.WhichOneof("position"), request.end.WhichOneof("position")}
         resumes = isinstance(request, bus_pb2.ReplayRequest) and request.HasField("resume")
         if self._begun or resumes or kinds & {"offset", "offsets"}:
             raise history.error(f"the replay of {self._name} cannot continue; start a new one by time")
         self._history_changes = history.changes
+        return False
 
     def _look_later(self) -> None:
         self._idle = asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._look)

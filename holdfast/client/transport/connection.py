@@ -629,10 +629,11 @@ class Connection:
         logger.warning(
             "the brokers at %s were restored, recovered or replaced: they were %s, and are %s. "
             "Records that were acknowledged before may be missing. "
-            "Publishers and group members start afresh, and running replays fail",
+            "Publishers and group members start afresh, and running replays fail%s",
             ", ".join(self._seeds),
             self.history,
             describe(new),
+            " if they include lost records" if self.history.is_replaced_by(new) else "",
         )
         self.history.change(new)
         self._term, self.subscribed_at = 0, None

@@ -40,7 +40,11 @@ class KnownHistory:
 
     def has_replaced(self, status: ClusterStatus) -> bool:
         """Tell whether a broker belongs to a site that a promotion has left behind."""
-        return status.history in self._parents
+        return self.descends_from(status.history)
+
+    def descends_from(self, history: bytes) -> bool:
+        """Tell whether promotions have led from ``history`` to this one."""
+        return history in self._parents
 
     def learn(self, status: ClusterStatus) -> None:
         """Remember the cluster and the history of a broker that ``matches``."""

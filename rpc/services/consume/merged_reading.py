@@ -6,7 +6,7 @@ from collections import Counter, deque
 
 from msgspec.structs import replace
 
-from holdfast.cluster.cuts import applied_history, check_cut
+from holdfast.cluster.cuts import check_cut, check_offsets
 from holdfast.cluster.delivery.log.merging import MergedLog, Span, interleaving
 from holdfast.cluster.delivery.log.reading import PartitionRef, topic_deleted
 from holdfast.cluster.delivery.log.slices import Slice
@@ -205,12 +205,11 @@ class MergedReading:
         request = self._request
         if len(self._resume) != len(request.resume):
             raise invalid("resume", "a partition is named twice")
-        if request.history and applied_history(reader) not in (b"", request.history):
-            raise invalid(
-                "resume",
-                "the bookmark is from another cluster, or from before a restore or recovery; "
-                "start a new replay",
-            )
+        reached = (
+            (*key, at.log_end_offset if self._keeps_ends else at.next_offset)
+            for key, at in self._resume.items()
+        )
+        check_offsets(reader, request.history, reached)
         # The caller's grants were checked for the request's names and patterns only.
         for topic_id, name in sorted({(each.topic_id, each.topic) for each in request.resume}):
             if not self._reads(name):

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
+from holdfast.cluster.cuts import check_offsets
 from holdfast.cluster.delivery.events import BatchDamaged, RecordsDelivered
 from holdfast.cluster.delivery.log.reading import (
     PartitionRef,
@@ -318,6 +319,10 @@ class _Reading:
     def start(self, reader: Reader) -> None:
         """Find where each partition starts and ends."""
         self._cursors.clear()  # of a start that met a damaged row
+        reached = {(at.topic_id, at.partition): at.next_offset for at in self._request.reached}
+        if any(topic_id != self.topic.id for topic_id, _ in reached):
+            raise invalid("reached", f"the replay has read another topic of the name {self.topic.name!r}")
+        check_offsets(reader, self._request.history, ((*key, offset) for key, offset in reached.items()))
         for ref in self._refs:
             state = partitions.read_state(reader, ref.topic_id, ref.partition)
             if state is None:
@@ -381,7 +386,10 @@ class _Reading:
         response.unconfirmed = not self._confirmed
         for cursor in self._cursors:
             response.progress.add(
-                partition=cursor.ref.partition, next_offset=cursor.offset, log_end_offset=cursor.log_end
+                partition=cursor.ref.partition,
+                next_offset=cursor.offset,
+                log_end_offset=cursor.log_end,
+                topic_id=self.topic.id,
             )
         return replay_response(batches, response)
 

@@ -74,7 +74,7 @@ class Sites(SiteLoss):
 
         async def read():
             async for record in (bus or self.bus).replay(topics, follow=True, **options):
-                records.append(record)  # noqa: PERF401  (The test reads the list meanwhile.)
+                records.append(record)
 
         task = self.process.loop.create_task(read())
         self.cluster.run_for(0.5)
@@ -185,21 +185,17 @@ def test_the_old_site_becomes_a_standby_and_can_be_promoted_in_turn(make):
 def test_calls_at_another_standby_do_not_slip_into_the_promoted_history(make):
     sites = make(2)
     near = sites.client("n3", discover=False)
-
-    async def follow():
-        return [record async for record in near.replay("t", follow=True)]
-
-    replay = sites.process.loop.create_task(follow())
-    sites.cluster.run_for(0.5)
+    _, records = sites.follow("t", near)
     sites.cluster.crash("n1")
     sites.cluster.run_for(0.1)
     delete = sites.process.loop.create_task(near.delete_topic("t"))
     sites.cluster.run_for(0.1)
     sites.promote("n2")
-    assert sites.cluster.run_until(lambda: replay.done() and delete.done())
-    assert [type(call.exception()) for call in (replay, delete)] == [HistoryChangedError] * 2
-    sites.cluster.settle()
-    assert sites.values("n2") == [b"a"]
+    assert sites.cluster.run_until(delete.done)
+    assert isinstance(delete.exception(), HistoryChangedError)
+    sites.publish(b"b")
+    sites.cluster.run_for(5)
+    assert sites.values("n2") == [record.value for record in records] == [b"a", b"b"]
 
 
 def test_a_cut_in_the_lost_part_is_refused(make):
