@@ -56,6 +56,7 @@ from holdfast.rpc.settings import MIB, Settings
 from holdfast.rpc.telemetry.state_log import PATIENCE_S, StateLog
 from holdfast.storage.identity import open_store
 from holdfast.storage.lmdb_store import DEFAULT_MAP_SIZE
+from holdfast.storage.origin import mark_original
 from holdfast.storage.port import Store
 
 if TYPE_CHECKING:
@@ -300,6 +301,8 @@ class Broker:
             map_size=max(DEFAULT_MAP_SIZE, 2 * settings.quota_bytes),
         )
         await asyncio.to_thread(check_start, settings, store)
+        if settings.site:
+            await asyncio.to_thread(mark_original, settings.data_path)
         if not settings.members and not settings.advertise:
             self.topology.set_own_client_address(str(_dialable(self._client_address)))
         self._transport = transport = self._make_transport()

@@ -4,6 +4,7 @@
 
     LOCK          held by the process that uses the directory (``directory_lock.py``)
     CURRENT       name of the environment in use; replaced atomically
+    ORIGIN        in a cluster with sites: tells the directory from a copy (``origin.py``)
     env-000001/   an LMDB environment
 
 A snapshot is loaded into a fresh environment next to the one in use; switching

@@ -84,7 +84,7 @@ class DirectoryLock:
             raise DataDirectoryError(
                 f"a restore into {self._folder} did not end; run the same `holdfast restore` again"
             )
-        copied = state[:1] == ["running"] and state[1:] != self._inode()
+        copied = state[:1] == ["running"] and state[1:] != inode_of(self._file)
         if state[:1] == ["stopped"] and environment is not None:
             # A broker rewrites the state before it writes any data. So a different transaction number means
             # that the broker started or stopped while the directory was being copied.
@@ -104,7 +104,7 @@ class DirectoryLock:
             DataDirectoryError: the lock file cannot be written.
         """
         try:
-            self._write(" ".join(["running", *self._inode()]))
+            self._write(" ".join(["running", *inode_of(self._file)]))
             flush_file(self._file)
         except OSError as error:
             raise DataDirectoryError(f"cannot write {self._path}: {error.strerror}") from error
@@ -141,12 +141,14 @@ class DirectoryLock:
         line = str(os.getpid()).ljust(_HOLDER_BYTES) + state.ljust(_STATE_BYTES - 1) + "\n"
         os.pwrite(self._file, line.encode(), 0)
 
-    def _inode(self) -> list[str]:
-        generation = bytearray(8)
-        if sys.platform == "linux":
-            with suppress(OSError):  # Some file systems have no inode generations.
-                fcntl.ioctl(self._file, _GET_GENERATION, generation)
-        return [str(os.fstat(self._file).st_ino), str(struct.unpack("=Q", generation)[0])]
+
+def inode_of(descriptor: int) -> list[str]:
+    """Return the number and the generation of an open file's inode, which copying changes."""
+    generation = bytearray(8)
+    if sys.platform == "linux":
+        with suppress(OSError):  # Some file systems have no inode generations.
+            fcntl.ioctl(descriptor, _GET_GENERATION, generation)
+    return [str(os.fstat(descriptor).st_ino), str(struct.unpack("=Q", generation)[0])]
 
 
 def holds_restore(folder: Path) -> bool:

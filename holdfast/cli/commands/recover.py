@@ -27,6 +27,9 @@ def recover(
     force: Annotated[
         bool, typer.Option("--force", help="Promote although other brokers answer or have more data.")
     ] = False,
+    moved: Annotated[
+        bool, typer.Option("--moved", help="Promote a copied directory whose original will never run again.")
+    ] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     as_json: Json = False,
 ) -> None:
@@ -38,9 +41,9 @@ def recover(
     """
     require_broker_system("a recovery")
     if promote:
-        _promote(data_dir, force=force, yes=yes, as_json=as_json)
-    elif force:
-        raise typer.BadParameter("it needs --promote.", param_hint="'--force'")
+        _promote(data_dir, force=force, moved=moved, yes=yes, as_json=as_json)
+    elif force or moved:
+        raise typer.BadParameter("it needs --promote.", param_hint="'--force'" if force else "'--moved'")
     else:
         _recover(data_dir, yes=yes, as_json=as_json)
 
@@ -88,7 +91,7 @@ def _recover(data_dir: Path, *, yes: bool, as_json: bool) -> None:
     )
 
 
-def _promote(data_dir: Path, *, force: bool, yes: bool, as_json: bool) -> None:
+def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool, as_json: bool) -> None:
     import asyncio
     import secrets
     import time
@@ -100,9 +103,16 @@ def _promote(data_dir: Path, *, force: bool, yes: bool, as_json: bool) -> None:
     from holdfast.errors import FailedPreconditionError
     from holdfast.rpc.access.audit import AuditEvent, append_offline
     from holdfast.storage.identity import open_existing
+    from holdfast.storage.origin import is_copy
     from holdfast.text.time_text import format_time
 
     with open_existing(data_dir) as (store, cluster_id, node_id):
+        if is_copy(data_dir) and not moved:
+            raise FailedPreconditionError(
+                f"{data_dir} is a copy of the data directory of {node_id}, and promoting it could stop "
+                "production. To rehearse, leave out --promote. If the active site is lost and this directory "
+                "has replaced the original, add --moved. Nothing was changed"
+            )
         with store.read() as reader:
             plan = promotion.plan(reader, node_id)
         last_index, lost = plan.parent.last_index, [member.node_id for member in plan.lost]

@@ -1,11 +1,30 @@
 """The reasons for which `holdfast recover --promote` refuses."""
 
+import shutil
 import socket
 from types import SimpleNamespace
 
 import pytest
 
 from holdfast.cli.actions import promotion_checks
+from holdfast.cli.commands.recover import recover
+from holdfast.errors import FailedPreconditionError
+from holdfast.storage.identity import open_store
+from holdfast.storage.origin import mark_original
+
+
+def test_a_copied_directory_is_refused_even_with_force(tmp_path):
+    original, copy = tmp_path / "w1", tmp_path / "copy"
+    open_store(original, "c", "w1", 1 << 20).close()
+    mark_original(original)
+    shutil.copytree(original, copy)
+    mark_original(copy)
+    with pytest.raises(FailedPreconditionError, match="is a copy"):
+        recover(copy, promote=True, force=True, yes=True)
+    # These reach the next check, which finds that the store is empty.
+    for path, moved in ((copy, True), (original.rename(tmp_path / "renamed"), False)):
+        with pytest.raises(FailedPreconditionError, match="has not finished copying"):
+            recover(path, promote=True, moved=moved, yes=True)
 
 
 async def test_a_broker_that_answers_prevents_a_promotion():
