@@ -7,12 +7,14 @@ from collections.abc import Mapping
 
 import holdfast
 from holdfast.cli.framework.options import find_target
-from holdfast.cli.framework.session import takes_connections
+from holdfast.cli.framework.session import open_connection
 from holdfast.cli.output.printing import note
 from holdfast.common.target import CERTIFICATE_PORT, TOKEN_PORT
 from holdfast.errors import HoldfastError
 
 _ANSWER_SECONDS = 2.0
+#: This must be well below the time for which a broker waits for a handshake.
+_HANG_UP_SECONDS = 2.0
 
 
 async def objections(
@@ -25,11 +27,21 @@ async def objections(
         siblings: the client addresses of the other standbys, by node id.
         history, last_index: the standby's history, and the end of its log.
     """
-    running, *others = await asyncio.gather(
-        _check_down(must_be_down),
-        *(_check_sibling(node_id, address, history, last_index) for node_id, address in siblings.items()),
+    running, infos = await asyncio.gather(
+        _check_down(must_be_down), asyncio.gather(*map(_ask, siblings, siblings.values()))
     )
-    return [running] if running else [reason for reason in others if reason]
+    if running:
+        return [running]
+    # The operator acts on the first reason, so a promoted standby comes first, and then the longest log.
+    answers = sorted(
+        zip(siblings, infos, strict=True), key=lambda each: _rank(each[1], history), reverse=True
+    )
+    reasons = [_check_sibling(node_id, info, history, last_index) for node_id, info in answers]
+    return [reason for reason in reasons if reason]
+
+
+def _rank(info: holdfast.ClusterInfo | None, history: str) -> tuple[bool, int]:
+    return (False, 0) if info is None else (info.history not in ("", history), info.last_log_index)
 
 
 async def _check_down(addresses: Mapping[str, str]) -> str:
@@ -42,15 +54,26 @@ async def _check_down(addresses: Mapping[str, str]) -> str:
 
 
 async def _listens(address: str) -> bool:
-    """Try a plain connection, which needs no credentials."""
+    """Try a plain connection, which needs no credentials.
+
+    A broker, even a frozen one, keeps the connection open for a handshake. A proxy in front of a stopped
+    broker accepts the connection too, but then closes it.
+    """
     try:
-        return await asyncio.wait_for(takes_connections(address), _ANSWER_SECONDS)
-    except TimeoutError:
+        reader, writer = await asyncio.wait_for(open_connection(address), _ANSWER_SECONDS)
+    except OSError:
         return False
+    try:
+        return bool(await asyncio.wait_for(reader.read(1), _HANG_UP_SECONDS))
+    except TimeoutError:
+        return True
+    except OSError:
+        return False
+    finally:
+        writer.close()
 
 
-async def _check_sibling(node_id: str, address: str, history: str, last_index: int) -> str:
-    info = await _ask(node_id, address)
+def _check_sibling(node_id: str, info: holdfast.ClusterInfo | None, history: str, last_index: int) -> str:
     if info is not None and info.history not in ("", history):
         return f"{node_id} belongs to a promoted cluster already; start this broker as it is, and it follows"
     if info is not None and info.leader_id:
@@ -59,7 +82,10 @@ async def _check_sibling(node_id: str, address: str, history: str, last_index: i
     if info is None or not info.last_log_index:  # A caller without credentials is told no indexes.
         note(f"warning: {node_id} could not be asked. Check that it was not promoted, and has no longer log")
     elif info.last_log_index > last_index:
-        return f"{node_id} has more data, up to log entry {info.last_log_index}; promote that broker instead"
+        return (
+            f"{node_id} has more data, up to log entry {info.last_log_index}; start this broker again, "
+            f"then stop {node_id} and promote it"
+        )
     return ""
 
 

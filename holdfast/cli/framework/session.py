@@ -116,13 +116,18 @@ async def _find_secured(addresses: list[str]) -> str:
     return ""
 
 
+async def open_connection(address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Open a TCP connection to host:port."""
+    host, _, port = address.rpartition(":")
+    return await asyncio.open_connection(
+        host.strip("[]"), int(port), happy_eyeballs_delay=_NEXT_ADDRESS_SECONDS
+    )
+
+
 async def takes_connections(address: str) -> bool:
     """Tell whether anything listens at host:port."""
-    host, _, port = address.rpartition(":")
     try:
-        _, writer = await asyncio.open_connection(
-            host.strip("[]"), int(port), happy_eyeballs_delay=_NEXT_ADDRESS_SECONDS
-        )
+        _, writer = await open_connection(address)
     except OSError:  # refused, or a name that is not known
         return False
     writer.close()

@@ -1,5 +1,6 @@
 """The reasons for which `holdfast recover --promote` refuses."""
 
+import asyncio
 import shutil
 import socket
 from types import SimpleNamespace
@@ -9,6 +10,7 @@ import pytest
 from holdfast.cli.actions import promotion_checks
 from holdfast.cli.commands.recover import recover
 from holdfast.errors import FailedPreconditionError
+from holdfast.rpc.peer.tcp import HANDSHAKE_SECONDS
 from holdfast.storage.identity import open_store
 from holdfast.storage.origin import mark_original
 
@@ -27,7 +29,9 @@ def test_a_copied_directory_is_refused_even_with_force(tmp_path):
             recover(path, promote=True, moved=moved, yes=True)
 
 
-async def test_a_broker_that_answers_prevents_a_promotion():
+async def test_a_broker_that_answers_prevents_a_promotion(monkeypatch):
+    assert 2 * promotion_checks._HANG_UP_SECONDS < HANDSHAKE_SECONDS
+    monkeypatch.setattr(promotion_checks, "_HANG_UP_SECONDS", 0.01)
     with socket.socket() as port:
         port.bind(("127.0.0.1", 0))
         active = {"e1": f"127.0.0.1:{port.getsockname()[1]}"}
@@ -59,3 +63,21 @@ async def test_the_other_standbys_are_compared(monkeypatch, capsys, history, las
     reasons = await promotion_checks.objections({}, {"w2": ""}, "aa", 7)
     assert [wanted in reason for reason in reasons] == [True] * bool(wanted)
     assert ("could not be asked" in capsys.readouterr().err) == (not last_index)
+
+
+async def test_a_proxy_in_front_of_a_stopped_broker_prevents_no_promotion(monkeypatch):
+    monkeypatch.setattr(promotion_checks, "_HANG_UP_SECONDS", 60)
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as proxy:
+        active = {"e1": f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"}
+        assert await promotion_checks.objections(active, {}, "aa", 7) == []
+
+
+@pytest.mark.parametrize(("w3", "wanted"), [(("aa", 9), "w3 has more data"), (("bb", 5), "w3 belongs to")])
+async def test_the_first_reason_names_the_standby_to_continue_with(monkeypatch, w3, wanted):
+    async def ask(node_id, _):
+        history, last_index = {"w2": ("aa", 8), "w3": w3}[node_id]
+        return SimpleNamespace(history=history, last_log_index=last_index, leader_id=None)
+
+    monkeypatch.setattr(promotion_checks, "_ask", ask)
+    reasons = await promotion_checks.objections({}, {"w2": "", "w3": ""}, "aa", 7)
+    assert wanted in reasons[0]
