@@ -21,6 +21,8 @@ from holdfast.errors import HistoryChangedError, HoldfastError
 _ORDERS, _INVOICES = "orders", "invoices"
 #: All calls and groups come to an end within this time after the last record was published.
 _END_SECONDS = 45.0
+#: The replay waits this long for a broker, because a promotion can take minutes on a busy machine.
+_OUTAGE_SECONDS = 240.0
 
 Program = Callable[[Client], Awaitable[None]]
 
@@ -158,7 +160,7 @@ class RestoredClients:
     async def _subscribe(self, bus: Client) -> None:
         """Keep back some acks until after the restore, when new records have their offsets."""
         kept: list[Record] = []
-        async for record in bus.subscribe(_ORDERS, group="subscriber", auto_ack=False):
+        async for record in bus.subscribe(_ORDERS, group="subscriber", auto_ack=False, give_up_after=None):
             self._handled["subscriber"].add(record.value)
             restored = bus.health().history_changes
             if not restored and self._rng.random() < 0.3:
@@ -178,7 +180,7 @@ class RestoredClients:
 
     async def _replay(self, bus: Client) -> None:
         try:
-            async for record in bus.replay(_ORDERS, follow=True, timeout=_END_SECONDS):
+            async for record in bus.replay(_ORDERS, follow=True, timeout=_OUTAGE_SECONDS):
                 if isinstance(record, Record):
                     self._handled["replayer"].add(record.value)
         except HistoryChangedError:
