@@ -10,10 +10,10 @@ from holdfast.cluster.promotion import read_successor, shared_index
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import FailedPreconditionError
 from holdfast.records import decode_batch
-from holdfast.storage import configuration, delayed, journal, partitions
+from holdfast.storage import configuration, delayed, erasures, journal, partitions
 from holdfast.storage.port import Writer
 from holdfast.storage.topics import TopicRow
-from holdfast.v1 import records_pb2
+from holdfast.v1 import erasures_pb2, log_pb2, records_pb2
 
 
 class LostRecords:
@@ -77,6 +77,16 @@ class LostRecords:
                     offset=row.base_offset + at,
                     append_time_us=row.append_time_us,
                 )
+
+    def erased_topics(self) -> list[str]:
+        """Return the topics and patterns of the erases whose end the standby never got."""
+        names: set[str] = set()
+        for number, definition in erasures.scan_definitions(self._w):
+            progress = log_pb2.ErasureProgress.FromString(erasures.read_progress(self._w, number) or b"")
+            if not 0 < progress.finished_at <= self.shared_index:
+                erasure = erasures_pb2.Erasure.FromString(definition)
+                names.update(erasure.topics, erasure.patterns)
+        return sorted(names)
 
     def waiting(self, topic: TopicRow) -> Iterator[delayed.DelayedRow]:
         """Yield a topic's delayed records that the standby had not applied."""

@@ -37,9 +37,10 @@ def export_lost(
     from holdfast.storage import topics
     from holdfast.storage.identity import open_existing
 
-    if folder.exists() and any(folder.iterdir()):
-        raise typer.BadParameter(f"{folder} is not empty.", param_hint="'--to'")
+    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
+        raise typer.BadParameter(f"{folder} is not an empty folder.", param_hint="'--to'")
     files: dict[str, int] = {}
+    compacted: set[str] = set()
     with open_existing(data_dir) as (store, _, node_id):
         lost = LostRecords(store.writer(), node_id)
         for topic in list(topics.scan_by_name(store.writer())):
@@ -48,8 +49,14 @@ def export_lost(
                 path = place / f"{topic.name}.ndjson"
                 if count := _write(path, rows):
                     files[str(path)] = count
+                    if topic.compact_after_ms:
+                        compacted.add(topic.name)
+        erased = lost.erased_topics()
     if as_json:
-        print_json({"files": files, "shared_index": lost.shared_index, "last_index": lost.last_index})
+        indexes = {"shared_index": lost.shared_index, "last_index": lost.last_index}
+        print_json(
+            {"files": files, "erased_topics": erased, "compacted_topics": sorted(compacted), **indexes}
+        )
         return
     for name, count in files.items():
         say(f"{name}: {counted(count, 'record')}")
@@ -57,6 +64,13 @@ def export_lost(
     note(f"both have the log up to entry {lost.shared_index}; that of {node_id} ends at {lost.last_index}")
     if files:
         note("publishers may have retried the newest records at the promoted site; check before you import")
+    for name in sorted(compacted):
+        note(f"warning: {name} is compacted, so an import replaces newer values of the same keys")
+    if erased:
+        note(
+            f"warning: {lost.parent.node_id} missed erases in {', '.join(erased)}, so erased records may be "
+            "readable again; repeat those erases after the import"
+        )
 
 
 def _row(topic: TopicRow, message: records_pb2.Record) -> dict[str, object]:

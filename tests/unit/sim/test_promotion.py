@@ -4,6 +4,7 @@ import json
 from dataclasses import replace
 
 import pytest
+import typer
 
 from holdfast.chaos.sim.network import address_of, peer_address_of
 from holdfast.chaos.sim.plan import Plan, make_plan
@@ -233,12 +234,16 @@ def test_a_cut_off_site_accepts_records_until_it_meets_the_promoted_one(make):
     assert sites.lost("n1") == [b"lost"]
 
 
-def test_the_export_has_lost_and_delayed_records_and_can_be_repeated(make, tmp_path):
+def test_the_export_has_lost_and_delayed_records_and_can_be_repeated(make, tmp_path, capsys):
     sites = make()
+    sites.run(sites.bus.create_topic("stock", compact_after_ms=60_000))
+    sites.run(sites.bus.erase(["stock"], ["ada"]))
     sites.run(sites.bus.publish_later("t", b"kept", delay=3600))
     sites.publish(b"b")
     sites.cut_off(["n2"])
     sites.run(sites.bus.publish_later("t", b"later", delay=3600))
+    sites.run(sites.bus.erase(["t"], ["ada"]))
+    sites.run(sites.bus.publish_later("stock", b"7", "lamp", delay=0.01))
     sites.publish(b"lost")
     sites.lose_east()
     with pytest.raises(FailedPreconditionError, match="n1 is not fenced"):
@@ -256,6 +261,11 @@ def test_the_export_has_lost_and_delayed_records_and_can_be_repeated(make, tmp_p
         export_lost(tmp_path / "n1", folder)
         assert json.loads((folder / "t.ndjson").read_text())["value"] == "lost"
         assert json.loads((folder / "delayed/t.ndjson").read_text())["value"] == "later"
+        notes = capsys.readouterr().err
+        assert "n2 missed erases in t, so" in notes
+        assert (notes.count("is compacted"), notes.count("stock is compacted")) == (1, 1)
+    with pytest.raises(typer.BadParameter, match="not an empty folder"):
+        export_lost(tmp_path / "n1", tmp_path / "first/t.ndjson")
 
 
 def test_a_client_never_returns_to_the_old_site(make):
