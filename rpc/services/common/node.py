@@ -154,10 +154,16 @@ class Node:
         return await self.auditor.submit(event, op, timeout, batches)
 
     async def catch_up(self, timeout: float) -> None:
-        """Wait until the store shows all that was acknowledged; without a leader, return at once."""
+        """Wait until the store shows all that was acknowledged; without a leader, return at once.
+
+        Raises:
+            NoLeaderError: this broker has no data either, so it would deny that any topic or group exists.
+        """
         try:
             await self.bridge.barrier(timeout)
         except NoLeaderError:
+            if self.bridge.progress.applied_index <= 1:  # Every log begins with one empty entry.
+                raise
             logger.debug("no leader: a call reads the state as this broker knows it")
 
     def countdown(self, timeout: float) -> Callable[[], float]:

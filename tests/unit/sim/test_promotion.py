@@ -19,9 +19,11 @@ from holdfast.cluster.configuration import MAX_PARENTS, Parent
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.lost_records import LostRecords
 from holdfast.errors import (
+    DeadlineExceededError,
     FailedPreconditionError,
     HistoryChangedError,
     InvalidArgumentError,
+    NoLeaderError,
     UnavailableError,
 )
 from holdfast.operations.sites import of_sites
@@ -444,3 +446,15 @@ def test_all_parents_fit_into_a_handshake():
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_site_is_lost_under_running_clients(seed):
     assert run(make_plan(seed, scenario="site_loss")).violations == ()
+
+
+def test_a_broker_that_waits_to_be_added_does_not_deny_that_topics_exist(make):
+    sites = make()
+    sites.cut_off(["n2"])
+    sites.cluster.crash("n2")
+    sites.cluster.wipe("n2")
+    sites.cluster.start("n2")
+    bus = sites.client("n2")
+    for call in (bus.topics, bus.groups, lambda: bus.topic("t")):
+        with pytest.raises((NoLeaderError, DeadlineExceededError)):
+            sites.run(call())
