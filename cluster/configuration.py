@@ -243,6 +243,12 @@ def founding(node_ids: Iterable[str]) -> Configuration:
     return Configuration(tuple(Member(node_id) for node_id in node_ids))
 
 
+def applied_configuration(r: Reader) -> Configuration:
+    """Return the configuration that was applied last. At the first feature level, it has no members."""
+    applied = read_applied(r)
+    return Configuration(()) if applied is None else Configuration.decode(applied.content)
+
+
 def applied_level(r: Reader) -> int:
     """Return the feature level by whose rules the next entry is applied.
 

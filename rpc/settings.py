@@ -51,6 +51,7 @@ _MAY_BE_ZERO = frozenset(
         "upgrade.wait_ms",
         "maintenance.clock_jump_wait_ms",
         "maintenance.scrub_mib_per_s",
+        "archive.delete_after_ms",
         "watchdog.stuck_ms",
         "watchdog.exit_ms",
         "delivery.settle_delay_ms",
@@ -144,6 +145,18 @@ class Maintenance(Section, frozen=True):
     #: Memory for the keys of the partition that the leader is compacting. Each key takes its own length plus
     #: 150 bytes.
     compaction_memory_mib: int = 256
+
+
+class Archive(Section, frozen=True):
+    """How a broker uses the archive. `holdfast archive set` names the location for the whole cluster."""
+
+    #: Memory for archived records that readers have fetched.
+    cache_mib: int = 128
+    #: Maximum average speed at which the leader uploads. It also reads every upload back.
+    upload_mib_per_s: int = 32
+    #: Time for which an object stays after retention or a topic's deletion has removed its last record, so
+    #: that backups and lagging brokers can still read it. An erase does not wait.
+    delete_after_ms: int = 3_600_000
 
 
 class Watchdog(Section, frozen=True):
@@ -284,6 +297,7 @@ class Settings(Section, frozen=True):
     raft: Raft = Raft()
     upgrade: Upgrade = Upgrade()
     maintenance: Maintenance = Maintenance()
+    archive: Archive = Archive()
     watchdog: Watchdog = Watchdog()
     delivery: Delivery = Delivery()
     tls: Tls = Tls()
@@ -523,6 +537,7 @@ def _check(settings: Settings) -> None:
         ("raft", settings.raft),
         ("upgrade", settings.upgrade),
         ("maintenance", settings.maintenance),
+        ("archive", settings.archive),
         ("delivery", settings.delivery),
     ):
         for field in msgspec.structs.fields(struct):

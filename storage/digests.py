@@ -13,7 +13,7 @@ from typing import NamedTuple
 import xxhash
 
 from holdfast.errors import StorageError
-from holdfast.storage import partitions
+from holdfast.storage import archive, partitions
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 
@@ -45,7 +45,7 @@ def digest_before(r: Reader, topic_id: int, partition: int, state: PartitionStat
         return EMPTY_DIGEST
     if state.start_offset == state.next_offset:
         return state.digest
-    first = partitions.index_at(r, topic_id, partition, state.start_offset)
+    first = partitions.index_at(archive.outline(r), topic_id, partition, state.start_offset)
     if first is None:
         raise partitions.missing_batch(r, topic_id, partition, state.start_offset)
     return first.digest_before

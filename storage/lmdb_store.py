@@ -28,7 +28,7 @@ from holdfast.storage.environment import Environment
 from holdfast.storage.lmdb_view import UNSEALED, View
 from holdfast.storage.lmdb_write import WriteSide
 from holdfast.storage.overlay import OverlaidView, Overlay
-from holdfast.storage.port import Reader, Staged, Table, Usage, Writer
+from holdfast.storage.port import ChunkSource, Reader, Staged, Table, Usage, Writer
 from holdfast.storage.write_ahead import EPOCH
 
 logger = logging.getLogger(__name__)
@@ -67,7 +67,9 @@ class _Snapshot:
             raise
         self.base = View(self._txn, environment.dbs, buffers=self._buffers)
         version = overlay.version
-        return OverlaidView(self.base, overlay, version) if version else self.base
+        view: Reader = OverlaidView(self.base, overlay, version) if version else self.base
+        view.chunks = self._store.chunks
+        return view
 
     def _begin(self, side: WriteSide) -> Overlay:
         """Begin a read transaction, and return the overlay for the commit that it sees.
@@ -132,6 +134,8 @@ class LmdbStore:
     Raises:
         StorageError: the environment cannot be opened.
     """
+
+    chunks: ChunkSource | None = None
 
     def __init__(
         self,

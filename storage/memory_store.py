@@ -15,7 +15,7 @@ from types import TracebackType
 
 from holdfast.errors import ClosedError, StorageError, StorageFullError
 from holdfast.storage.damage import damaged_row
-from holdfast.storage.port import MAX_KEY_BYTES, Reader, Table, Usage, Writer
+from holdfast.storage.port import MAX_KEY_BYTES, ChunkSource, Reader, Table, Usage, Writer
 
 _UNBOUNDED = 1 << 62
 
@@ -135,7 +135,9 @@ class _Snapshot:
 
     def __enter__(self) -> Reader:
         self._tables = self._store._pin()
-        return _View(self._tables)
+        view = _View(self._tables)
+        view.chunks = self._store.chunks
+        return view
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -174,6 +176,8 @@ class MemoryStore:
     Attributes:
         disk_free: what ``usage`` reports; set it to act out a full disk.
     """
+
+    chunks: ChunkSource | None = None
 
     def __init__(
         self,

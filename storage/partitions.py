@@ -5,15 +5,19 @@ A batch is stored once, inside the journal row of the entry that carried it;
 counts, per journal row, the batches still wanted, so that a row goes with the
 last of them. Offsets start at 0 and never change their meaning. The index covers
 every offset, also those whose records were removed (``rewrites.py``).
+
+The rows of archived batches come from ``Reader.chunks``, so every function that looks up rows may raise
+``archive.NotLoadedError``, also in the middle of a scan.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice, takewhile
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Literal
 
 import google_crc32c
@@ -22,7 +26,8 @@ import xxhash
 from google.protobuf.message import DecodeError
 
 from holdfast.errors import StorageError
-from holdfast.storage import bits, compactions, journal, references
+from holdfast.storage import archive, bits, compactions, journal, references
+from holdfast.storage.archive import ChunkRow, NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Table, Writer
 from holdfast.v1 import records_pb2
@@ -43,6 +48,7 @@ _ROW_REWRITTEN = struct.Struct(">IQIIqqqqQQ16sQ?")
 # A key followed by a chained row, and their fields in the order of IndexRow.
 _KEYED_ROW = struct.Struct(_KEY.format + _ROW_CHAINED.format[1:])
 _IN_ROW_ORDER = itemgetter(*range(2, 12), 0, 1, 12, 13)
+_BASE_OFFSET = attrgetter("base_offset")
 _U32 = struct.Struct(">I")
 _LINK = struct.Struct(">16s16sQIq")  # previous digest, batch hash, base offset, count, append time
 
@@ -113,6 +119,8 @@ class IndexRow(msgspec.Struct, frozen=True, gc=False):
     )
     changed_at: int = 0  # The log index of the row's last rewrite, or 0 if it was never rewritten.
     removed: int = 0  # bit i is set if record i was removed, and is blank in the batch; 0 in a hole
+    chunk: ChunkRow | None = None  # The chunk of an archived batch, which lies in no log entry.
+    data: _Bytes = b""  # The bytes of an archived batch. A row that outlines a whole chunk has none.
 
     @property
     def next_offset(self) -> int:
@@ -127,6 +135,8 @@ class IndexRow(msgspec.Struct, frozen=True, gc=False):
     @property
     def removed_count(self) -> int:
         """Return the number of removed records."""
+        if self.chunk is not None and self.length and not self.data:
+            return self.chunk.removed
         return self.removed.bit_count() if self.length else self.count
 
     @property
@@ -221,14 +231,49 @@ def index_at(r: Reader, topic_id: int, partition: int, offset: int) -> IndexRow 
     if offset < 0:
         return None
     found = r.floor(Table.INDEX, _KEY.pack(topic_id, partition, offset))
-    if found is None:
+    if found is not None:
+        row_topic, row_partition, base = _KEY.unpack(found[0])
+        if row_topic == topic_id and row_partition == partition:
+            row = _decode(topic_id, partition, base, found[1])
+            return row if offset < base + row.count else None
+    return _archived_at(r, topic_id, partition, offset)
+
+
+def local_start(r: Reader, topic_id: int, partition: int, state: PartitionState) -> int:
+    """Return the first offset of a partition that is not archived."""
+    return max(state.start_offset, archive.archived_below(r, topic_id, partition))
+
+
+def _archived_at(r: Reader, topic_id: int, partition: int, offset: int) -> IndexRow | None:
+    chunk = archive.chunk_at(r, topic_id, partition, offset)
+    if chunk is None:
         return None
-    key, value = found
-    row_topic, row_partition, base = _KEY.unpack(key)
-    if row_topic != topic_id or row_partition != partition:
-        return None
-    row = _decode(topic_id, partition, base, value)
-    return row if offset < base + row.count else None
+    rows = _rows_of(r, chunk)
+    return rows[bisect_right(rows, offset, key=_BASE_OFFSET) - 1]
+
+
+def _rows_of(r: Reader, chunk: ChunkRow) -> Sequence[IndexRow]:
+    """Return a chunk's rows. Its outline is one row with the times of the last batch, like a merged hole."""
+    if r.chunks is not None:
+        return r.chunks(chunk)
+    whole = IndexRow(
+        base_offset=chunk.base_offset,
+        count=chunk.next_offset - chunk.base_offset,
+        log_index=0,
+        position=0,
+        length=chunk.size,
+        append_time_us=chunk.last_append_us,
+        min_timestamp_us=chunk.min_timestamp_us,
+        max_timestamp_us=chunk.max_timestamp_us,
+        running_max_timestamp_us=chunk.running_max_timestamp_us,
+        topic_id=chunk.topic_id,
+        partition=chunk.partition,
+        appended_at=chunk.last_appended_at,
+        digest_before=chunk.digest_before,
+        changed_at=chunk.changed_at,
+        chunk=chunk,
+    )
+    return (whole,)
 
 
 def missing_batch(r: Reader, topic_id: int, partition: int, offset: int) -> DamagedRowError:
@@ -238,8 +283,8 @@ def missing_batch(r: Reader, topic_id: int, partition: int, offset: int) -> Dama
     if found is not None and found[0][:8] == _PARTITION.pack(topic_id, partition):
         base = _decode(topic_id, partition, _KEY.unpack(found[0])[2], found[1]).next_offset
     state = read_state(r, topic_id, partition)
-    if state is not None and state.start_offset > base:
-        base = state.start_offset
+    if state is not None:
+        base = max(base, local_start(r, topic_id, partition, state))
     return DamagedRowError(
         Table.INDEX,
         _KEY.pack(topic_id, partition, base),
@@ -256,7 +301,7 @@ def lacks_batch(r: Reader, key: bytes) -> bool:
     state = read_state(r, topic_id, partition)
     if state is None or not state.start_offset <= base < state.next_offset:
         return False
-    return index_at(r, topic_id, partition, base) is None
+    return index_at(archive.outline(r), topic_id, partition, base) is None
 
 
 def index_scan(r: Reader, topic_id: int, partition: int, from_offset: int) -> Iterator[IndexRow]:
@@ -271,6 +316,10 @@ def index_scan(r: Reader, topic_id: int, partition: int, from_offset: int) -> It
 
 def rows_from(r: Reader, topic_id: int, partition: int, base_offset: int) -> Iterator[IndexRow]:
     """Yield the index rows of the batches that begin at an offset or later, in order."""
+    if r.get(_INDEX, _KEY.pack(topic_id, partition, base_offset)) is None:
+        for chunk in archive.chunks_from(r, topic_id, partition, base_offset):
+            rows = _rows_of(r, chunk)
+            yield from islice(rows, bisect_left(rows, base_offset, key=_BASE_OFFSET), None)
     unpack, usual_size = _KEYED_ROW.unpack, _ROW_CHAINED.size
     for key, value in r.scan(_INDEX, *_range(topic_id, partition, base_offset)):
         if len(value) == usual_size:
@@ -335,7 +384,7 @@ def offset_at_time(
     state = read_state(r, topic_id, partition)
     if state is None:
         return 0
-    by_append = basis == "append"
+    by_append, whole, r = basis == "append", r, archive.outline(r)
     # Binary search works because neither time decreases with the offset. Every batch below ``low`` is too
     # early, and the batch at ``high``, if there is one, is not.
     low, high = state.start_offset, state.next_offset
@@ -349,12 +398,22 @@ def offset_at_time(
         else:
             low = row.next_offset
     if by_append:
-        return low
+        chunk = archive.chunk_at(r, topic_id, partition, low)
+        if chunk is None or time_us <= chunk.first_append_us <= state.last_append_us:
+            return low
+        return _first_in(whole, chunk, lambda row: appended_by(whole, state, row) >= time_us)
     # The running maximum may come from a trimmed batch, so skip batches whose own records are too early.
     for scanned, row in enumerate(index_scan(r, topic_id, partition, low)):
         if row.max_timestamp_us >= time_us or scanned == _TIME_SCAN_LIMIT:
-            return row.base_offset
+            if row.chunk is None or row.min_timestamp_us >= time_us:
+                return row.base_offset
+            return _first_in(whole, row.chunk, lambda row: row.max_timestamp_us >= time_us)
     return state.next_offset
+
+
+def _first_in(r: Reader, chunk: ChunkRow, fits: Callable[[IndexRow], bool]) -> int:
+    """Finish a search of the outline: return the offset of the first batch in a chunk that fits."""
+    return next((row.base_offset for row in _rows_of(r, chunk) if fits(row)), chunk.next_offset)
 
 
 def offset_after(r: Reader, topic_id: int, partition: int, state: PartitionState, index: int) -> int:
@@ -365,11 +424,13 @@ def offset_after(r: Reader, topic_id: int, partition: int, state: PartitionState
     """
     low, high = state.start_offset, state.next_offset
     # Most cuts are recent, so the last batch is tried first.
-    probe = high - 1
+    probe, outline = high - 1, archive.outline(r)
     while low < high:
-        row = index_at(r, topic_id, partition, probe)
+        row = index_at(outline, topic_id, partition, probe)
         if row is None:
             raise missing_batch(r, topic_id, partition, probe)
+        if row.chunk is not None and row.chunk.first_appended_at <= index < row.appended_at:
+            return _first_in(r, row.chunk, lambda row: row.appended_at > index)
         if row.appended_at > index:
             high = row.base_offset
         else:
@@ -389,8 +450,16 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
     """
     if not row.length:
         return b""
+    if row.chunk is not None:
+        if not row.data:
+            raise NotLoadedError(row.chunk)
+        return row.data  # The hash of the whole chunk was checked when it was unpacked.
     data = r.get_slice(_JOURNAL, journal.row_key(row.log_index), row.position, row.length)
     if data is None:
+        # The caller may have kept the row since a snapshot in which the batch was still local.
+        archived = _archived_at(r, row.topic_id, row.partition, row.base_offset)
+        if archived is not None and archived.check == row.check:
+            return read_batch(r, archived)
         raise _damaged(row, f"log entry {row.log_index} is missing")
     if len(data) != row.length:
         raise _damaged(row, f"log entry {row.log_index} is cut short")
@@ -412,7 +481,10 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
 def read_intact(r: Reader, rows: Sequence[IndexRow]) -> list[bytes]:
     """Return the verified bytes of many batches, up to the first damaged one; ``read_batch`` reports that."""
     get_slice, key_of = r.get_slice, journal.row_key
-    batches = [get_slice(_JOURNAL, key_of(row.log_index), row.position, row.length) or b"" for row in rows]
+    batches = [
+        row.data or get_slice(_JOURNAL, key_of(row.log_index), row.position, row.length) or b""
+        for row in rows
+    ]
     checks = struct.unpack(f">{2 * len(rows)}Q", b"".join(map(xxhash.xxh3_128_digest, batches)))[1::2]
     if list(checks) == [row.check for row in rows]:
         return batches
@@ -443,12 +515,13 @@ def trim(
     *,
     for_cuts: bool = False,
     with_times: bool = False,
+    now_us: int = 0,
 ) -> PartitionState:
     """Drop whole batches that end at or before ``before_offset``, ``limit`` at most.
 
     Journal rows go with their last batch, unless the log still needs them.
     Call again while the start offset moves. With ``for_cuts`` the state gets its ``trimmed_at``, and
-    ``with_times`` its ``trimmed_times``.
+    ``with_times`` its ``trimmed_times``. An archived chunk counts as one batch, and is dropped at ``now_us``.
 
     Raises:
         StorageError: there is no such partition.
@@ -464,9 +537,7 @@ def trim(
         if with_times
         else None
     )
-    for row in dropped:
-        w.delete(Table.INDEX, row_key(row))
-    release(w, dropped)
+    delete_rows(w, dropped, now_us)
     removed = state.rewrites.removed - sum(row.removed_count for row in dropped)
     after = PartitionState(
         dropped[-1].next_offset,
@@ -483,12 +554,22 @@ def trim(
     return after
 
 
-def drop(w: Writer, topic_id: int, partition: int, limit: int) -> bool:
+def delete_rows(w: Writer, rows: Sequence[IndexRow], now_us: int) -> None:
+    """Delete rows that were read from ``w``, and release the log entries or objects that hold them."""
+    for row in rows:
+        if row.chunk is None:
+            w.delete(_INDEX, row_key(row))
+        else:
+            archive.drop_chunk(w, row.chunk, now_us)
+    release(w, [row for row in rows if row.chunk is None])
+
+
+def drop(w: Writer, topic_id: int, partition: int, limit: int, now_us: int = 0) -> bool:
     """Delete the partition, ``limit`` batches a call; True when it is gone."""
     state = read_state(w, topic_id, partition)
     if state is None:
         return True
-    if trim(w, topic_id, partition, state.next_offset, limit).start_offset < state.next_offset:
+    if trim(w, topic_id, partition, state.next_offset, limit, now_us=now_us).start_offset < state.next_offset:
         return False
     compactions.delete(w, topic_id, partition)
     w.delete(Table.PARTITIONS, _PARTITION.pack(topic_id, partition))

@@ -7,11 +7,18 @@ committed, as a power cut does).
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from enum import Enum
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from holdfast.storage.archive import ChunkRow
+    from holdfast.storage.partitions import IndexRow
+
+#: Returns the index rows of an archived chunk, or raises ``archive.NotLoadedError``. Any thread may call it.
+ChunkSource = Callable[["ChunkRow"], Sequence["IndexRow"]]
 
 
 class Table(Enum):
@@ -51,6 +58,8 @@ class Table(Enum):
     COMPACTIONS = "compactions"  # compactions.py: topic, partition -> how far it is compacted
     WASTE = "waste"  # waste.py: log index -> unused bytes of an entry that may be worth freeing
     ERASURES = "erasures"  # erasures.py: number -> hashes of keys, progress; empty below feature level 4
+    CHUNKS = "chunks"  # archive.py: topic, partition, next offset -> where archived batches lie
+    ARCHIVE = "archive"  # archive.py: the location and its objects; like CHUNKS, empty below feature level 5
 
     # Enum hashes by name in Python code; members are singletons, and every
     # store operation looks a table up in a dict.
@@ -63,6 +72,9 @@ MAX_KEY_BYTES = 511
 
 class Reader(Protocol):
     """A consistent view of the store. Results are copies, never views of the map."""
+
+    #: Where archived rows come from. With None, as in every writer, each chunk appears as one batch.
+    chunks: ChunkSource | None = None
 
     def get(self, table: Table, key: bytes) -> bytes | None: ...
 
@@ -175,6 +187,9 @@ class Staged(Protocol):
 
 class Store(Protocol):
     """One environment. ``writer`` is used by one thread only; ``read`` by any."""
+
+    #: What ``read`` gives its readers as ``Reader.chunks``.
+    chunks: ChunkSource | None
 
     def read(self, *, whole_rows: bool = False) -> AbstractContextManager[Reader]:
         """Open a snapshot of the visible data. Hold it briefly, and never across an await.

@@ -24,8 +24,9 @@ from holdfast.storage.port import Reader, Staged, Store, Table, Writer
 from holdfast.v1 import log_pb2
 
 #: The format of the stream, whose rows have no seals. Version 2 adds a hash to index rows, 3 adds more
-#: tables, 4 adds CLUSTER, 5 adds grants, tokens and quotas, and 6 adds the tables from DEFINITIONS on.
-STREAM_VERSION = 6
+#: tables, 4 adds CLUSTER, 5 adds grants, tokens and quotas, 6 adds the tables from DEFINITIONS on, and 7 adds
+#: those of the archive.
+STREAM_VERSION = 7
 #: The stream version for each older feature level, so that the release of that level can read the stream.
 _OF_LEVEL = {1: 3, 2: 4, 3: 5, 4: 6}
 _READS = frozenset(range(1, STREAM_VERSION + 1))
@@ -70,6 +71,8 @@ TABLE_NUMBERS: dict[Table, int] = {
     Table.COMPACTIONS: 27,
     Table.WASTE: 28,
     Table.ERASURES: 29,
+    Table.CHUNKS: 30,
+    Table.ARCHIVE: 31,
 }
 _TABLE = {number: table for table, number in TABLE_NUMBERS.items()}
 

@@ -23,6 +23,9 @@ _HAS_COMPACTION = 0x80
 #: Set in the same byte if the revision of a schema follows next. From feature level 5 on.
 _HAS_SCHEMA = 0x40
 _REVISION = struct.Struct(">Q")
+#: Set in the same byte if the age for the archive follows next. From feature level 5 on.
+_HAS_ARCHIVE = 0x20
+_AGE = struct.Struct(">q")
 _END_OF_NAME = b"\0"
 _NEXT = b"x"
 _IDS = (b"i", b"j")
@@ -47,6 +50,7 @@ class TopicRow(msgspec.Struct, frozen=True, gc=False):
     compact_after_ms: int = 0  # 0: not compacted
     tombstone_ttl_ms: int = 0
     schema_revision: int = 0  # the log index of the schema's last change; 0: no schema
+    archive_after_ms: int = 0  # With 0, no further records move to the archive.
 
 
 def read(r: Reader, topic_id: int) -> TopicRow | None:
@@ -147,6 +151,9 @@ def _pack_later(row: TopicRow) -> bytes:
     if row.schema_revision:
         flags |= _HAS_SCHEMA
         optional += _REVISION.pack(row.schema_revision)
+    if row.archive_after_ms:
+        flags |= _HAS_ARCHIVE
+        optional += _AGE.pack(row.archive_after_ms)
     if flags or row.backlog:
         later = _TTL.pack(row.idempotency_ttl_ms) + _PRIORITY.pack(flags)
         return _END_OF_NAME + later + optional + row.backlog
@@ -159,13 +166,16 @@ def _decode(topic_id: int, value: bytes) -> TopicRow:
     ttl_ms = _TTL.unpack_from(later)[0] if end else 0
     priority = _PRIORITY.unpack_from(later, _TTL.size)[0] if len(later) > _TTL.size else 0
     rest = later[_TTL.size + _PRIORITY.size :]
-    compact_after_ms = tombstone_ttl_ms = schema_revision = 0
+    compact_after_ms = tombstone_ttl_ms = schema_revision = archive_after_ms = 0
     if priority & _HAS_COMPACTION:
         compact_after_ms, tombstone_ttl_ms = _COMPACTION.unpack_from(rest)
         priority, rest = priority ^ _HAS_COMPACTION, rest[_COMPACTION.size :]
     if priority & _HAS_SCHEMA:
         (schema_revision,) = _REVISION.unpack_from(rest)
         priority, rest = priority ^ _HAS_SCHEMA, rest[_REVISION.size :]
+    if priority & _HAS_ARCHIVE:
+        (archive_after_ms,) = _AGE.unpack_from(rest)
+        priority, rest = priority ^ _HAS_ARCHIVE, rest[_AGE.size :]
     return TopicRow(
         topic_id,
         name.decode(),
@@ -180,4 +190,5 @@ def _decode(topic_id: int, value: bytes) -> TopicRow:
         compact_after_ms,
         tombstone_ttl_ms,
         schema_revision,
+        archive_after_ms,
     )

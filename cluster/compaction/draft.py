@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.records import Compression, DecodedBatch, Headers, decode_batch, encode_batch
-from holdfast.storage import bits, partitions, rewrites
+from holdfast.storage import archive, bits, partitions, rewrites
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
@@ -122,9 +122,10 @@ class RewriteDraft:
 
     def _add_hole(self, reader: Reader, row: IndexRow) -> None:
         """Add a row that loses its last records, and the holes next to it, with which it merges."""
-        offsets = row.base_offset - 1, row.next_offset
-        beside = [partitions.index_at(reader, row.topic_id, row.partition, offset) for offset in offsets]
-        for each in (row, *(other for other in beside if other is not None and other.is_hole)):
+        offsets, outline = (row.base_offset - 1, row.next_offset), archive.outline(reader)
+        beside = [partitions.index_at(outline, row.topic_id, row.partition, offset) for offset in offsets]
+        holes = [other for other in beside if other is not None and other.is_hole and other.chunk is None]
+        for each in (row, *holes):
             self._add(reader, _Change(each, 0, b""))
 
     def _add(self, reader: Reader, change: _Change) -> None:

@@ -1,4 +1,4 @@
-"""Tells whether retention will soon drop a batch, so that moving the batch would be pointless."""
+"""Tells whether retention or the archive will soon take a batch, so that a move would be pointless."""
 
 from __future__ import annotations
 
@@ -23,6 +23,9 @@ def expires_soon(reader: Reader, row: IndexRow, now_us: int, within_us: int) -> 
     appended_us = partitions.appended_by(reader, state, row)
     life_us = 1_000 * topic.retention_ms
     if life_us and appended_us + life_us - now_us <= min(within_us, life_us // _LAST_PART):
+        return True
+    # If the batch is long overdue, the archive fails or waits for more records, and the batch may stay.
+    if topic.archive_after_ms and abs(appended_us + 1_000 * topic.archive_after_ms - now_us) < within_us:
         return True
     if not topic.retention_bytes or not state.bytes:
         return False

@@ -11,7 +11,7 @@ from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.compaction.expiry import expires_soon
 from holdfast.cluster.compaction.wanted import WantedBatches
 from holdfast.cluster.compaction.work import ROW_WORK, STEP_WORK, work_of_bytes
-from holdfast.storage import erasures, journal, partitions, references, topics, waste
+from holdfast.storage import archive, erasures, journal, partitions, references, topics, waste
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader, Table
@@ -83,7 +83,7 @@ class Reclaiming:
             return None
         self._last_index = self._last_index or journal.read_meta(reader).base_index
         try:
-            if self._collect(reader):
+            if self._collect(archive.outline(reader)):
                 return None
         except DamagedRowError:
             # The draft is stored first, so that no other entry stays if this one has to be skipped.

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 from holdfast.cluster.commands import decode_entry
 from holdfast.cluster.compaction.work import ROW_WORK, work_of_bytes
 from holdfast.cluster.state.names import AUDIT_TOPIC
-from holdfast.storage import journal, partitions, references, topics
+from holdfast.storage import archive, journal, partitions, references, topics
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
@@ -51,7 +51,7 @@ class WantedBatches:
         """
         if self._places is None:
             return self._read_entry(reader)
-        found = list(self._rows_at(reader, *self._places[-1]))
+        found = list(self._rows_at(archive.outline(reader), *self._places[-1]))
         for row in found:
             if row.log_index == self.index and row.position not in self._positions:
                 self._positions.add(row.position)
@@ -80,8 +80,9 @@ class WantedBatches:
             if (row := partitions.index_at(reader, topic_id, partition, offset)) is not None:
                 yield row
             return
+        local = partitions.local_start(reader, topic_id, partition, state)
         first = partitions.offset_after(reader, topic_id, partition, state, self.index - 1)
-        for row in partitions.index_scan(reader, topic_id, partition, first):
+        for row in partitions.index_scan(reader, topic_id, partition, max(first, local)):
             if row.appended_at != self.index:
                 return
             yield row

@@ -172,7 +172,7 @@ def _batches(r: Reader) -> Iterator[tuple[int, int, int]]:
         DamagedRowError: an index row is missing; its batch must not be stripped before it is repaired.
     """
     for topic_id, partition, state in partitions.scan_states(r):
-        expected = state.start_offset
+        expected = partitions.local_start(r, topic_id, partition, state)
         for row in partitions.index_scan(r, topic_id, partition, expected):
             if row.base_offset > expected:
                 break

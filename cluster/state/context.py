@@ -15,6 +15,7 @@ from holdfast.storage.port import Writer
 MEASURING = Feature(5, "measuring log entries needs")
 #: From this level on, trims, topic deletions and named replays record which records a reader has missed.
 WINDOWS = Feature(5, "complete windows need")
+ARCHIVE = Feature(5, "the archive needs")
 
 
 @dataclass(slots=True)

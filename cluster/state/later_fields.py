@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 
 from holdfast.cluster.cuts import CUTS
 from holdfast.cluster.levels import LATEST, Feature
+from holdfast.cluster.state.context import ARCHIVE
 from holdfast.cluster.state.missed import MISSED
 from holdfast.cluster.state.operations import COMPACTION, DELAYS, ERASE, OPERATIONS, SCHEMAS
 from holdfast.cluster.state.settle import OPERATOR_ACTIONS, TRACEBACKS
@@ -38,6 +39,9 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.TopicLimits.backlog": Feature(3, "backlog limits need", "limits.backlog"),
     "holdfast.v1.TopicLimits.compact_after_ms": COMPACTION,
     "holdfast.v1.TopicLimits.tombstone_ttl_ms": COMPACTION._replace(field="limits.tombstone_ttl_ms"),
+    "holdfast.v1.TopicLimits.archive_after_ms": ARCHIVE._replace(
+        field="limits.archive_after_ms", harmless=(0,)
+    ),
     "holdfast.v1.UpdateTopicOp.unchanged": PARTIAL_UPDATES,
     "holdfast.v1.GroupDefinition.fair_by": TENANTS,
     "holdfast.v1.GroupDefinition.tenant_rate": TENANTS,

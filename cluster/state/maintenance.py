@@ -36,7 +36,7 @@ def trim(context: EntryContext, op: log_pb2.TrimOp) -> log_pb2.OpResult:
         if partitions.read_state(w, op.topic_id, op.partition) is None:
             raise
         if count_deletion(context, op.topic_id):
-            _purge_partition(w, op.topic_id, op.partition, step)
+            _purge_partition(w, op.topic_id, op.partition, step, context.time_us)
         return log_pb2.OpResult()
     check_partition(topic, op.partition)
     state = partition_state(w, topic, op.partition)
@@ -53,6 +53,7 @@ def trim(context: EntryContext, op: log_pb2.TrimOp) -> log_pb2.OpResult:
             step,
             for_cuts=context.level >= CUTS.level,
             with_times=context.level >= WINDOWS.level,
+            now_us=context.time_us,
         )
         if after.start_offset != state.start_offset:
             context.emit(PartitionTrimmed(topic.id, op.partition, after.start_offset))
@@ -70,7 +71,7 @@ def expire_producers(context: EntryContext, op: log_pb2.ExpireProducersOp) -> lo
     return log_pb2.OpResult()
 
 
-def purge_topic(w: Writer, topic: TopicRow, step: int) -> None:
+def purge_topic(w: Writer, topic: TopicRow, step: int, now_us: int) -> None:
     """Run the first step of a topic's deletion, which removes a small topic completely.
 
     Stops at about ``step`` batches or 16 partitions that were ever written.
@@ -83,11 +84,11 @@ def purge_topic(w: Writer, topic: TopicRow, step: int) -> None:
             budget -= max(step // 16, sum(1 for _ in islice(batches, step)))
         else:
             budget -= 1
-        if not _purge_partition(w, topic.id, partition, step) or budget <= 0:
+        if not _purge_partition(w, topic.id, partition, step, now_us) or budget <= 0:
             return
 
 
-def _purge_partition(w: Writer, topic_id: int, partition: int, step: int) -> bool:
+def _purge_partition(w: Writer, topic_id: int, partition: int, step: int, now_us: int) -> bool:
     """Delete up to ``step`` rows of each kind; True when nothing is left.
 
     The partition's own row goes last: as long as it is there, the leader sees
@@ -97,7 +98,7 @@ def _purge_partition(w: Writer, topic_id: int, partition: int, step: int) -> boo
         return False
     if partition == 0 and not groups.delete_topic(w, topic_id, step):
         return False
-    if not partitions.drop(w, topic_id, partition, step):
+    if not partitions.drop(w, topic_id, partition, step, now_us):
         return False
     if partition == 0:
         cursors.set_topic(w, topic_id, "")

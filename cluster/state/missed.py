@@ -74,8 +74,7 @@ def count_trim(context: EntryContext, op: log_pb2.TrimOp, topic: TopicRow, start
     @cache
     def records_from(first: int) -> int:
         """Count the dropped records from an offset on, without those that were compacted or erased."""
-        skips = ((each, max(first - each.base_offset, 0)) for each in batches if not each.is_hole)
-        return sum(max(each.count - skip, 0) - (each.removed >> skip).bit_count() for each, skip in skips)
+        return sum(_records_from(each, first) for each in batches)
 
     for name in names:
         if (row := _visible_group(w, name)) is not None:
@@ -83,6 +82,12 @@ def count_trim(context: EntryContext, op: log_pb2.TrimOp, topic: TopicRow, start
                 first = max(floor, start)
                 count = min(unsettled_between(w, name, (topic.id, number), first, end), records_from(first))
                 _add(w, name, row, count, topic.name, context.time_us)
+
+
+def _records_from(row: partitions.IndexRow, first: int) -> int:
+    """Count a row's records from an offset on. Inside an archived chunk, the count is an upper bound."""
+    skip = max(first - row.base_offset, 0)
+    return min(max(row.count - skip, 0) - (row.removed >> skip).bit_count(), row.count - row.removed_count)
 
 
 def note_deletion(context: EntryContext, topic: TopicRow) -> None:

@@ -7,10 +7,11 @@ from enum import Flag, auto
 from typing import NamedTuple
 
 from holdfast.cluster.levels import Feature
+from holdfast.cluster.state import archive_ops
 from holdfast.cluster.state.access import change_access
 from holdfast.cluster.state.append import apply_append
 from holdfast.cluster.state.audited import audited
-from holdfast.cluster.state.context import MEASURING, EntryContext
+from holdfast.cluster.state.context import ARCHIVE, MEASURING, EntryContext
 from holdfast.cluster.state.erase import erase, erase_step
 from holdfast.cluster.state.fire import fire
 from holdfast.cluster.state.group_ops import delete_group, put_group
@@ -140,4 +141,10 @@ OPERATIONS: Mapping[str, Operation] = {
     "start_replay": Operation(start_replay, REPLAYS),
     "change_replay": Operation(change_replay, REPLAYS),
     "cancel_replay": Operation(cancel_replay, REPLAYS),
+    # A change of topics wakes the jobs of every broker, which these two operations need.
+    "set_archive": Operation(archive_ops.set_archive, ARCHIVE, Touches.TOPICS),
+    "check_archive": Operation(archive_ops.check_archive, ARCHIVE, Touches.TOPICS),
+    "open_object": Operation(archive_ops.open_object, ARCHIVE),
+    "store_chunks": Operation(archive_ops.store_chunks, ARCHIVE),
+    "settle_objects": Operation(archive_ops.settle_objects, ARCHIVE),
 }

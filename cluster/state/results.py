@@ -45,6 +45,7 @@ def topic_message(row: TopicRow) -> topics_pb2.Topic:
             backlog=backlog_limits.to_messages(row.backlog),
             compact_after_ms=row.compact_after_ms or None,
             tombstone_ttl_ms=row.tombstone_ttl_ms or None,
+            archive_after_ms=row.archive_after_ms or None,
         ),
         created_at_us=row.created_at_us,
     )

@@ -11,7 +11,7 @@ from __future__ import annotations
 from itertools import islice
 
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.storage import marks, partitions, producers, topics
+from holdfast.storage import archive, marks, partitions, producers, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -42,6 +42,7 @@ def plan_trims(
         max_ops: the maximum number of operations.
     """
     step = (limits or StateLimits()).step_rows
+    r = archive.outline(r)
     rows = {row.id: row for row in topics.scan(r)}
     known = list(partitions.scan_states(r))
     begin = next((i for i, (topic, part, _) in enumerate(known) if (topic, part) > after), 0)
@@ -121,7 +122,8 @@ def _before_by_size(r: Reader, topic: TopicRow, partition: int, state: Partition
         return 0
     before = 0
     for row in islice(partitions.index_scan(r, topic.id, partition, state.start_offset), step):
-        if excess <= 0:
+        # A chunk stays until all of it is in excess, so that archiving never shortens a topic's history.
+        if excess <= 0 or (row.chunk is not None and excess < row.length):
             break
         excess -= row.length
         before = row.next_offset

@@ -6,7 +6,8 @@ from google.protobuf.field_mask_pb2 import FieldMask
 from msgspec.structs import replace
 
 from holdfast.cluster.state import backlog_limits, replay_ops, route_ops
-from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.archive_ops import expect_location
+from holdfast.cluster.state.context import ARCHIVE, EntryContext
 from holdfast.cluster.state.delays import TIMERS_CHANGED
 from holdfast.cluster.state.events import TopicCreated, TopicDeleted, TopicUpdated
 from holdfast.cluster.state.limits import StateLimits
@@ -16,7 +17,7 @@ from holdfast.cluster.state.names import AUDIT_TOPIC, HIDDEN_PREFIX, check_name
 from holdfast.cluster.state.results import topic_message
 from holdfast.cluster.state.schedules import check_unscheduled
 from holdfast.errors import InvalidArgumentError, LimitExceededError, TopicExistsError, UnknownTopicError
-from holdfast.storage import delayed, groups, lineage, partitions, schemas, topics
+from holdfast.storage import archive, delayed, groups, lineage, partitions, schemas, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2, records_pb2, topics_pb2
@@ -38,9 +39,9 @@ _CAN_STAY = (
     "compact_after_ms",
     "tombstone_ttl_ms",
 )
-#: Tombstones are kept for a day by default. Both compaction times are limited to a hundred years.
+#: Tombstones are kept for a day by default. Ages for compaction and the archive are at most 100 years.
 _DEFAULT_TOMBSTONE_TTL_MS = 86_400_000
-_MAX_COMPACTION_MS = 36_500 * 86_400_000
+_MAX_AGE_MS = 36_500 * 86_400_000
 
 
 def create_topic(context: EntryContext, op: log_pb2.CreateTopicOp) -> log_pb2.OpResult:
@@ -53,6 +54,7 @@ def create_topic(context: EntryContext, op: log_pb2.CreateTopicOp) -> log_pb2.Op
     name = check_name(op.name, what="topic", field="name")
     _check_limits(op.limits, limits)
     _check_compaction(name, op.limits)
+    _check_archiving(w, name, op.limits)
     count = op.partitions or limits.default_partitions
     if count > limits.max_partitions_per_topic:
         raise InvalidArgumentError(
@@ -94,18 +96,19 @@ def update_topic(context: EntryContext, op: log_pb2.UpdateTopicOp) -> log_pb2.Op
     old = _find(context.w, op.name)
     limits = topics_pb2.TopicLimits()
     limits.CopyFrom(op.limits)
+    can_stay = (*_CAN_STAY, "archive_after_ms") if context.level >= ARCHIVE.level else _CAN_STAY
     for name in op.unchanged:
-        if name not in _CAN_STAY:
+        if name not in can_stay:
             raise InvalidArgumentError(f"a topic has no limit {name[:64]!r}", metadata={"field": "unchanged"})
     FieldMask(paths=op.unchanged).MergeMessage(topic_message(old).limits, limits, replace_repeated_field=True)
-    # Keep the compaction settings if they are absent. Older clients do not know them, and must not turn
-    # compaction off by updating another limit.
-    if not limits.HasField("compact_after_ms"):
-        limits.compact_after_ms = old.compact_after_ms
-    if not limits.HasField("tombstone_ttl_ms"):
-        limits.tombstone_ttl_ms = old.tombstone_ttl_ms
+    # Keep these settings if they are absent. Older clients do not know them, and must not turn compaction
+    # or archiving off by updating another limit.
+    for optional in ("compact_after_ms", "tombstone_ttl_ms", "archive_after_ms"):
+        if not limits.HasField(optional):
+            setattr(limits, optional, getattr(old, optional))
     _check_limits(limits, context.limits)
     _check_compaction(old.name, limits)
+    _check_archiving(context.w, old.name, limits, old)
     row = _row(old.id, old.name, old.partitions, limits, old.created_at_us)
     row = replace(row, schema_revision=old.schema_revision)
     topics.write(context.w, row)
@@ -137,7 +140,7 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
     groups.forget(context.w, HIDDEN_PREFIX + row.name)
     note_deletion(context, row)
     if count_deletion(context, row.id):
-        purge_topic(context.w, row, context.limits.step_rows)
+        purge_topic(context.w, row, context.limits.step_rows, context.time_us)
     context.emit(TopicDeleted(row.id, row.name))
     return log_pb2.OpResult(topic=topic_message(row))
 
@@ -156,6 +159,7 @@ def _row(
         priority=0 if limits.priority == records_pb2.PRIORITY_NORMAL else limits.priority,
         backlog=backlog_limits.to_stored(limits.backlog),
         created_at_us=created_at_us,
+        archive_after_ms=limits.archive_after_ms,
         compact_after_ms=limits.compact_after_ms,
         tombstone_ttl_ms=limits.tombstone_ttl_ms
         or (_DEFAULT_TOMBSTONE_TTL_MS if limits.compact_after_ms else 0),
@@ -196,9 +200,9 @@ def _check_limits(wanted: topics_pb2.TopicLimits, limits: StateLimits) -> None:
 
 def _check_compaction(name: str, wanted: topics_pb2.TopicLimits) -> None:
     for field in ("compact_after_ms", "tombstone_ttl_ms"):
-        if not 0 <= getattr(wanted, field) <= _MAX_COMPACTION_MS:
+        if not 0 <= getattr(wanted, field) <= _MAX_AGE_MS:
             raise InvalidArgumentError(
-                f"{field} is {getattr(wanted, field)}; it must be from 0 to {_MAX_COMPACTION_MS} (100 years)",
+                f"{field} is {getattr(wanted, field)}; it must be from 0 to {_MAX_AGE_MS} (100 years)",
                 metadata={"field": f"limits.{field}"},
             )
     if wanted.compact_after_ms and name == AUDIT_TOPIC:
@@ -206,6 +210,29 @@ def _check_compaction(name: str, wanted: topics_pb2.TopicLimits) -> None:
             f"{AUDIT_TOPIC} cannot be compacted: that would remove audit records",
             metadata={"field": "limits.compact_after_ms"},
         )
+
+
+def _check_archiving(
+    r: Reader, name: str, wanted: topics_pb2.TopicLimits, old: TopicRow | None = None
+) -> None:
+    age_ms, field = wanted.archive_after_ms, {"field": "limits.archive_after_ms"}
+    if not 0 <= age_ms <= _MAX_AGE_MS:
+        raise InvalidArgumentError(
+            f"archive_after_ms is {age_ms}; it must be from 0 to {_MAX_AGE_MS} (100 years)", metadata=field
+        )
+    if age_ms and name == AUDIT_TOPIC:
+        raise InvalidArgumentError(f"{AUDIT_TOPIC} cannot be archived", metadata=field)
+    if age_ms and wanted.compact_after_ms:
+        raise InvalidArgumentError(
+            f"topic {name!r} cannot be both compacted and archived; turn one of them off", metadata=field
+        )
+    if wanted.compact_after_ms and old is not None and archive.totals(r, old.id).stored:
+        raise InvalidArgumentError(
+            f"topic {name!r} has archived records, so it cannot be compacted; route it to a compacted topic",
+            metadata={"field": "limits.compact_after_ms"},
+        )
+    if age_ms and (old is None or not old.archive_after_ms):
+        expect_location(r)
 
 
 def _check_room(r: Reader, count: int, limits: StateLimits) -> None:

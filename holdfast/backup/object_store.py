@@ -58,6 +58,15 @@ class ObjectStore(Target):
         except self._errors as error:
             raise self._failure("read", name, error) from error
 
+    def read_range(self, name: str, start: int, length: int) -> bytes:
+        try:
+            return bytes(self._obstore.get_range(self._store, name, start=start, length=length))
+        except self._errors as error:
+            # A store refuses a range that begins after the object's end, and has no error type for that.
+            if not _TRANSIENT.search(str(error)):
+                return super().read_range(name, start, length)
+            raise self._failure("read", name, error) from error
+
     def write(self, name: str, data: bytes) -> None:
         try:
             self._obstore.put(self._store, name, data)
@@ -75,6 +84,8 @@ class ObjectStore(Target):
     def delete(self, name: str) -> None:
         try:
             self._obstore.delete(self._store, name)
+        except FileNotFoundError:
+            return  # Only some stores report that the object was already gone.
         except self._errors as error:
             raise self._failure("delete", name, error) from error
 

@@ -35,7 +35,7 @@ _LOST_AND_FOUND = "lost+found"
 
 
 class Target(Protocol):
-    """Files by name; used by one thread at a time."""
+    """Holds files by name. Several threads may use it at once, but only one may write a given file."""
 
     def read(self, name: str) -> bytes:
         """The content of a file.
@@ -44,6 +44,10 @@ class Target(Protocol):
             StorageError: there is none of this name, or it cannot be read.
         """
         ...
+
+    def read_range(self, name: str, start: int, length: int) -> bytes:
+        """Return a part of a file, which is shorter if the file ends early. The errors are as in ``read``."""
+        return self.read(name)[start : start + length]
 
     def write(self, name: str, data: bytes) -> None:
         """Keep a file: whole and durable on return.
@@ -106,6 +110,14 @@ class Directory(Target):
     def read(self, name: str) -> bytes:
         try:
             return (self._path / name).read_bytes()
+        except OSError as error:
+            raise self._failure("read", name, error) from error
+
+    def read_range(self, name: str, start: int, length: int) -> bytes:
+        try:
+            with open(self._path / name, "rb") as file:
+                file.seek(start)
+                return file.read(length)
         except OSError as error:
             raise self._failure("read", name, error) from error
 

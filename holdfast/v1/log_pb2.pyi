@@ -75,7 +75,7 @@ ADDRESS_KIND_CLIENT: AddressKind
 ADDRESS_KIND_PEER: AddressKind
 
 class Op(_message.Message):
-    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "pause_schedule", "set_schema", "delete_schema", "principal")
+    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "pause_schedule", "set_schema", "delete_schema", "set_archive", "check_archive", "open_object", "store_chunks", "settle_objects", "principal")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     UPDATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -114,6 +114,11 @@ class Op(_message.Message):
     PAUSE_SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     SET_SCHEMA_FIELD_NUMBER: _ClassVar[int]
     DELETE_SCHEMA_FIELD_NUMBER: _ClassVar[int]
+    SET_ARCHIVE_FIELD_NUMBER: _ClassVar[int]
+    CHECK_ARCHIVE_FIELD_NUMBER: _ClassVar[int]
+    OPEN_OBJECT_FIELD_NUMBER: _ClassVar[int]
+    STORE_CHUNKS_FIELD_NUMBER: _ClassVar[int]
+    SETTLE_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     append: AppendOp
     create_topic: CreateTopicOp
@@ -153,8 +158,13 @@ class Op(_message.Message):
     pause_schedule: PauseScheduleOp
     set_schema: SetSchemaOp
     delete_schema: DeleteSchemaOp
+    set_archive: SetArchiveOp
+    check_archive: ArchiveCheck
+    open_object: OpenObjectOp
+    store_chunks: StoreChunksOp
+    settle_objects: SettleObjectsOp
     principal: str
-    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., pause_schedule: _Optional[_Union[PauseScheduleOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., pause_schedule: _Optional[_Union[PauseScheduleOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., set_archive: _Optional[_Union[SetArchiveOp, _Mapping]] = ..., check_archive: _Optional[_Union[ArchiveCheck, _Mapping]] = ..., open_object: _Optional[_Union[OpenObjectOp, _Mapping]] = ..., store_chunks: _Optional[_Union[StoreChunksOp, _Mapping]] = ..., settle_objects: _Optional[_Union[SettleObjectsOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class AppendOp(_message.Message):
     __slots__ = ("topic_id", "producer_id", "producer_epoch", "batches", "schema_revision")
@@ -350,6 +360,76 @@ class CompactedOp(_message.Message):
     expired_below: int
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., clean_below: _Optional[int] = ..., has_tombstones: bool = ..., expired_below: _Optional[int] = ...) -> None: ...
 
+class ArchiveLocation(_message.Message):
+    __slots__ = ("url", "marker", "owned_below", "checks")
+    URL_FIELD_NUMBER: _ClassVar[int]
+    MARKER_FIELD_NUMBER: _ClassVar[int]
+    OWNED_BELOW_FIELD_NUMBER: _ClassVar[int]
+    CHECKS_FIELD_NUMBER: _ClassVar[int]
+    url: str
+    marker: str
+    owned_below: int
+    checks: _containers.RepeatedCompositeFieldContainer[ArchiveCheck]
+    def __init__(self, url: _Optional[str] = ..., marker: _Optional[str] = ..., owned_below: _Optional[int] = ..., checks: _Optional[_Iterable[_Union[ArchiveCheck, _Mapping]]] = ...) -> None: ...
+
+class ArchiveCheck(_message.Message):
+    __slots__ = ("node_id", "marker", "url", "problem", "confirmed")
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    MARKER_FIELD_NUMBER: _ClassVar[int]
+    URL_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    node_id: str
+    marker: str
+    url: str
+    problem: str
+    confirmed: bool
+    def __init__(self, node_id: _Optional[str] = ..., marker: _Optional[str] = ..., url: _Optional[str] = ..., problem: _Optional[str] = ..., confirmed: bool = ...) -> None: ...
+
+class SetArchiveOp(_message.Message):
+    __slots__ = ("url", "marker", "take_over", "next_object")
+    URL_FIELD_NUMBER: _ClassVar[int]
+    MARKER_FIELD_NUMBER: _ClassVar[int]
+    TAKE_OVER_FIELD_NUMBER: _ClassVar[int]
+    NEXT_OBJECT_FIELD_NUMBER: _ClassVar[int]
+    url: str
+    marker: str
+    take_over: bool
+    next_object: int
+    def __init__(self, url: _Optional[str] = ..., marker: _Optional[str] = ..., take_over: bool = ..., next_object: _Optional[int] = ...) -> None: ...
+
+class OpenObjectOp(_message.Message):
+    __slots__ = ("topic_id",)
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    def __init__(self, topic_id: _Optional[int] = ...) -> None: ...
+
+class StoreChunksOp(_message.Message):
+    __slots__ = ("object_number", "object_size", "chunks")
+    OBJECT_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    OBJECT_SIZE_FIELD_NUMBER: _ClassVar[int]
+    CHUNKS_FIELD_NUMBER: _ClassVar[int]
+    object_number: int
+    object_size: int
+    chunks: _containers.RepeatedCompositeFieldContainer[StoredChunk]
+    def __init__(self, object_number: _Optional[int] = ..., object_size: _Optional[int] = ..., chunks: _Optional[_Iterable[_Union[StoredChunk, _Mapping]]] = ...) -> None: ...
+
+class StoredChunk(_message.Message):
+    __slots__ = ("row", "replaces")
+    ROW_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_FIELD_NUMBER: _ClassVar[int]
+    row: bytes
+    replaces: bytes
+    def __init__(self, row: _Optional[bytes] = ..., replaces: _Optional[bytes] = ...) -> None: ...
+
+class SettleObjectsOp(_message.Message):
+    __slots__ = ("close", "forget")
+    CLOSE_FIELD_NUMBER: _ClassVar[int]
+    FORGET_FIELD_NUMBER: _ClassVar[int]
+    close: _containers.RepeatedScalarFieldContainer[int]
+    forget: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, close: _Optional[_Iterable[int]] = ..., forget: _Optional[_Iterable[int]] = ...) -> None: ...
+
 class ExpireProducersOp(_message.Message):
     __slots__ = ("idle_since_us", "limit")
     IDLE_SINCE_US_FIELD_NUMBER: _ClassVar[int]
@@ -359,7 +439,7 @@ class ExpireProducersOp(_message.Message):
     def __init__(self, idle_since_us: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class OpResult(_message.Message):
-    __slots__ = ("error", "append", "topic", "group", "settle", "transact", "marked", "more", "next_rewind")
+    __slots__ = ("error", "append", "topic", "group", "settle", "transact", "marked", "more", "next_rewind", "object_number")
     ERROR_FIELD_NUMBER: _ClassVar[int]
     APPEND_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -369,6 +449,7 @@ class OpResult(_message.Message):
     MARKED_FIELD_NUMBER: _ClassVar[int]
     MORE_FIELD_NUMBER: _ClassVar[int]
     NEXT_REWIND_FIELD_NUMBER: _ClassVar[int]
+    OBJECT_NUMBER_FIELD_NUMBER: _ClassVar[int]
     error: _errors_pb2.Error
     append: _bus_pb2.PublishResponse
     topic: _topics_pb2.Topic
@@ -378,7 +459,8 @@ class OpResult(_message.Message):
     marked: _containers.RepeatedCompositeFieldContainer[MarkedRecord]
     more: bool
     next_rewind: RewindClockOp
-    def __init__(self, error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., append: _Optional[_Union[_bus_pb2.PublishResponse, _Mapping]] = ..., topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_groups_pb2.Group, _Mapping]] = ..., settle: _Optional[_Union[SettleResult, _Mapping]] = ..., transact: _Optional[_Union[TransactResult, _Mapping]] = ..., marked: _Optional[_Iterable[_Union[MarkedRecord, _Mapping]]] = ..., more: bool = ..., next_rewind: _Optional[_Union[RewindClockOp, _Mapping]] = ...) -> None: ...
+    object_number: int
+    def __init__(self, error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., append: _Optional[_Union[_bus_pb2.PublishResponse, _Mapping]] = ..., topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_groups_pb2.Group, _Mapping]] = ..., settle: _Optional[_Union[SettleResult, _Mapping]] = ..., transact: _Optional[_Union[TransactResult, _Mapping]] = ..., marked: _Optional[_Iterable[_Union[MarkedRecord, _Mapping]]] = ..., more: bool = ..., next_rewind: _Optional[_Union[RewindClockOp, _Mapping]] = ..., object_number: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
     __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records")

@@ -29,6 +29,8 @@ class Job:
     name = ""
     #: The job only cleans up: it runs at the interval, and at no other time.
     periodic = False
+    #: The job also runs on nodes that do not lead.
+    everywhere = False
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -46,7 +48,7 @@ class Job:
         """Call ``run_once`` on the leader, log a failure, and return the seconds until the next run."""
         self.woken.clear()
         try:
-            if self.node.leader.leads:
+            if self.everywhere or self.node.leader.leads:
                 return await self.run_once()
             self.follow()
             return math.inf

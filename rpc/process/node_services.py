@@ -9,6 +9,7 @@ from typing import TypeVar, cast
 import grpc
 
 from holdfast.rpc.access.rules import GRPC_RULES, Free, Rule
+from holdfast.rpc.jobs.archiving import ArchiveChecking, ArchiveCleaning, Archiving
 from holdfast.rpc.jobs.compaction import Compaction
 from holdfast.rpc.jobs.erasing import Erasing
 from holdfast.rpc.jobs.leader_jobs import Job, LeaderJobs
@@ -80,7 +81,16 @@ SERVICES: tuple[type[Service], ...] = (
     TimerService,
 )
 
-JOBS: tuple[type[Job], ...] = (Retention, Timers, Routing, Compaction, Erasing)
+JOBS: tuple[type[Job], ...] = (
+    Retention,
+    Timers,
+    Routing,
+    Compaction,
+    Erasing,
+    ArchiveChecking,
+    Archiving,
+    ArchiveCleaning,
+)
 
 #: The access rule of each method, by path. The guard refuses a method that has none.
 RULES: Mapping[str, Rule | Free] = {

@@ -18,6 +18,7 @@ from holdfast.records import BatchLimits
 from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
 from holdfast.rpc.access.policy import Need, Policy
 from holdfast.rpc.access.refusals import Refusals
+from holdfast.rpc.archive.bucket import Bucket, open_bucket
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel
 from holdfast.rpc.forwarding.leader_call import LeaderCall
 from holdfast.rpc.node.bridge import EngineBridge, Outcome
@@ -31,6 +32,7 @@ from holdfast.rpc.overload.backlog import Backlogs
 from holdfast.rpc.overload.egress import Egress
 from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.overload.quotas import Quotas
+from holdfast.rpc.services.common.archive import Archive
 from holdfast.rpc.services.common.compactor import Compactor
 from holdfast.rpc.services.common.coordinator import Coordinator
 from holdfast.rpc.services.common.group_host import GroupHost
@@ -69,6 +71,7 @@ class Node:
         logged_events: where the events of groups, dead letters and refused publishes go instead.
         connect: makes channels to other brokers.
         delivery: bounds of readers and consumers; None: as the settings have them.
+        open_bucket: opens the archive's location.
     """
 
     def __init__(
@@ -85,6 +88,7 @@ class Node:
         logged_events: EventSink | None = None,
         connect: ChannelFactory = insecure_channel,
         delivery: DeliverySettings | None = None,
+        open_bucket: Callable[[str], Bucket] = open_bucket,
     ) -> None:
         self.settings, self.topology, self.version, self.connect = settings, topology, version, connect
         self.store, self.bridge, self.engine, self.clock = store, bridge, engine, clock
@@ -135,6 +139,9 @@ class Node:
         )
         self.steps = StepDriver(store, bridge, self.intake, clock)
         self.compactor = Compactor(store, bridge, self.steps, clock, settings.maintenance, events)
+        self.archive = Archive(
+            store, bridge, self.steps, clock, open_bucket, settings.archive.delete_after_ms, events
+        )
 
     async def submit(
         self, op: log_pb2.Op, timeout: float, event: AuditEvent | None, batches: Sequence[bytes] = ()

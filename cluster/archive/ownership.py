@@ -1,0 +1,79 @@
+"""Decides whose archive a location holds, and which of its objects a cluster may delete."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from holdfast.cluster.configuration import Configuration
+from holdfast.storage import archive
+from holdfast.storage.archive import ObjectRow
+from holdfast.storage.port import Reader
+from holdfast.v1 import log_pb2
+
+#: The file that marks a location as one cluster's archive. It holds a token that the log has too.
+MARKER = "holdfast-archive"
+#: In a directory, an interrupted write leaves a file with the suffix ``.part``.
+_OBJECT_NAME = re.compile(r"([0-9a-f]+/[0-9]+/([0-9]{12})\.chunks)(?:\.part)?")
+
+
+def new_token(history: bytes, now_us: int) -> str:
+    """Return the token of a new marker. The time tells apart directories that only share their path."""
+    return f"{archive.folder_of(history)}-{now_us}"
+
+
+def is_token_of(token: str, history: bytes) -> bool:
+    """Tell whether a history has made a token."""
+    return bool(history) and token.startswith(f"{archive.folder_of(history)}-")
+
+
+def encode_marker(token: str) -> bytes:
+    """Return the content of a marker."""
+    return f"{token}\n".encode()
+
+
+def decode_marker(content: bytes) -> str:
+    """Return the token in a marker."""
+    return content.decode(errors="replace").strip()
+
+
+def unconfirmed(
+    configuration: Configuration, location: log_pb2.ArchiveLocation, voters_only: bool = True
+) -> dict[str, str]:
+    """Return the reason for each broker that is not known to read the archive.
+
+    Args:
+        voters_only: name only the brokers that hold up archiving, which are the voters that have never read
+            the marker. A later failure does not count, or a broker that then stops would fill all disks.
+    """
+    checks = {each.node_id: each for each in location.checks}
+    unchecked = log_pb2.ArchiveCheck(problem="it has not checked the location yet")
+    reasons = {}
+    for member in configuration.members:
+        check = checks.get(member.node_id, unchecked)
+        holds_up = member.node_id in configuration.voters and not check.confirmed
+        if check.problem and (holds_up or not voters_only):
+            reasons[member.node_id] = check.problem
+    return reasons
+
+
+def owned_histories(configuration: Configuration) -> list[bytes]:
+    """List the present history, and its parents if none of their brokers can run any more."""
+    fenced = (each.history for each in configuration.parents if configuration.has_fenced(each.history))
+    return [configuration.history, *fenced]
+
+
+def may_delete(configuration: Configuration, location: log_pb2.ArchiveLocation, row: ObjectRow) -> bool:
+    """Tell whether no other history can need an object."""
+    return row.number < location.owned_below or row.history in owned_histories(configuration)
+
+
+def strays(r: Reader, names: Iterable[str]) -> list[str]:
+    """Return the names of objects that have no row. Files with other names are never included."""
+    found = []
+    for name in names:
+        if match := _OBJECT_NAME.fullmatch(name):
+            row = archive.read_object(r, int(match[2]))
+            if row is None or row.name != match[1]:
+                found.append(name)
+    return found

@@ -1,0 +1,1 @@
+"""Connects a broker to the place that holds the archive."""

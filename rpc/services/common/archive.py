@@ -1,0 +1,287 @@
+"""Writes, reads and deletes the archive's objects, in step with their rows in the log."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import re
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from typing import TypeVar
+
+from holdfast.cluster.archive import ownership
+from holdfast.cluster.archive.ownership import MARKER
+from holdfast.cluster.archive.planning import Sizes
+from holdfast.cluster.commands import encode_op
+from holdfast.cluster.configuration import applied_configuration
+from holdfast.cluster.ports import Clock, EventSink
+from holdfast.cluster.state.archive_ops import (
+    MAX_SETTLED,
+    MAX_TEXT,
+    expect_location,
+    has_objects,
+    incomplete_copy,
+)
+from holdfast.errors import (
+    ConfigurationError,
+    FailedPreconditionError,
+    InvalidArgumentError,
+    UnavailableError,
+)
+from holdfast.rpc.archive.bucket import Bucket, MeteredBucket, MissingObjectError
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, StepDriver
+from holdfast.storage import archive, chunks
+from holdfast.storage.archive import ChunkRow, ObjectRow
+from holdfast.storage.chunks import Packed
+from holdfast.storage.partitions import IndexRow
+from holdfast.storage.port import Reader, Store
+from holdfast.v1 import log_pb2
+
+logger = logging.getLogger(__name__)
+
+_T = TypeVar("_T")
+
+_LOCATION = re.compile(r"/|file:///|(?!file:)[a-z][a-z0-9+.-]+://", re.IGNORECASE)
+_CREDENTIALS = re.compile(r"://([^/]*:.*@|.*\?)")
+_SWEEP_EVERY_S = 86_400.0
+#: An upload that was given up may still arrive, so a sweep follows after this many seconds.
+_LATE_UPLOAD_S = 600.0
+
+
+class Archive:
+    """Gives the services and jobs of one node the archive.
+
+    Attributes:
+        writing: held while this node has an open object.
+        problems: why each of the leader's jobs fails at present.
+        sweep_at: the monotonic time at which the next ``sweep`` is due.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        bridge: EngineBridge,
+        steps: StepDriver,
+        clock: Clock,
+        open_bucket: Callable[[str], Bucket],
+        delete_after_ms: int,
+        emit: EventSink | None,
+    ) -> None:
+        self._store, self._bridge, self._steps, self._clock = store, bridge, steps, clock
+        self._open_bucket, self._delete_after_us, self._emit = open_bucket, 1_000 * delete_after_ms, emit
+        self._opened: tuple[str, Bucket] | None = None
+        self.sizes = Sizes()
+        self.writing = asyncio.Lock()
+        self.problems: dict[str, str] = {}
+        self.sweep_at = -math.inf
+
+    @property
+    def problem(self) -> str:
+        """Return why the leader cannot upload or delete at present, or else an empty text."""
+        return "; ".join(sorted(set(self.problems.values())))
+
+    def location(self) -> log_pb2.ArchiveLocation | None:
+        """Return the archive's location, or None if the cluster has no archive."""
+        return self._read(archive.read_location)
+
+    def bucket(self) -> Bucket:
+        """Return the bucket at the present location.
+
+        Raises:
+            FailedPreconditionError: the cluster has no archive.
+            UnavailableError: this broker lacks the library or the settings for the store.
+        """
+        url = self._read(expect_location).url
+        if self._opened is None or self._opened[0] != url:
+            try:
+                bucket = self._open_bucket(url)
+            except ConfigurationError as error:
+                raise UnavailableError(f"this broker cannot use the archive: {error.message}") from error
+            self._opened = (
+                url,
+                bucket if self._emit is None else MeteredBucket(bucket, self._clock, self._emit),
+            )
+        return self._opened[1]
+
+    async def prepare(self, url: str, take_over: bool = False) -> log_pb2.Op:
+        """Check a location, give it a marker, and return the operation that makes it the archive.
+
+        Raises:
+            InvalidArgumentError: the text names no usable location.
+            FailedPreconditionError: the location fails, is another cluster's, or lacks archived objects.
+        """
+        url = _checked_url(url)
+        await self._bridge.barrier(STEP_TIMEOUT_S)
+        op = log_pb2.SetArchiveOp(url=url, take_over=take_over, next_object=self._read(archive.next_number))
+        try:
+            op.marker = await self._claim(self._open_bucket(url), url)
+        except ConfigurationError as error:
+            raise InvalidArgumentError(error.message, metadata={"field": "url"}) from error
+        except UnavailableError as error:
+            raise FailedPreconditionError(f"the location was not set, because {error.message}") from error
+        return log_pb2.Op(set_archive=op)
+
+    async def _claim(self, bucket: Bucket, url: str) -> str:
+        """Write the marker of a location that this cluster may use, and return its token."""
+        old = self.location() or log_pb2.ArchiveLocation()
+        history = self._read(applied_configuration).history
+        token = await _read_token(bucket)
+        if token and token != old.marker and not ownership.is_token_of(token, history):
+            raise FailedPreconditionError(
+                f"{url} is the archive of another cluster, as its file {MARKER} says; choose another folder"
+            )
+        if self._read(has_objects) and (url, token) != (old.url, old.marker):
+            needed = await self._scan(lambda r: {o.name for o in archive.scan_objects(r) if not o.is_dead})
+            if not needed.issubset(await bucket.names()):
+                raise incomplete_copy(old.url, url)
+            token = old.marker
+        token = token or ownership.new_token(history, self._clock.wall_us())
+        await bucket.write(MARKER, ownership.encode_marker(token))
+        return token
+
+    async def check_marker(self) -> None:
+        """Check that this broker sees the cluster's archive, and not, for example, an empty mount point.
+
+        Raises:
+            UnavailableError: the marker cannot be read, is missing, or is another archive's.
+        """
+        location = self._read(expect_location)
+        token = await _read_token(self.bucket())
+        if token != location.marker:
+            found = "belongs to another archive" if token else "is missing"
+            raise UnavailableError(
+                f"the file {MARKER} at {location.url} {found}; all brokers must share this location"
+            )
+
+    async def download(self, chunk: ChunkRow) -> bytes:
+        """Return the checked bytes of a chunk, without a cache.
+
+        Raises:
+            DamagedChunkError: the object is missing or damaged.
+            UnavailableError: the store fails, or the chunk was dropped or replaced meanwhile.
+        """
+        holder = self._read(lambda r: archive.read_object(r, chunk.object_number))
+        if holder is None:
+            raise UnavailableError(f"{chunk} have left their archive object meanwhile; read them again")
+        try:
+            data = await self.bucket().read(holder.name, chunk.position, chunk.length)
+        except MissingObjectError as error:
+            await self.check_marker()
+            raise chunks.damaged_chunk(chunk, f"the object {holder.name} is missing") from error
+        chunks.check(chunk, data)
+        return data
+
+    async def load(self, chunk: ChunkRow) -> list[IndexRow]:
+        """Download a chunk, and return its rows. The errors are those of ``download``."""
+        return await asyncio.to_thread(chunks.unpack, chunk, await self.download(chunk))
+
+    @asynccontextmanager
+    async def new_object(self, topic_id: int) -> AsyncIterator[ObjectRow]:
+        """Open an object for the block, which uploads it and stores its chunks.
+
+        Read the records inside the block, so that an erasure knows every object that may hold them.
+        """
+        async with self.writing:
+            await self.check_marker()
+            op = log_pb2.Op(open_object=log_pb2.OpenObjectOp(topic_id=topic_id))
+            number = (await self._steps.commit(encode_op(op))).object_number
+            row = self._read(lambda r: archive.read_object(r, number))
+            if row is None:
+                raise UnavailableError(f"another leader has given up archive object {number}")
+            # After an error the object stays open, until ``collect`` closes it.
+            yield row
+            await self._settle(log_pb2.SettleObjectsOp(close=[number]))
+
+    async def upload(self, row: ObjectRow, packed: Sequence[Packed]) -> list[ChunkRow]:
+        """Write an object, read it back, and return the rows of its chunks.
+
+        Raises:
+            UnavailableError: the store fails, or does not return what it was given.
+        """
+        data = await asyncio.to_thread(b"".join, [each.data for each in packed])
+        await self._write_checked(row.name, data)
+        return chunks.place(row.number, packed)
+
+    async def _write_checked(self, name: str, data: bytes) -> None:
+        bucket = self.bucket()
+        await bucket.write(name, data)
+        try:
+            intact = await bucket.read(name) == data
+        except MissingObjectError:
+            intact = False
+        if not intact:
+            raise UnavailableError(f"the archive accepted the object {name}, but does not return it intact")
+
+    async def collect(self, at_once: bool = False) -> int:
+        """Close abandoned objects, delete dead ones, and return how many dead ones another history may need.
+
+        Args:
+            at_once: do not leave dead objects to lagging brokers and backups for ``archive.delete_after_ms``.
+        """
+        async with self.writing:
+            abandoned = await self._scan(
+                lambda r: [o.number for o in archive.unsettled_objects(r) if o.is_open]
+            )
+            for at in range(0, len(abandoned), MAX_SETTLED):
+                await self._settle(log_pb2.SettleObjectsOp(close=abandoned[at : at + MAX_SETTLED]))
+        dead = await self._scan(lambda r: [row for row in archive.unsettled_objects(r) if row.is_dead])
+        configuration, location = self._read(applied_configuration), self._read(expect_location)
+        owned = [row for row in dead if ownership.may_delete(configuration, location, row)]
+        now_us = self._bridge.stamp_us()
+        # A time far ahead stems from a wrong clock, and must not keep the object.
+        due = [o for o in owned if at_once or not o.size or abs(now_us - o.since_us) >= self._delete_after_us]
+        for at in range(0, len(due), MAX_SETTLED):
+            await self._delete(due[at : at + MAX_SETTLED])
+        return len(dead) - len(owned)
+
+    async def _delete(self, rows: Sequence[ObjectRow]) -> None:
+        await self.check_marker()
+        for row in rows:
+            await self.bucket().delete(row.name)
+        await self._settle(log_pb2.SettleObjectsOp(forget=[row.number for row in rows]))
+        if not all(row.size for row in rows):
+            self.sweep_at = min(self.sweep_at, self._clock.monotonic() + _LATE_UPLOAD_S)
+
+    async def sweep(self) -> None:
+        """Delete the objects that have no row: uploads that arrived after they were given up."""
+        bucket, names = self.bucket(), []
+        await self.check_marker()
+        for history in ownership.owned_histories(self._read(applied_configuration)):
+            names += await bucket.names(archive.folder_of(history))
+        # An object is opened before it is written. So after the barrier, a missing row is gone for good.
+        await self._bridge.barrier(STEP_TIMEOUT_S)
+        for name in await self._scan(lambda r: ownership.strays(r, names)):
+            await bucket.delete(name)
+            logger.info("deleted the archive object %s, whose upload had been given up", name)
+        self.sweep_at = self._clock.monotonic() + _SWEEP_EVERY_S
+
+    async def _settle(self, op: log_pb2.SettleObjectsOp) -> None:
+        await self._steps.commit(encode_op(log_pb2.Op(settle_objects=op)))
+
+    def _read(self, read: Callable[[Reader], _T]) -> _T:
+        with self._store.read() as reader:
+            return read(reader)
+
+    async def _scan(self, read: Callable[[Reader], _T]) -> _T:
+        """Read many rows without holding up the event loop."""
+        return await asyncio.to_thread(self._read, read)
+
+
+async def _read_token(bucket: Bucket) -> str:
+    try:
+        return ownership.decode_marker(await bucket.read(MARKER))
+    except MissingObjectError:
+        return ""
+
+
+def _checked_url(given: str) -> str:
+    url = given.strip().rstrip("/")
+    if _CREDENTIALS.search(url):
+        problem = "must not hold credentials or a query; each broker takes those from its environment"
+    elif not _LOCATION.match(url) or not url.isprintable() or len(url) > MAX_TEXT:
+        problem = f"is an absolute path or a URL such as s3://bucket/folder, of up to {MAX_TEXT:,} characters"
+    else:
+        return url
+    raise InvalidArgumentError(f"the archive's location {problem}", metadata={"field": "url"})

@@ -1,0 +1,285 @@
+"""Stores what the archive holds: its location, its objects, and the chunks in these objects.
+
+A *chunk* is a run of one partition's batches. An offset is in a chunk or in the local index, never in both.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from typing import NamedTuple, cast
+
+import msgspec
+from msgspec.structs import astuple, replace
+
+from holdfast.errors import StorageError, UnavailableError
+from holdfast.storage.port import ChunkSource, Reader, Table, Writer
+from holdfast.v1 import log_pb2
+
+# A chunk's key ends with its next offset, so a scan from any offset begins with the chunk that holds it.
+_CHUNK_KEY = struct.Struct(">IIQ")
+_CHUNK = struct.Struct(">IIQQQII16sIQQqqqqqQQQ")  # The digest follows, if it is known.
+_LAST_OFFSET = (1 << 64) - 1
+
+# The keys of the table ARCHIVE begin with a letter.
+_LOCATION, _NEXT_NUMBER = b"l", b"n"
+_OBJECT, _AFTER_OBJECTS = b"o", b"p"
+_TOTALS = b"t"
+_UNSETTLED, _AFTER_UNSETTLED = b"u", b"v"
+_KEY = struct.Struct(">cQ")
+_OBJECT_ROW = struct.Struct(">Iq?II")  # The history follows.
+_TOTALS_ROW = struct.Struct(">QQQ")
+
+
+class ChunkRow(msgspec.Struct, frozen=True, gc=False):
+    """Says where a chunk lies, and sums up its index rows."""
+
+    topic_id: int
+    partition: int
+    base_offset: int
+    next_offset: int
+    object_number: int
+    position: int
+    length: int  # The compressed length within the object.
+    check: bytes  # The XXH3-128 of the compressed bytes.
+    batches: int
+    size: int  # The sum of the batches' lengths.
+    removed: int  # The number of records that compaction or an erasure has removed.
+    first_append_us: int
+    last_append_us: int
+    min_timestamp_us: int
+    max_timestamp_us: int
+    running_max_timestamp_us: int
+    first_appended_at: int
+    last_appended_at: int
+    changed_at: int
+    digest_before: bytes
+
+    @property
+    def records(self) -> int:
+        """Return the number of records that are left."""
+        return self.next_offset - self.base_offset - self.removed
+
+    def __str__(self) -> str:
+        offsets = f"offsets {self.base_offset} to {self.next_offset - 1}"
+        return f"topic {self.topic_id} partition {self.partition} {offsets}"
+
+
+class ObjectRow(msgspec.Struct, frozen=True, gc=False):
+    """Describes an object, which holds chunks of one topic and never changes."""
+
+    number: int
+    topic_id: int
+    history: bytes  # The history that has written the object.
+    since_us: int  # When the object was opened, or last lost a chunk.
+    is_open: bool = True  # Chunk rows may still be added.
+    size: int = 0  # 0: no chunk row has ever referred to the object.
+    used: int = 0  # The bytes that chunk rows refer to.
+
+    @property
+    def name(self) -> str:
+        """Return the object's name below the archive's location."""
+        return f"{folder_of(self.history)}/{self.topic_id}/{self.number:012}.chunks"
+
+    @property
+    def is_dead(self) -> bool:
+        """Tell whether no chunk row refers to the object, now or later."""
+        return not self.is_open and not self.used
+
+    @property
+    def has_waste(self) -> bool:
+        """Tell whether the object holds chunks that were trimmed, replaced or refused."""
+        return self.used < self.size
+
+
+class Totals(NamedTuple):
+    """Counts a topic's archived records, the bytes of their batches, and these bytes when compressed."""
+
+    records: int = 0
+    size: int = 0
+    stored: int = 0
+
+
+class NotLoadedError(UnavailableError):
+    """Says that a read needs a chunk which is not in memory. Load the chunk, and read again."""
+
+    def __init__(self, chunk: ChunkRow) -> None:
+        super().__init__(f"{chunk} are in the archive, and have not been fetched yet")
+        self.chunk = chunk
+
+
+class _WithChunks:
+    def __init__(self, r: Reader, source: ChunkSource | None) -> None:
+        self.chunks = source
+        self.get, self.get_slice, self.floor = r.get, r.get_slice, r.floor
+        self.scan, self.scan_keys, self.count, self.last_key = r.scan, r.scan_keys, r.count, r.last_key
+
+
+def with_chunks(r: Reader, source: ChunkSource | None) -> Reader:
+    """Return a view of the same snapshot that takes archived rows from ``source``."""
+    return r if r.chunks is source else cast(Reader, _WithChunks(r, source))
+
+
+def outline(r: Reader) -> Reader:
+    """Return a view of the same snapshot that shows each chunk as one batch, and so never needs a fetch."""
+    return with_chunks(r, None)
+
+
+def folder_of(history: bytes) -> str:
+    """Return the folder of a history's objects."""
+    return history.hex() or "0"
+
+
+def encode_chunk(chunk: ChunkRow) -> bytes:
+    """Encode a chunk's row."""
+    return _CHUNK.pack(*astuple(chunk)[:-1]) + chunk.digest_before
+
+
+def decode_chunk(value: bytes) -> ChunkRow:
+    """Decode a chunk's row.
+
+    Raises:
+        struct.error: the value is too short.
+    """
+    fields = (*_CHUNK.unpack_from(value), value[_CHUNK.size :])
+    return ChunkRow(*fields)
+
+
+def chunks_from(r: Reader, topic_id: int, partition: int, offset: int = 0) -> Iterator[ChunkRow]:
+    """Yield a partition's chunks in order, from the first one that ends after ``offset``."""
+    start = _CHUNK_KEY.pack(topic_id, partition, offset + 1)
+    for _, value in r.scan(Table.CHUNKS, start, _CHUNK_KEY.pack(topic_id, partition, _LAST_OFFSET)):
+        yield decode_chunk(value)
+
+
+def chunk_at(r: Reader, topic_id: int, partition: int, offset: int) -> ChunkRow | None:
+    """Return the chunk that holds an offset, or None."""
+    chunk = next(chunks_from(r, topic_id, partition, offset), None)
+    return chunk if chunk is not None and chunk.base_offset <= offset else None
+
+
+def archived_below(r: Reader, topic_id: int, partition: int) -> int:
+    """Return the offset after a partition's last chunk, or 0 if the partition has no chunk."""
+    start, stop = (_CHUNK_KEY.pack(topic_id, partition, offset) for offset in (0, _LAST_OFFSET))
+    last = next(r.scan(Table.CHUNKS, start, stop, reverse=True), None)
+    return 0 if last is None else _CHUNK_KEY.unpack(last[0])[2]
+
+
+def scan_chunks(r: Reader, topic_id: int | None = None) -> Iterator[ChunkRow]:
+    """Yield the chunks of one topic, or of all topics, by partition and offset."""
+    stop = None if topic_id is None else _CHUNK_KEY.pack(topic_id + 1, 0, 0)
+    for _, value in r.scan(Table.CHUNKS, _CHUNK_KEY.pack(topic_id or 0, 0, 0), stop):
+        yield decode_chunk(value)
+
+
+def put_chunk(w: Writer, chunk: ChunkRow) -> None:
+    """Add a chunk's row, and count the chunk for its object and its topic."""
+    holder = object_of(w, chunk)
+    w.put(Table.CHUNKS, _chunk_key(chunk), encode_chunk(chunk))
+    write_object(w, replace(holder, used=holder.used + chunk.length))
+    _count(w, chunk, 1)
+
+
+def drop_chunk(w: Writer, chunk: ChunkRow, now_us: int) -> None:
+    """Undo ``put_chunk``."""
+    holder = object_of(w, chunk)
+    w.delete(Table.CHUNKS, _chunk_key(chunk))
+    write_object(w, replace(holder, used=holder.used - chunk.length, since_us=now_us))
+    _count(w, chunk, -1)
+
+
+def totals(r: Reader, topic_id: int) -> Totals:
+    """Return how much of a topic is archived."""
+    value = r.get(Table.ARCHIVE, _KEY.pack(_TOTALS, topic_id))
+    return Totals() if value is None else Totals(*_TOTALS_ROW.unpack(value))
+
+
+def read_object(r: Reader, number: int) -> ObjectRow | None:
+    """Return an object's row, or None."""
+    value = r.get(Table.ARCHIVE, _KEY.pack(_OBJECT, number))
+    return None if value is None else _decode_object(number, value)
+
+
+def object_of(r: Reader, chunk: ChunkRow) -> ObjectRow:
+    """Return the object of a chunk that was read from the same snapshot.
+
+    Raises:
+        StorageError: the object's row is missing.
+    """
+    found = read_object(r, chunk.object_number)
+    if found is None:
+        raise StorageError(f"{chunk}: the row of archive object {chunk.object_number} is missing")
+    return found
+
+
+def scan_objects(r: Reader, after: int = 0) -> Iterator[ObjectRow]:
+    """Yield the objects with a number above ``after``, in order."""
+    for key, value in r.scan(Table.ARCHIVE, _KEY.pack(_OBJECT, after + 1), _AFTER_OBJECTS):
+        yield _decode_object(_KEY.unpack(key)[1], value)
+
+
+def unsettled_objects(r: Reader) -> Iterator[ObjectRow]:
+    """Yield the objects that are open or dead, without reading the others."""
+    for key in r.scan_keys(Table.ARCHIVE, _UNSETTLED, _AFTER_UNSETTLED):
+        if (found := read_object(r, _KEY.unpack(key)[1])) is not None:
+            yield found
+
+
+def write_object(w: Writer, row: ObjectRow) -> None:
+    """Store an object's row."""
+    value = _OBJECT_ROW.pack(row.topic_id, row.since_us, row.is_open, row.size, row.used) + row.history
+    w.put(Table.ARCHIVE, _KEY.pack(_OBJECT, row.number), value)
+    if row.is_open or row.is_dead:
+        w.put(Table.ARCHIVE, _KEY.pack(_UNSETTLED, row.number), b"")
+    else:
+        w.delete(Table.ARCHIVE, _KEY.pack(_UNSETTLED, row.number))
+
+
+def delete_object(w: Writer, number: int) -> None:
+    """Delete an object's row."""
+    w.delete(Table.ARCHIVE, _KEY.pack(_OBJECT, number))
+    w.delete(Table.ARCHIVE, _KEY.pack(_UNSETTLED, number))
+
+
+def next_number(r: Reader) -> int:
+    """Return the number that the next object gets; the first is 1."""
+    return int.from_bytes(r.get(Table.ARCHIVE, _NEXT_NUMBER) or b"\x01", "big")
+
+
+def take_number(w: Writer) -> int:
+    """Give out the next number of an object."""
+    number = next_number(w)
+    w.put(Table.ARCHIVE, _NEXT_NUMBER, (number + 1).to_bytes(8, "big"))
+    return number
+
+
+def read_location(r: Reader) -> log_pb2.ArchiveLocation | None:
+    """Return the archive's location, or None if the cluster has no archive."""
+    value = r.get(Table.ARCHIVE, _LOCATION)
+    return None if value is None else log_pb2.ArchiveLocation.FromString(value)
+
+
+def write_location(w: Writer, location: log_pb2.ArchiveLocation | None) -> None:
+    """Store the archive's location; None deletes it."""
+    if location is None:
+        w.delete(Table.ARCHIVE, _LOCATION)
+    else:
+        w.put(Table.ARCHIVE, _LOCATION, location.SerializeToString(deterministic=True))
+
+
+def _chunk_key(chunk: ChunkRow) -> bytes:
+    return _CHUNK_KEY.pack(chunk.topic_id, chunk.partition, chunk.next_offset)
+
+
+def _count(w: Writer, chunk: ChunkRow, sign: int) -> None:
+    key, old = _KEY.pack(_TOTALS, chunk.topic_id), totals(w, chunk.topic_id)
+    new = old.records + sign * chunk.records, old.size + sign * chunk.size, old.stored + sign * chunk.length
+    if any(new):
+        w.put(Table.ARCHIVE, key, _TOTALS_ROW.pack(*new))
+    else:
+        w.delete(Table.ARCHIVE, key)
+
+
+def _decode_object(number: int, value: bytes) -> ObjectRow:
+    topic_id, *rest = _OBJECT_ROW.unpack_from(value)
+    return ObjectRow(number, topic_id, value[_OBJECT_ROW.size :], *rest)
