@@ -26,8 +26,8 @@ EXPECTED = {
 
 #: Run by ``test_servers.py``.
 SERVED = {"celery_tasks.py", "django_app.py", "fastapi_app.py", "gunicorn_app.py", "test_fastapi_app.py"}
-#: Run by ``test_kafka_bridge.py``.
-BRIDGES = {"kafka_bridge.py"}
+#: Run by ``test_kafka_bridge.py`` and ``test_cluster_bridge.py``.
+BRIDGES = {"kafka_bridge.py", "cluster_bridge.py"}
 
 
 def test_every_example_is_run() -> None:
