@@ -28,7 +28,7 @@ from google.protobuf.message import DecodeError
 from holdfast.errors import StorageError
 from holdfast.storage import archive, bits, compactions, journal, references
 from holdfast.storage.archive import ChunkRow, NotLoadedError
-from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.damage import DamagedRowError, damaged_row
 from holdfast.storage.port import Reader, Table, Writer
 from holdfast.v1 import records_pb2
 
@@ -284,7 +284,10 @@ def missing_batch(r: Reader, topic_id: int, partition: int, offset: int) -> Dama
         base = _decode(topic_id, partition, _KEY.unpack(found[0])[2], found[1]).next_offset
     state = read_state(r, topic_id, partition)
     if state is not None:
-        base = max(base, local_start(r, topic_id, partition, state))
+        local = local_start(r, topic_id, partition, state)
+        if state.start_offset <= offset < local:
+            return damaged_row(Table.CHUNKS, _KEY.pack(topic_id, partition, offset))
+        base = max(base, local)
     return DamagedRowError(
         Table.INDEX,
         _KEY.pack(topic_id, partition, base),

@@ -32,12 +32,13 @@ _CHECK_EVERY_S = 3_600.0
 #: After an upload, the job looks for more at this interval instead of ``maintenance.interval_ms``.
 _BUSY_INTERVAL_S = 1.0
 _BUSY_RUNS = 10
+_RETRY_MS = 5_000
 #: After an eviction, the engine serves others for as long as the eviction took.
 _PACE = Pace(1, maximum_s=0.02)
 
 
 class ArchiveChecking(Job):
-    """Reads the marker at the start, at a new location and every hour, and logs each change of the result."""
+    """Reads the marker at the start, at a new location and every hour, and commits each changed result."""
 
     name = "archive check"
     everywhere = True
@@ -122,7 +123,9 @@ class Archiving(_ArchiveJob):
                 break
             self.node.archive.problems.pop(self.name, None)
         if failed:
-            raise next(iter(failed.values()))
+            # Each attempt may pack and upload a whole object, so a quick retry would slow down publishes.
+            error = next(iter(failed.values()))
+            raise UnavailableError(error.message, retry_after_ms=_RETRY_MS) from error
         self._busy_runs = max(self._busy_runs - 1, 0)
         return _BUSY_INTERVAL_S if self._busy_runs else math.inf
 
@@ -152,8 +155,7 @@ class Archiving(_ArchiveJob):
         if reasons := unconfirmed(self.node.topology.configuration, await self._read(expect_location)):
             node_id, reason = min(reasons.items())
             raise UnavailableError(
-                f"records stay local until broker {node_id} can read the archive: {reason}",
-                retry_after_ms=1_000,
+                f"records stay local until broker {node_id} can read the archive: {reason}"
             )
 
     async def _archive(self, topic: TopicRow) -> None:
@@ -166,7 +168,7 @@ class Archiving(_ArchiveJob):
         except (FailedPreconditionError, UnknownTopicError) as error:
             # Retention, an erasure or a change of the topic came first, so the next round plans again.
             if problem := self._refusals.add(topic.id, error):
-                raise UnavailableError(problem, retry_after_ms=1_000) from error
+                raise UnavailableError(problem) from error
         else:
             self._refusals.reset(topic.id)
         allowed_at = began + size / (node.settings.archive.upload_mib_per_s * MIB)

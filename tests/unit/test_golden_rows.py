@@ -11,6 +11,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import zstandard
 
 from holdfast.cluster.commands import encode_entry, encode_op
 from holdfast.cluster.configuration import Configuration, Member
@@ -22,6 +23,8 @@ from holdfast.rpc.peer.framing import encode_frame
 from holdfast.storage import (
     access,
     acks,
+    archive,
+    chunks,
     compactions,
     configuration,
     cursors,
@@ -63,6 +66,8 @@ SINCE = {
     Table.COMPACTIONS: 4,
     Table.WASTE: 4,
     Table.ERASURES: 4,
+    Table.CHUNKS: 5,
+    Table.ARCHIVE: 5,
 }
 
 GOLDEN = Path(__file__).parent.parent / "golden"
@@ -129,6 +134,7 @@ def history(level: int) -> MemoryStore:
     if level >= 5:
         references.write(writer, 3, references.read(writer, 3)._replace(size=4_000))
         cursors.set_measured_below(writer, 3)
+        _archive(writer)
     journal.append(writer, 5, 3, journal.EntryKind.NO_OP, b"")
     journal.trim_to(writer, 3, 3, 100)
     store.commit()
@@ -188,6 +194,15 @@ def _compaction(writer: Writer) -> None:
     compactions.write(writer, 1, 1, compactions.Progress(1, (compactions.Tombstones(1, START_US),)))
 
 
+def _archive(writer: Writer) -> None:
+    topics.write(writer, topics.TopicRow(9, "clicks", 1, 0, 0, 0, START_US, archive_after_ms=86_400_000))
+    archive.write_location(writer, log_pb2.ArchiveLocation(url="s3://bucket/bus", marker="token"))
+    archive.write_object(
+        writer, archive.ObjectRow(archive.take_number(writer), 9, b"history", START_US, size=90)
+    )
+    archive.put_chunk(writer, archive.ChunkRow(9, 0, 10, 30, 1, 20, 70, b"c" * 16, *range(2, 13), b"d" * 16))
+
+
 def _backlog(writer: Writer) -> None:
     limit = topics_pb2.BacklogLimit(group="ledger", max_records=100_000, max_lag_ms=300_000)
     row = topics.TopicRow(7, "orders", 1, 0, 0, 0, START_US, backlog=backlog_limits.to_stored([limit]))
@@ -207,6 +222,9 @@ def lines(level: int) -> list[str]:
             assert rows, f"the history leaves table {table.value} empty"
             found += rows
         found.append(f"snapshot - {b''.join(snapshot.export(reader)).hex()}")
+    if level >= SINCE[Table.CHUNKS]:
+        row = partitions.IndexRow(10, 2, 0, 0, 5, *range(11, 19), b"d" * 16, 19, removed=1, data=b"batch")
+        found.append(f"archived_chunk - {zstandard.decompress(chunks.pack([row]).data).hex()}")
     frame = peer_pb2.PeerFrame(term=3, boot_id=9, forward_request=peer_pb2.ForwardRequest(id=1, op=b"op"))
     found.append(f"peer_frame - {encode_frame(frame).hex()}")
     return found

@@ -56,7 +56,6 @@ class Archive:
     Attributes:
         writing: held while this node has an open object.
         problems: why each of the leader's jobs fails at present.
-        sweep_at: the monotonic time at which the next ``sweep`` is due.
     """
 
     def __init__(
@@ -75,7 +74,14 @@ class Archive:
         self.sizes = Sizes()
         self.writing = asyncio.Lock()
         self.problems: dict[str, str] = {}
-        self.sweep_at = -math.inf
+        self._swept_at = -math.inf
+        #: An upload that was given up may arrive until this time.
+        self._late_until = -math.inf
+
+    @property
+    def sweep_at(self) -> float:
+        """Return the monotonic time at which the next ``sweep`` is due."""
+        return self._swept_at + (_LATE_UPLOAD_S if self._swept_at < self._late_until else _SWEEP_EVERY_S)
 
     @property
     def problem(self) -> str:
@@ -242,7 +248,7 @@ class Archive:
             await self.bucket().delete(row.name)
         await self._settle(log_pb2.SettleObjectsOp(forget=[row.number for row in rows]))
         if not all(row.size for row in rows):
-            self.sweep_at = min(self.sweep_at, self._clock.monotonic() + _LATE_UPLOAD_S)
+            self._late_until = self._clock.monotonic() + _LATE_UPLOAD_S
 
     async def sweep(self) -> None:
         """Delete the objects that have no row: uploads that arrived after they were given up."""
@@ -255,7 +261,7 @@ class Archive:
         for name in await self._scan(lambda r: ownership.strays(r, names)):
             await bucket.delete(name)
             logger.info("deleted the archive object %s, whose upload had been given up", name)
-        self.sweep_at = self._clock.monotonic() + _SWEEP_EVERY_S
+        self._swept_at = self._clock.monotonic()
 
     async def _settle(self, op: log_pb2.SettleObjectsOp) -> None:
         await self._steps.commit(encode_op(log_pb2.Op(settle_objects=op)))

@@ -8,6 +8,7 @@ from holdfast.cluster.state.archive_ops import store_op
 from holdfast.cluster.state.digest import read_digests
 from holdfast.cluster.state.retention import plan_trims
 from holdfast.storage import archive, chunks, journal, partitions, rewrites, snapshot, topics
+from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.digests import recompute_digest
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Table
@@ -174,6 +175,13 @@ def test_a_missing_local_row_is_named_for_repair():
     replica.w.delete(Table.INDEX, key)
     assert partitions.missing_batch(replica.w, 1, 0, 17).key == key
     assert partitions.lacks_batch(replica.w, key)
+
+
+def test_a_missing_row_of_a_chunk_is_damage_and_no_gap():
+    replica, objects = filled(), {}
+    archive.drop_chunk(replica.w, archive_topic(replica, 1, objects)[1], 0)
+    with pytest.raises(DamagedRowError, match="table chunks"):
+        list(rewrites.rows_between(loaded(replica, objects), 1, 0, 0, 20))
 
 
 def test_the_rules_of_the_topic_setting():

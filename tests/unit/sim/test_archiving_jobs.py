@@ -1,0 +1,223 @@
+"""The archive's jobs on three brokers in virtual time. Some names end with reports from other systems."""
+
+import asyncio
+
+import pytest
+
+from holdfast.cluster.archive.ownership import MARKER, unconfirmed
+from holdfast.cluster.archive.planning import Sizes
+from holdfast.cluster.levels import LATEST
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError
+from holdfast.records import decode_batch
+from holdfast.rpc.archive.bucket import MemoryBucket
+from holdfast.storage import archive, partitions
+from holdfast.storage.port import Table
+from holdfast.v1 import log_pb2
+from tests.unit.state.archive_kit import source
+
+from .test_full_quota import ENGINE, MIB, QUOTA, fill, play, shrinks_to
+from .test_services import Stage
+
+VALUES = [b"%d" % n for n in range(12)]
+
+
+class Cluster(Stage):
+    """Has a topic ``t``. ``places`` holds a bucket for each location, and for brokers that see another."""
+
+    def __init__(self, seed=1):
+        super().__init__(seed, LATEST, engine=ENGINE)
+        self.bucket = MemoryBucket()
+        self.places = {"/archive": self.bucket}
+        for name, process in self.front.processes.items():
+            own = process.services.node.archive
+            own._open_bucket = lambda url, name=name: self.places.get(name) or self.places[url]
+            own._delete_after_us, own.sizes = 3_000_000, Sizes(chunk_batches=4, object_bytes=2 * MIB)
+        self.client(lambda bus: bus.create_topic("t", partitions=1))
+
+    @property
+    def leader(self):
+        return self.front.processes[self.sim.elect().node_id].services.node
+
+    def client(self, story):
+        return play(self, story)
+
+    def at_leader(self, work):
+        return self.run(work, self.front.processes[self.sim.elect().node_id])
+
+    def set(self, url="/archive"):
+        self.at_leader(self.leader.submit(self.at_leader(self.leader.archive.prepare(url)), 5, None))
+
+    def limit(self, **limits):
+        self.at_leader(self.leader.submit(log_pb2.Op(update_topic={"name": "t", "limits": limits}), 5, None))
+
+    def publish(self, values=VALUES):
+        async def story(bus):
+            for value in values:
+                await bus.publish("t", value)
+
+        self.client(story)
+
+    def begin(self):
+        self.publish()
+        self.set()
+        self.limit(archive_after_ms=1)
+
+    def local(self):
+        return max(node.store.writer().count(Table.INDEX) for node in self.sim.running)
+
+    def wait(self, condition):
+        assert self.sim.run_until(condition, 30), self.leader.archive.problem
+
+    def archived(self):
+        """Wait until nothing is local, and return the values in the archive."""
+        self.wait(lambda: not self.local())
+        self.sim.run_for(0.1)
+        with self.leader.store.read() as reader:
+            r = archive.with_chunks(reader, source(self.leader.store, self.bucket.objects))
+            return [
+                value for row in partitions.index_scan(r, 1, 0, 0) for value in decode_batch(row.data).values
+            ]
+
+
+@pytest.fixture
+def cluster(caplog):
+    made = Cluster()
+    yield made
+    made.front.close()
+    assert made.front.loops.errors == []
+    assert not [record for record in caplog.get_records("call") if record.exc_info]
+
+
+def test_young_records_stay_and_an_idle_cluster_makes_no_requests_litestream_242_422(cluster):
+    cluster.begin()
+    assert cluster.archived() == VALUES
+    cluster.limit(archive_after_ms=60_000)
+    cluster.publish([b"young"])
+    cluster.sim.run_for(3)
+    cluster.bucket.requests.clear()
+    cluster.sim.run_for(15)
+    assert (cluster.bucket.requests, cluster.local()) == ({}, 1)
+
+
+@pytest.mark.parametrize("fault", ["lost", "changed", "down"])
+def test_nothing_is_evicted_without_an_intact_upload_pulsar_22839(cluster, fault):
+    async def write(name, data):
+        cluster.bucket.down = fault == "down"
+        if fault != "lost":
+            cluster.bucket.objects[name] = data[::-1]
+
+    cluster.publish()
+    cluster.set()
+    cluster.bucket.write = write
+    cluster.limit(archive_after_ms=1)
+    cluster.sim.run_for(3)
+    assert cluster.local() == len(VALUES)
+    assert ("down" if fault == "down" else "intact") in cluster.leader.archive.problem
+    assert archive.next_number(cluster.leader.store.writer()) < 10, "the job pauses after a failure"
+    del cluster.bucket.write
+    cluster.bucket.down = False
+    assert cluster.archived() == VALUES
+    cluster.wait(lambda: len(cluster.bucket.objects) == 2 and not cluster.leader.archive.problem)
+
+
+@pytest.mark.parametrize("refused", [True, False], ids=["wrong credentials", "unshared directory"])
+def test_a_half_configured_archive_evicts_nothing_redpanda_14479_29674(cluster, refused):
+    name = cluster.sim.followers()[0].node_id
+    own = cluster.places[name] = MemoryBucket()
+    own.down = refused
+    cluster.begin()
+    cluster.sim.run_for(3)
+    assert (cluster.local(), list(cluster.bucket.objects)) == (len(VALUES), [MARKER])
+    assert f"until broker {name} can read" in cluster.leader.archive.problem
+    own.down, own.objects = False, cluster.bucket.objects
+    assert cluster.archived() == VALUES
+
+
+def test_a_broker_that_fails_later_is_reported_and_holds_nothing_up(cluster):
+    cluster.begin()
+    cluster.archived()
+    name, leader = cluster.sim.followers()[0].node_id, cluster.leader
+    cluster.sim.crash(name)
+    check = {"node_id": name, "url": "/archive", "marker": leader.archive.location().marker, "problem": "403"}
+    cluster.at_leader(leader.submit(log_pb2.Op(check_archive=check), 5, None))
+    cluster.publish()
+    assert cluster.archived() == 2 * VALUES
+    assert unconfirmed(leader.topology.configuration, leader.archive.location(), False) == {name: "403"}
+
+
+@pytest.mark.parametrize("by", ["retention", "deletion"])
+def test_removed_records_leave_no_objects_pulsar_9962_16687(cluster, by):
+    cluster.begin()
+    cluster.archived()
+    if by == "retention":
+        cluster.limit(retention_ms=1)
+    else:
+        cluster.client(lambda bus: bus.delete_topic("t"))
+    cluster.sim.run_for(2.5)
+    assert len(cluster.bucket.objects) > 1, "backups and lagging brokers get their time"
+    cluster.wait(lambda: not list(archive.scan_objects(cluster.leader.store.writer())))
+    assert list(cluster.bucket.objects) == [MARKER]
+
+
+def test_a_new_leader_goes_on_and_deletes_only_the_late_upload(cluster):
+    late = {}
+
+    async def hang(name, data):
+        late[name] = data
+        await asyncio.Event().wait()
+
+    cluster.publish()
+    cluster.set()
+    cluster.bucket.write = hang
+    cluster.limit(archive_after_ms=1)
+    cluster.wait(lambda: late)
+    del cluster.bucket.write
+    cluster.sim.crash(cluster.sim.leader().node_id)
+    assert cluster.archived() == VALUES
+    cluster.sim.run_for(5)
+    assert cluster.leader.archive.sweep_at <= cluster.leader.clock.monotonic() + 600
+    foreign = {"ab/1/000000000009.chunks": b"", f"{min(late)}.txt": b""}
+    kept = cluster.bucket.objects | foreign
+    cluster.bucket.objects |= late | foreign
+    cluster.at_leader(cluster.leader.archive.sweep())
+    assert cluster.bucket.objects == kept
+
+
+def test_a_second_cluster_is_refused_the_location_litestream_454(cluster):
+    cluster.set()
+    other, before = Cluster(seed=2), dict(cluster.bucket.objects)
+    other.places = cluster.places
+    with pytest.raises(FailedPreconditionError, match="another cluster"):
+        other.set()
+    other.front.close()
+    assert cluster.bucket.objects == before
+
+
+def test_the_archive_moves_only_to_a_complete_copy(cluster):
+    cluster.begin()
+    cluster.archived()
+    for url in "", "relative/path", "file://here", "s3://key:secret@bucket", "/a\nb":
+        with pytest.raises(InvalidArgumentError):
+            cluster.set(url)
+    copy = cluster.places["/copy"] = MemoryBucket()
+    copy.objects[MARKER] = cluster.bucket.objects[MARKER]
+    with pytest.raises(FailedPreconditionError, match="lacks"):
+        cluster.set("/copy")
+    copy.objects, cluster.bucket = dict(cluster.bucket.objects), copy
+    cluster.set("/copy/")
+    cluster.publish()
+    assert cluster.archived() == 2 * VALUES
+
+
+@pytest.mark.slow
+def test_archiving_frees_a_full_disk_whose_log_entries_are_shared(cluster):
+    for node in cluster.sim.nodes.values():
+        node.store._quota = QUOTA
+    cluster.client(lambda bus: bus.create_topic("kept", partitions=1))
+    count = cluster.client(lambda bus: fill(bus, lambda _: [("t", None, 200_000), ("kept", None, 10)]))
+    cluster.set()
+    cluster.limit(archive_after_ms=1)
+    assert shrinks_to(cluster, MIB)
+    cluster.publish([b"more"])
+    cluster.client(lambda bus: bus.delete_topic("kept"))
+    assert list(map(len, cluster.archived())) == [200_000] * count + [4]
