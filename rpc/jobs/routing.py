@@ -19,6 +19,9 @@ from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Refusals
 
 logger = logging.getLogger(__name__)
 
+#: A route that waits for the archive looks again after this time, unless the fetch wakes the job sooner.
+_FETCH_PAUSE_S = 0.25
+
 
 class Routing(Job):
     """Runs one round of the router each time a source has new records or a step is due."""
@@ -29,6 +32,7 @@ class Routing(Job):
         super().__init__(node)
         self._router = self._new_router()
         self._watch: Watch | None = None
+        self._is_fetching = False
         #: The term and the last change of topics or routes that the router knows.
         self._loaded: tuple[int, int] | None = None
         #: Limits the log to one line a minute for each route and kind of trouble.
@@ -48,7 +52,8 @@ class Routing(Job):
         except BaseException:
             self._reset()  # The router may hold half a round. The stored positions are always right.
             raise
-        return max(0.0, self._router.due() - self.node.clock.monotonic())
+        pause = max(0.0, self._router.due() - self.node.clock.monotonic())
+        return min(pause, _FETCH_PAUSE_S) if self._is_fetching else pause
 
     async def _refresh(self) -> None:
         bridge = self.node.bridge
@@ -84,6 +89,7 @@ class Routing(Job):
         await asyncio.gather(*map(self._commit, steps))
         while router.damage:
             await node.bridge.repair(router.damage.pop(), STEP_TIMEOUT_S, needed=True)
+        self._is_fetching = router.request_chunks(lambda chunk: node.chunks.request(chunk, self.wake))
         node.waiting_routes = router.waiting()
         for name, reason in node.waiting_routes.items():
             self._warn(name, "waits", reason)

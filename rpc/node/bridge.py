@@ -62,6 +62,16 @@ class Repaired(Protocol):
     async def __call__(self, read: Callable[[], _T], timeout: float) -> _T: ...
 
 
+class Fetching(Protocol):
+    """Runs a read, and repeats it after fetching archived chunks, as ``ChunkCache.read`` does."""
+
+    async def __call__(self, read: Callable[[], _T]) -> _T: ...
+
+
+async def _read_once(read: Callable[[], _T]) -> _T:
+    return read()
+
+
 class EnginePort(Protocol):
     """What the bridge needs of the engine; all thread-safe."""
 
@@ -107,6 +117,8 @@ class EngineBridge:
         self.reported_index = 0
         #: Is told of each proposal, to measure how long it takes.
         self.on_propose: Callable[[asyncio.Future[Completed]], None] | None = None
+        #: Runs the reads of ``read_repaired``. A node sets this to its cache of the archive.
+        self.fetching: Fetching = _read_once
         self._ticket = itertools.count()
         self._watches = Watches()
         self._listeners: list[Callable[[Progress], None]] = []
@@ -220,20 +232,21 @@ class EngineBridge:
         return (await future).error is None
 
     async def read_repaired(self, read: Callable[[], _T], timeout: float, *, needed: bool = False) -> _T:
-        """``read()``; damaged rows it meets are repaired and it is called again.
+        """Call ``read``, and again after damaged rows were repaired or archived chunks were fetched.
 
         ``needed``: see ``Engine.repair``.
 
         Raises:
-            DamagedRowError: one of them was not repaired within ``timeout`` seconds.
+            DamagedRowError: a row was not repaired within ``timeout`` seconds.
+            HoldfastError: a chunk could not be fetched.
         """
         for _ in range(_MAX_REPAIRS):
             try:
-                return read()
+                return await self.fetching(read)
             except DamagedRowError as damage:
                 if not await self.repair(damage, timeout, needed=needed):
                     raise
-        return read()
+        return await self.fetching(read)
 
     def report_needed(self, damage: DamagedRowError) -> None:
         """Report a damaged row that a leader cannot do without, and do not wait; see ``Engine.repair``."""

@@ -139,4 +139,5 @@ class NodeServices:
             )
         node.groups.close()
         await self[SubscribeService].close()
+        await node.chunks.close()
         await node.leader.close()

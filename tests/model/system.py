@@ -18,6 +18,8 @@ from holdfast.chaos.sim.loop import Loops
 from holdfast.chaos.sim.world import World
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.effects import Effects
+from holdfast.rpc.archive.bucket import MemoryBucket
+from holdfast.rpc.jobs.archiving import ArchiveChecking, Archiving
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process.node_services import NodeServices
 from holdfast.rpc.services.common.node import Node
@@ -26,6 +28,7 @@ from holdfast.testing.broker import NODE_ID, LocalBroker
 from holdfast.testing.channel import LocalChannel
 from holdfast.testing.clock import VirtualClock
 from holdfast.testing.services import LocalEngine
+from holdfast.v1 import log_pb2
 from holdfast.web.app import create_app
 from holdfast.web.settings import Settings as WebSettings
 from holdfast.web.visitors import Bus
@@ -36,6 +39,14 @@ PATIENCE = 300
 ADDRESS = "model.invalid:7450"
 
 
+class SlowBucket(MemoryBucket):
+    latency = 0.01
+
+    async def before(self, method, name):
+        await asyncio.sleep(self.latency)
+        await super().before(method, name)
+
+
 class System:
     """Holds one broker, a client ``bus``, and an HTTP client ``http``."""
 
@@ -44,6 +55,7 @@ class System:
         self._loops = Loops(self._world)
         self._loop = self._loops.loop("model")
         self.clock = VirtualClock()
+        self.bucket = SlowBucket()
         self._log = LocalBroker(self.clock)
         #: All channels share this list, so they reach the new services after a restart.
         self._handlers = []
@@ -91,6 +103,16 @@ class System:
                 return
             await asyncio.sleep(min(pause, 0.1))
 
+    async def archive(self, *topics):
+        """Move all records of some topics to the archive."""
+        await self.node.submit(await self.node.archive.prepare("/archive"), 5, None)
+        await self.run_job(ArchiveChecking)
+        for topic in topics:
+            op = log_pb2.Op(update_topic={"name": topic, "limits": {"archive_after_ms": 1}})
+            await self.node.submit(op, 5, None)
+        await asyncio.sleep(0.01)
+        await self.run_job(Archiving)
+
     async def restart(self):
         """Replace all services and jobs, so that only the stored state is left."""
         await self._services.close(0.0)
@@ -115,8 +137,17 @@ class System:
         self._engine = engine = LocalEngine(log)
         topology = Topology(settings)
         topology.follow(lambda: log.configuration)
-        node = Node(settings, topology, log.store, engine.bridge, engine, log.times, "test")
-        self._services = NodeServices(node)
+        self.node = Node(
+            settings,
+            topology,
+            log.store,
+            engine.bridge,
+            engine,
+            log.times,
+            "test",
+            open_bucket=lambda _: self.bucket,
+        )
+        self._services = NodeServices(self.node)
         self._handlers[:] = self._services.handlers
 
 

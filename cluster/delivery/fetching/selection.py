@@ -14,6 +14,7 @@ from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import (
+    Cold,
     Exhausted,
     FlowEvent,
     PauseChanged,
@@ -29,6 +30,7 @@ from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.group_definition import Definition, Semantics
 from holdfast.common import redrives
 from holdfast.storage import partitions
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
@@ -120,6 +122,7 @@ class Selection:
         self._lingered = lingered
         self._looked_at = 0
         self._came_to_due = False  # the cursor came to a record that failed and is due
+        self._cold_topics: set[str] = set()
         self._judging = False  # records of the current flow are judged before the cursor passes them
         self._end = 0  # the log end of the current flow
         self._lease = holder.lease + 1
@@ -131,15 +134,19 @@ class Selection:
 
     def suspect(self, flows: Sequence[Flow]) -> Fetched | None:
         """Lease one suspect to the member, as a delivery of its own."""
+        warm = []
         for flow in flows:
-            if not self._look_at(flow):
-                continue
-            offset = flow.next_suspect(self._holder, self._stamp_us)
-            if offset is not None:
-                self._pick_one(flow, offset)
-                self._holder.alone = True
-                break
-        return self._done()
+            try:
+                offset = flow.next_suspect(self._holder, self._stamp_us) if self._look_at(flow) else None
+                if offset is not None:
+                    self._pick_one(flow, offset)
+                    self._holder.alone = True
+                    return self._done()
+                warm.append(flow)
+            except NotLoadedError as miss:
+                self._wait_for(flow, miss)
+        # The member is not kept idle for a suspect that has yet to be fetched.
+        return self.from_all(warm) if warm and self._cold_topics else self._done()
 
     def from_all(self, flows: Sequence[Flow]) -> Fetched | None:
         """Lease records from each flow in turn, until credits or bytes run out."""
@@ -152,6 +159,8 @@ class Selection:
             try:
                 if self._look_at(flows[at]):
                     self._from(flows[at])
+            except NotLoadedError as miss:
+                self._wait_for(flows[at], miss)
             except DamagedRowError:
                 if not self._fetched.records:
                     raise
@@ -160,6 +169,12 @@ class Selection:
             if not self._fetched.needs_budget or flows[at].judged > judged:
                 holder.turn = at + 1
         return self._done()
+
+    def _wait_for(self, flow: Flow, miss: NotLoadedError) -> None:
+        """Ask for one chunk of each topic. The cache prefetches for other flows if it has room."""
+        if flow.topic not in self._cold_topics:
+            self._cold_topics.add(flow.topic)
+            self._group.tell(Cold(flow, miss.chunk))
 
     @property
     def _left(self) -> int:
@@ -249,7 +264,7 @@ class Selection:
                 self._pick_fresh(flow, picks, used)
             else:
                 self._pick_returned(flow, picks, self._pick_due(flow, picks))
-        except DamagedRowError:
+        except (DamagedRowError, NotLoadedError):
             if not picks:
                 raise
         if picks:
@@ -436,7 +451,7 @@ class Selection:
                 elif not self._judge(flow):
                     break
                 front = flow.front(holder, self._stamp_us) if isinstance(flow, OrderedFlow) else flow.front()
-        except DamagedRowError:
+        except (DamagedRowError, NotLoadedError):
             if not picks:
                 raise
         if picks:

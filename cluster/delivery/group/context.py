@@ -18,8 +18,13 @@ from holdfast.cluster.levels import LATEST
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.conditions.budget import Budget
+from holdfast.errors import HoldfastError
+from holdfast.storage.archive import ChunkRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
+
+#: Has an archived chunk fetched, and calls back when another read is worth trying. Returns a recent failure.
+RequestChunk = Callable[[ChunkRow, Callable[[], None]], HoldfastError | None]
 
 
 class Kind(Enum):
@@ -115,6 +120,7 @@ class GroupContext:
     readers: dict[PartitionKey, dict[str, None]] = field(default_factory=dict)
     looks_at: float = 0.0
     budget: Callable[[], Budget] = Budget
+    request_chunk: RequestChunk = lambda _chunk, _wake: None
 
     def next_look(self, now: float, pause: float) -> float:
         """Reserve a group's next time to read ahead: ``pause`` seconds after the last reserved one."""

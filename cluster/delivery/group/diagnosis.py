@@ -17,7 +17,8 @@ from holdfast.cluster.delivery.log.lag import LagReader
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.group_definition import BY_KEY, Ordering
-from holdfast.storage import partitions
+from holdfast.storage import archive, partitions
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.v1 import groups_pb2
@@ -259,9 +260,9 @@ def _tell(
     try:
         if (state := partitions.read_state(reader, *flow.key)) is not None:
             cache.follow(flow.key, state.rewrites.changed_at)
-        columns = cache.at(reader, *flow.key, cause.offset)
-    except DamagedRowError:
-        return  # the cause goes without its name until the batch is repaired
+        columns = cache.at(archive.outline(reader), *flow.key, cause.offset)
+    except (DamagedRowError, NotLoadedError):
+        return  # The cause goes without its name until the batch is repaired or fetched.
     if columns.row.is_removed(cause.offset):
         return
     names = columns.batch.keys if cause.named_by == BY_KEY else columns.batch.header(cause.named_by)

@@ -14,6 +14,7 @@ from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.batch_cache import read_tenants
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
 from holdfast.storage import partitions
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
@@ -22,6 +23,8 @@ STEP = 1_024
 PAUSE = 0.010
 #: After a damaged batch a group reads on only when members ask: then it is repaired.
 _AFTER_DAMAGE = 1.0
+#: A partition whose next chunk is not cached counts as so many records. The miss begins a prefetch.
+_MISS_COST = 64
 
 
 class LookAhead:
@@ -61,7 +64,10 @@ class LookAhead:
                     if left <= 0:
                         break
                     partition, flow = open_[(self._turn + place) % len(open_)]
-                    left -= self._read(reader, partition, flow, now)
+                    try:
+                        left -= self._read(reader, partition, flow, now)
+                    except NotLoadedError:
+                        left -= _MISS_COST
         except DamagedRowError:
             self._at = now + _AFTER_DAMAGE
 

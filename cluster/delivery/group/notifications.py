@@ -12,6 +12,9 @@ from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
+from holdfast.common.log_limit import LogLimit
+from holdfast.errors import HoldfastError
+from holdfast.storage.archive import ChunkRow
 from holdfast.v1 import bus_pb2
 
 
@@ -20,6 +23,7 @@ class Notifications:
 
     def __init__(self, state: GroupState) -> None:
         self._state = state
+        self._archive_warnings = LogLimit(1)
 
     def next_message(self, session: Session, *, news: bool) -> bus_pb2.SubscribeResponse | None:
         """Return the next control message for a member; these go before any delivery.
@@ -179,6 +183,15 @@ class Notifications:
         self.ask(
             self._state.members.sessions.values() if partition is None else self._state.sessions_of(partition)
         )
+
+    def wake_after_fetch(self, chunk: ChunkRow, now: float) -> HoldfastError | None:
+        """Have an archived chunk fetched, then wake the members. Warn them of a failure, and return it."""
+        error = self._state.context.request_chunk(chunk, self.wake)
+        topic = self._state.topics.get(chunk.topic_id)
+        if error is not None and topic is not None and self._archive_warnings.allows(now):
+            text = f"topic {topic.name!r} partition {chunk.partition} waits for the archive: {error}"
+            self._state.warn_members(bus_pb2.Notice(reason="ARCHIVE_UNREADABLE", text=text))
+        return error
 
     def ask(self, sessions: Iterable[Session]) -> None:
         """Wake those of these sessions that can take records, to fetch from the busy partitions."""

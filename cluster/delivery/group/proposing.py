@@ -22,10 +22,11 @@ from holdfast.cluster.delivery.log.group_rows import (
     start_of,
 )
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.unstored_rows import UnstoredRows
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter, Settling
-from holdfast.cluster.group_definition import check, starting_at, to_message
+from holdfast.cluster.group_definition import Definition, check, starting_at, to_message
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.state.later_fields import check_level
 from holdfast.common.time_window import missed_in_words
@@ -35,6 +36,7 @@ from holdfast.errors import (
     LimitExceededError,
     UnknownTopicError,
 )
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2, log_pb2
@@ -69,6 +71,7 @@ class Proposing:
         self._loading = loading
         self._outcomes = outcomes
         self._backoff = backoff
+        self._starts: Lookups[tuple[PartitionKey, Definition], tuple[log_pb2.FlowStart, int]] = Lookups()
 
     @property
     def blocked(self) -> bool:
@@ -198,8 +201,13 @@ class Proposing:
         new = [key for key in partitions if key not in known]
         opens: list[log_pb2.FlowStart] = []
         if new:
-            with state.context.read() as reader:
-                starts = [self._start(reader, key) for key in new]
+            try:
+                with state.context.read() as reader:
+                    wanted = [(key, state.definition) for key in new]
+                    starts = self._starts.run(wanted, lambda each: self._start(reader, each[0]))
+            except NotLoadedError as miss:
+                self._wait_for_start(miss, now)
+                return
             opens = [start for start, _ in starts]
             if missed := sum(count for _, count in starts):
                 logger.warning("group %r: %s", state.name, missed_in_words(missed))
@@ -209,6 +217,15 @@ class Proposing:
         if it is not None:
             stored = it.framed if state.unstored is None else state.unstored.opening(it.op)
             self._propose(Kind.RESHAPE, stored)
+
+    def _wait_for_start(self, miss: NotLoadedError, now: float) -> None:
+        """Put the rebalance off until the chunk with a start is fetched. A failure refuses new members."""
+        self._state.rebalance_due = True
+        self._backoff.reset()
+        self._backoff.begin(now)
+        if (error := self._notifications.wake_after_fetch(miss.chunk, now)) is not None:
+            for member in list(self._state.members.sessions):
+                self._admission.refuse(member, error.copy())
 
     def _start(self, reader: Reader, key: PartitionKey) -> tuple[log_pb2.FlowStart, int]:
         """Choose the start in a partition where the group has no position, and count what it has missed."""
@@ -248,6 +265,9 @@ class Proposing:
                 except DamagedRowError as damage:
                     # The letter only waits, and nothing else may ever read this row and report it.
                     state.context.damaged(damage)
+                    raise
+                except NotLoadedError as miss:
+                    self._notifications.wake_after_fetch(miss.chunk, now)
                     raise
 
             it = self._settling.collect(now, fence, state.rebalance.moving, make_letter, row)

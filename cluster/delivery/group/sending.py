@@ -16,7 +16,7 @@ from holdfast.cluster.delivery.group.workload import Workload, workload_of
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow import Flow
-from holdfast.cluster.delivery.partition.flow_events import Exhausted, FlowEvent, PauseChanged, Trimmed
+from holdfast.cluster.delivery.partition.flow_events import Cold, Exhausted, FlowEvent, PauseChanged, Trimmed
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Receipt
@@ -273,4 +273,6 @@ class Sending:
                 self._notifications.report_pause(partition)
             elif isinstance(event, Exhausted):
                 self._progress.end_exhausted(partition, now)
+            elif isinstance(event, Cold):
+                self._notifications.wake_after_fetch(event.chunk, now)
             # A deleted partition needs nothing here: the change of its topic causes a reload.

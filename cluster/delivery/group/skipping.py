@@ -18,6 +18,8 @@ from holdfast.cluster.delivery.fetching.record_filter import RecordFilter, Verdi
 from holdfast.cluster.delivery.group.filter_failures import FilterFailures
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.batch_cache import Columns
+from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.settling.settling import Settling
@@ -25,7 +27,8 @@ from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.names import live_group
 from holdfast.common import redrives
 from holdfast.conditions.budget import Budget
-from holdfast.storage import groups, partitions, rewrites
+from holdfast.storage import archive, groups, partitions, rewrites
+from holdfast.storage.archive import ChunkRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import IndexRow, PartitionState
 from holdfast.storage.port import Reader
@@ -55,6 +58,8 @@ class Skipping:
         #: The stored definition that was last found to have the filter in use.
         self._confirmed = b""
         self._failures = FilterFailures(state, settling)
+        #: The searches for removed records that wait for archived chunks.
+        self._searches: dict[PartitionKey, Lookups[tuple[ChunkRow, int, int], list[Range]]] = {}
 
     def judges(self, flow: Flow, state: PartitionState) -> bool:
         """Tell whether records from the cursor on may have to be skipped, apart from redriven copies."""
@@ -158,12 +163,23 @@ class Skipping:
     def _find_removed(self, reader: Reader, flow: Flow, state: PartitionState) -> list[Range]:
         """Return the removed records below ``flow.seen`` that are not settled."""
         below = min(flow.seen, state.rewrites.removed_below)
-        return [
-            found
-            for first, end in flow.window.open_ranges(state.start_offset, below)
-            for row in rewrites.rows_between(reader, *flow.key, first, end)
-            for found in rewrites.removed_ranges(row, first, end)
+        unsettled = list(flow.window.open_ranges(state.start_offset, below))
+        local_start = partitions.local_start(reader, *flow.key, state)
+
+        def between(first: int, end: int) -> list[Range]:
+            rows = rewrites.rows_between(reader, *flow.key, first, end)
+            return [found for row in rows for found in rewrites.removed_ranges(row, first, end)]
+
+        archived = [
+            (row.chunk, max(first, row.base_offset), min(end, row.next_offset))
+            for first, end in unsettled
+            for row in rewrites.rows_between(archive.outline(reader), *flow.key, first, min(end, local_start))
+            if row.chunk is not None and row.chunk.removed
         ]
+        parts = self._searches.setdefault(flow.key, Lookups()).run(archived, lambda part: between(*part[1:]))
+        del self._searches[flow.key]
+        parts += [between(max(first, local_start), end) for first, end in unsettled]
+        return [found for part in parts for found in part]
 
     def _store_removed(self, flow: Flow, ranges: list[Range], now: float) -> None:
         self._store(flow, ranges, now)

@@ -15,7 +15,7 @@ from holdfast.cluster.group_definition import Definition, to_message
 from holdfast.cluster.state.group_positions import indexed_start
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.errors import LimitExceededError, UnknownTopicError
-from holdfast.storage import acks, flows, groups, members, partitions, retries, topics
+from holdfast.storage import acks, archive, flows, groups, members, partitions, retries, topics
 from holdfast.storage.members import MemberRow
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
@@ -158,7 +158,7 @@ def missed_at_start(
     if state is None:
         return 0
     window = Window(bus_pb2.Position(time_us=definition.start_us), now_us=now_us)
-    window.first(reader, PartitionRef(topic.name, topic.id, partition), state)
+    window.first(archive.outline(reader), PartitionRef(topic.name, topic.id, partition), state)
     return window.missed
 
 
@@ -183,4 +183,6 @@ def check_start_cut(reader: Reader, group: str, wanted: Definition) -> None:
     for topic in topics.scan(reader):
         for _, number, state in partitions.scan_states(reader, topic.id) if wanted.reads(topic.name) else ():
             if groups.committed(reader, group, topic.id, number) is None:
-                Window(start).first(reader, PartitionRef(topic.name, topic.id, number), state)
+                Window(start).first(
+                    archive.outline(reader), PartitionRef(topic.name, topic.id, number), state
+                )

@@ -2,6 +2,7 @@
 
 Unsettled records count, from the group's floor or the first record that retention has kept, whichever is
 later. Partitions that the group has not started count from where it will start.
+Nothing is fetched from the archive: an archived record counts as old as the first record of its chunk.
 """
 
 from __future__ import annotations
@@ -9,12 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from holdfast.cluster.delivery.log.group_rows import start_of
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.group_positions import reading_rules
 from holdfast.cluster.state.group_view import unknown_group
 from holdfast.cluster.state.names import HIDDEN_PREFIX
-from holdfast.storage import acks, bits, flow_keys, flows, groups, partitions, retries, topics
+from holdfast.storage import acks, archive, bits, flow_keys, flows, groups, partitions, retries, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import State
@@ -46,7 +49,7 @@ class LagReader:
     """Reads the lag of groups from one snapshot, and caches topics from one group to the next."""
 
     def __init__(self, reader: Reader) -> None:
-        self._reader = reader
+        self._reader = archive.outline(reader)
         self._topics: dict[int, TopicRow | None] = {}
         self._all: list[TopicRow] | None = None
         self._matching: dict[tuple[str, ...], list[TopicRow]] = {}
@@ -138,10 +141,7 @@ class LagReader:
         oldest = 0
         if records:
             open_at = _first_open(reader, flow, first) if above else first
-            found = partitions.index_at(reader, *key, open_at)
-            if found is None:
-                raise partitions.missing_batch(reader, *key, open_at)
-            oldest = partitions.appended_by(reader, state, found)
+            oldest = self._append_time(key, state, open_at)
         retrying = 0
         parked: set[int] = set()
         if row.retrying:
@@ -172,9 +172,14 @@ class LagReader:
         open_at = _first_open(self._reader, flow, first)
         while open_at in parked:
             open_at = _first_open(self._reader, flow, open_at + 1)
-        found = partitions.index_at(self._reader, *key, open_at)
+        return self._append_time(key, state, open_at)
+
+    def _append_time(self, key: Key, state: PartitionState, offset: int) -> int:
+        found = partitions.index_at(self._reader, *key, offset)
         if found is None:
-            raise partitions.missing_batch(self._reader, *key, open_at)
+            raise partitions.missing_batch(self._reader, *key, offset)
+        if found.chunk is not None:
+            found = replace(found, append_time_us=found.chunk.first_append_us)
         return partitions.appended_by(self._reader, state, found)
 
 

@@ -24,6 +24,7 @@ from holdfast.cluster.delivery.log.windows import out_of_range
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import HoldfastError
 from holdfast.storage import partitions, topics
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
 
@@ -110,6 +111,7 @@ class MergedLog:
             UnknownTopicError: a topic was deleted.
             OffsetOutOfRangeError: retention has overtaken a span.
             DamagedRowError: a batch or an index row is damaged.
+            NotLoadedError: the next batch is archived and not cached.
         """
         heads, window = self._heads.copy(), self._window
         scans: dict[Span, Iterator[IndexRow]] = {}
@@ -117,16 +119,24 @@ class MergedLog:
         # The index rows decide how far each span gets. Then each span is read in one go.
         while heads and max_rows > 0:
             _, row, span = heads[0]
-            if window is None or may_lie_in(window, row):
-                max_bytes -= size_with_blanks(row) if self._with_blanks else size_when_read(reader, row)
-                if max_bytes < 0 and stops:
-                    break
+            end = row.base_offset + row.count
+            try:
+                if window is None or may_lie_in(window, row):
+                    max_bytes -= size_with_blanks(row) if self._with_blanks else size_when_read(reader, row)
+                    if max_bytes < 0 and stops:
+                        break
+                if span not in scans:
+                    max_rows -= _OPENING_ROWS
+                    # The head is from an earlier step. This raises if its chunk is not cached now.
+                    partitions.index_at(reader, row.topic_id, row.partition, row.base_offset)
+                    scans[span] = _rows(reader, span, end)
+                following = next(scans[span], None)
+            except NotLoadedError:
+                if not stops:
+                    raise
+                break
             max_rows -= 1
-            stops[span] = end = row.base_offset + row.count
-            if span not in scans:
-                max_rows -= _OPENING_ROWS
-                scans[span] = _rows(reader, span, end)
-            following = next(scans[span], None)
+            stops[span] = end
             if following is None:
                 heapq.heappop(heads)
             else:

@@ -7,6 +7,7 @@ records are left out: each run of the remaining ones comes as a batch of its own
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 import msgspec
@@ -16,6 +17,7 @@ from holdfast.common.time_window import TimeWindow
 from holdfast.errors import UnknownTopicError
 from holdfast.records import BatchCutter, decode_batch, uncompressed_size
 from holdfast.storage import partitions, rewrites
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
@@ -76,6 +78,7 @@ def read_step(
     Raises:
         DamagedRowError: the batch at ``offset`` is damaged. Batches before a
             damaged one are still given; the next step raises.
+        NotLoadedError: the batch at ``offset`` is archived and not cached.
     """
     state = partitions.read_state(reader, ref.topic_id, ref.partition)
     if state is None:
@@ -87,11 +90,11 @@ def read_step(
         return step
     expected = offset
     rows = partitions.index_scan(reader, ref.topic_id, ref.partition, offset)
-    while (row := next(rows, None)) is not None:
+    while expected < limit and (row := _next_row(rows, step)) is not None:
         if row.base_offset > expected:
             break  # a gap in the index: reported below
         expected = row.next_offset
-        if row.base_offset >= limit or step.rows >= max_rows:
+        if step.rows >= max_rows:
             return step
         step.rows += 1
         if window is not None and not may_lie_in(window, row):
@@ -139,9 +142,19 @@ def read_step(
             step.records += item.records - item.blanks
         if step.records >= max_records or step.bytes >= max_bytes or step.next_offset < row.next_offset:
             return step
-    if expected < limit and not step.slices:
+    if expected < limit and not step.rows:
         raise partitions.missing_batch(reader, ref.topic_id, ref.partition, expected)
     return step
+
+
+def _next_row(rows: Iterator[partitions.IndexRow], step: Step) -> partitions.IndexRow | None:
+    """Return the next row, or None. A step that has made progress ends at a chunk that is not cached."""
+    try:
+        return next(rows, None)
+    except NotLoadedError:
+        if not step.rows:
+            raise
+        return None
 
 
 def read_all(reader: Reader, ref: PartitionRef) -> list[Slice]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from holdfast.cluster.delivery.log.group_rows import read_topics
+from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window, invalid
 from holdfast.cluster.group_definition import Definition, fits_pattern
@@ -40,17 +41,27 @@ def choose_topics(reader: Reader, asked: ReplayDefinition, group: Definition) ->
     return chosen
 
 
-def window_of(reader: Reader, asked: ReplayDefinition, topic: TopicRow, now_us: int) -> log_pb2.ReplayWindow:
+def window_of(
+    reader: Reader,
+    asked: ReplayDefinition,
+    topic: TopicRow,
+    now_us: int,
+    lookups: Lookups[int, tuple[int, int]],
+) -> log_pb2.ReplayWindow:
     """Return the offsets between which a replay reads each partition of a topic.
+
+    Args:
+        lookups: the same object for each attempt.
 
     Raises:
         OffsetOutOfRangeError: retention has removed records from the start on, or an offset does not exist.
         InvalidArgumentError: the end lies before the start, or a cut belongs to another history.
     """
-    found = log_pb2.ReplayWindow(topic_id=topic.id)
     window = Window.of(asked, now_us)
-    for _, number, state in partitions.scan_states(reader, topic.id):
-        ref = PartitionRef(topic.name, topic.id, number)
+    states = {number: state for _, number, state in partitions.scan_states(reader, topic.id)}
+
+    def offsets(number: int) -> tuple[int, int]:
+        ref, state = PartitionRef(topic.name, topic.id, number), states[number]
         start = end = state.next_offset
         if not asked.start.HasField("offsets") or number in asked.start.offsets.offsets:
             start = window.position(reader, ref, state)
@@ -62,8 +73,12 @@ def window_of(reader: Reader, asked: ReplayDefinition, topic: TopicRow, now_us: 
             raise invalid(
                 "end", f"the end, offset {end}, lies before the start, offset {start}, in {ref.topic!r}"
             )
+        return start, max(start, end)
+
+    found = log_pb2.ReplayWindow(topic_id=topic.id)
+    for start, end in lookups.run(list(states), offsets):
         found.starts.append(start)
-        found.ends.append(max(start, end))
+        found.ends.append(end)
     return found
 
 

@@ -19,6 +19,7 @@ from holdfast.common.time_window import TimeWindow
 from holdfast.errors import CorruptBatchError
 from holdfast.records import encode_records
 from holdfast.storage import bits, partitions
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
@@ -143,8 +144,8 @@ def _small_rows(
 ) -> Iterator[IndexRow]:
     """Yield the rows after ``head`` as long as the index says that their batches can be joined with it."""
     end, room = head.next_offset, max_bytes - head.length
-    # The read that begins at a damaged row raises the error, after the records before it were served.
-    with suppress(DamagedRowError):
+    # The read that begins at an unreadable row raises the error, after the records before it were served.
+    with suppress(DamagedRowError, NotLoadedError):
         for row in partitions.rows_from(reader, head.topic_id, head.partition, end):
             if row.base_offset != end or row.removed or row.length > SMALL_BYTES:
                 return

@@ -6,15 +6,17 @@ Groups and routes have no window. They take a ``position`` from here, and read e
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from itertools import islice
 
 from holdfast.cluster.cuts import check_cut
+from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.state.catalog import range_error
 from holdfast.common.time_window import Bounded, TimeBasis, TimeWindow, time_window
 from holdfast.errors import HoldfastError, InvalidArgumentError, OffsetOutOfRangeError
 from holdfast.records import decode_batch
-from holdfast.storage import partitions, topics
+from holdfast.storage import archive, partitions, rewrites, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
@@ -44,6 +46,7 @@ class Window:
         self._basis: TimeBasis = "record" if times is None else times.basis
         self._now_us = now_us
         self._missed: dict[PartitionRef, int] = {}
+        self._positions: Lookups[PartitionRef, int] = Lookups()
 
     @classmethod
     def of(cls, asked: Bounded, now_us: int = 0) -> Window:
@@ -94,6 +97,13 @@ class Window:
             return _first_record_at(reader, ref, offset, self._start.time_us)
         return offset
 
+    def positions(
+        self, reader: Reader, states: Mapping[PartitionRef, PartitionState]
+    ) -> dict[PartitionRef, int]:
+        """Return the ``position`` in each partition. After a ``NotLoadedError``, another call continues."""
+        found = self._positions.run(list(states), lambda ref: self.position(reader, ref, states[ref]))
+        return dict(zip(states, found, strict=True))
+
     def stop(
         self, reader: Reader, ref: PartitionRef, state: PartitionState, *, follow: bool = False
     ) -> int | None:
@@ -123,11 +133,18 @@ class Window:
         if not self._end.HasField("time_us"):
             return state.next_offset
         stop = searched = self._offset(reader, ref, state, self._end)
-        for row in islice(partitions.index_scan(reader, ref.topic_id, ref.partition, stop), rows):
+        key, end_us, last = (ref.topic_id, ref.partition), self._end.time_us, None
+        for row in islice(partitions.index_scan(archive.outline(reader), *key, stop), rows):
             searched = row.next_offset
-            if row.min_timestamp_us < self._end.time_us:
-                stop = searched
-        return stop if searched >= state.next_offset else state.next_offset
+            if row.min_timestamp_us < end_us:
+                last = row
+        if searched < state.next_offset:
+            return state.next_offset
+        if last is None:
+            return stop
+        # The last row with a late event may stand for a whole chunk.
+        batches = rewrites.rows_between(reader, *key, max(stop, last.base_offset), last.next_offset)
+        return max((row.next_offset for row in batches if row.min_timestamp_us < end_us), default=stop)
 
     def _offset(self, reader: Reader, ref: PartitionRef, state: PartitionState, at: bus_pb2.Position) -> int:
         kind = at.WhichOneof("position")

@@ -23,6 +23,7 @@ from holdfast.cluster.delivery.partition.tenant_leases import TenantLeases
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 from holdfast.cluster.delivery.partition.tenant_queues import Tenant, TenantQueues
 from holdfast.cluster.group_definition import Definition, Ordering
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.retries import State
 
@@ -172,7 +173,7 @@ class FairFlow(KeyedFlow):
                 self.tenants.served()
                 picked.append((offset, columns))
                 used += columns.size_of(offset - columns.base)
-        except DamagedRowError:
+        except (DamagedRowError, NotLoadedError):
             if not picked:
                 raise
         return picked, used, looked

@@ -7,6 +7,7 @@ from typing import NamedTuple, Protocol
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.settled import Settled
+from holdfast.storage.archive import ChunkRow
 from holdfast.v1 import bus_pb2
 
 
@@ -61,4 +62,11 @@ class Exhausted(NamedTuple):
     flow: FlowView
 
 
-FlowEvent = PauseChanged | Trimmed | Vanished | Exhausted
+class Cold(NamedTuple):
+    """Reports that the flow's next record is in an archived chunk, which has to be fetched."""
+
+    flow: FlowView
+    chunk: ChunkRow
+
+
+FlowEvent = Cold | PauseChanged | Trimmed | Vanished | Exhausted

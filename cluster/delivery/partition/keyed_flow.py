@@ -14,6 +14,7 @@ from holdfast.cluster.delivery.partition.key_queues import KeyQueues
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, RecordLeases
 from holdfast.cluster.delivery.partition.outcomes import Outcome
 from holdfast.cluster.group_definition import Definition
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 
 #: Runs of fewer records than this are settled offset by offset.
@@ -75,7 +76,7 @@ class KeyedFlow(Flow):
             if columns is None or not columns.base <= offset < columns.end:
                 try:
                     columns = find(offset)
-                except DamagedRowError:
+                except (DamagedRowError, NotLoadedError):
                     if not picked:
                         raise
                     break

@@ -25,6 +25,7 @@ from holdfast.cluster.state.limits import StateLimits
 from holdfast.conditions.budget import UnfinishedError
 from holdfast.errors import HoldfastError, UnknownTopicError
 from holdfast.storage import bits
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.v1 import log_pb2
 
@@ -39,6 +40,8 @@ SPACING = 10
 #: Pauses after a failure, in seconds: the first, and the longest of those that double from it.
 FIRST_PAUSE = 0.02
 LONGEST_PAUSE = 1.0
+#: A dead letter whose record is being fetched from the archive is tried again after so many seconds.
+_FETCH_PAUSE = 0.05
 
 #: Kept with a record that could not become a dead letter.
 GONE = "the dead-letter topic is gone"
@@ -108,6 +111,7 @@ class Settling:
         self._not_before = 0.0
         self._no_room_until = 0.0
         self._held = 0  # charges that wait for room, or for their records to be repaired
+        self._cold = 0  # The charges whose records are being fetched from the archive.
 
     # -- queued changes -----------------------------------------------------
 
@@ -224,8 +228,8 @@ class Settling:
         at = max(self.waiting_since + delay, self._not_before)
         if self._may_wait and not full:
             at = max(at, self._spaced_until)
-        if not self._portions and len(self._charges) <= self._held:
-            at = max(at, self._no_room_until)
+        if not self._portions and len(self._charges) <= self._held + self._cold:
+            at = max(at, self.waiting_since + _FETCH_PAUSE if self._cold else self._no_room_until)
         return at
 
     def end_spacing(self) -> None:
@@ -279,7 +283,8 @@ class Settling:
         self._hurried = False
         self._spaced_until = _next_multiple(now, SPACING * self._delay)
         if not portions and not charges:
-            self._not_before = now + FIRST_PAUSE
+            if not self._cold or len(self._charges) > self._cold:
+                self._not_before = now + FIRST_PAUSE
             return None
         op = log_pb2.SettleOp(group=self._group)
         batches: list[bytes] = []
@@ -326,7 +331,7 @@ class Settling:
         taken: list[tuple[Charge, DeadLetter | None]] = []
         kept: list[Charge] = []
         places: set[tuple[PartitionKey, int]] = set()
-        self._held = 0
+        self._held = self._cold = 0
         for at, charge in enumerate(self._charges):
             place = charge.key, charge.offset
             if charge.key in skip or place in places or len(taken) >= self._limits.max_settle_retries:
@@ -341,6 +346,11 @@ class Settling:
             except UnfinishedError:
                 kept += self._charges[at:]
                 break
+            except NotLoadedError:
+                self._cold += 1
+                places.add(place)
+                kept.append(charge)
+                continue
             except DamagedRowError:
                 self._no_room_until = max(self._no_room_until, now + LONGEST_PAUSE)
                 charge.dead = True

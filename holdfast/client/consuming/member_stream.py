@@ -329,6 +329,7 @@ class MemberStream(GroupStream):
             self._tell(Paused(paused.topic, paused.partition, paused.paused, reason, paused.offset))
         elif kind == "notice" and response.notice.reason in (
             "FILTER_FAILS",
+            "ARCHIVE_UNREADABLE",
             "DELETION_SKIPPED",
             "START_REMOVED",
             "RECORDS_MISSED",

@@ -66,9 +66,7 @@ class RouteService(Service):
             kind = request.start.WhichOneof("position")
             op.earliest = kind not in (None, "latest")
             if kind not in (None, "latest", "earliest"):
-                starts, missed = await self._bridge.read_repaired(
-                    lambda: self._resolve(route, request.start, "start"), left()
-                )
+                starts, missed = await self._resolve(route, request.start, "start", left())
                 op.starts.extend(starts)
         else:
             op.checked_target = await self._demand_target(old)
@@ -110,7 +108,7 @@ class RouteService(Service):
         await self._policy.demand(to_define(route.definition))
         if to.WhichOneof("position") is None:
             raise invalid("to", "to is missing: earliest, latest, a time, a cut or offsets")
-        starts, missed = await self._bridge.read_repaired(lambda: self._resolve(route, to, "to"), left())
+        starts, missed = await self._resolve(route, to, "to", left())
         if to.HasField("offsets"):
             starts = [each for each in starts if each.partition in to.offsets.offsets]
         op = log_pb2.SeekRouteOp(
@@ -229,8 +227,8 @@ class RouteService(Service):
         await self._policy.demand([Need("manage", "topic", route.definition.target)])
         return route.definition.target
 
-    def _resolve(
-        self, route: StoredRoute, start: bus_pb2.Position, field: str
+    async def _resolve(
+        self, route: StoredRoute, start: bus_pb2.Position, field: str, timeout: float
     ) -> tuple[Sequence[log_pb2.FlowStart], int]:
         """Return the offset of a position in each partition of the sources, and ``Window.missed``."""
         kind = start.WhichOneof("position")
@@ -238,15 +236,24 @@ class RouteService(Service):
             raise invalid(
                 field, "offsets need a single source; start several at earliest, latest, a time or a cut"
             )
-        window, starts = Window(start, now_us=self._clock.wall_us()), []
-        with self._store.read() as reader:
-            for topic in route.sources(topics.scan(reader)):
-                if kind == "offsets" and any(number >= topic.partitions for number in start.offsets.offsets):
-                    raise invalid(field, f"topic {topic.name!r} has partitions 0 to {topic.partitions - 1}")
-                for _, number, state in partitions.scan_states(reader, topic.id):
-                    ref = PartitionRef(topic.name, topic.id, number)
-                    offset = window.position(reader, ref, state)
-                    starts.append(log_pb2.FlowStart(topic_id=topic.id, partition=number, offset=offset))
+        window = Window(start, now_us=self._clock.wall_us())
+
+        def find() -> dict[PartitionRef, int]:
+            states = {}
+            with self._store.read() as reader:
+                for topic in route.sources(topics.scan(reader)):
+                    if any(number >= topic.partitions for number in start.offsets.offsets):
+                        raise invalid(
+                            field, f"topic {topic.name!r} has partitions 0 to {topic.partitions - 1}"
+                        )
+                    for _, number, state in partitions.scan_states(reader, topic.id):
+                        states[PartitionRef(topic.name, topic.id, number)] = state
+                return window.positions(reader, states)
+
+        starts = [
+            log_pb2.FlowStart(topic_id=ref.topic_id, partition=ref.partition, offset=offset)
+            for ref, offset in (await self._bridge.read_repaired(find, timeout)).items()
+        ]
         return starts, window.missed
 
     def _describe_one(self, name: str) -> pb.Route:

@@ -19,6 +19,7 @@ from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
 from holdfast.rpc.access.policy import Need, Policy
 from holdfast.rpc.access.refusals import Refusals
 from holdfast.rpc.archive.bucket import Bucket, open_bucket
+from holdfast.rpc.archive.cache import ChunkCache
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel
 from holdfast.rpc.forwarding.leader_call import LeaderCall
 from holdfast.rpc.node.bridge import EngineBridge, Outcome
@@ -142,6 +143,10 @@ class Node:
         self.archive = Archive(
             store, bridge, self.steps, clock, open_bucket, settings.archive.delete_after_ms, events
         )
+        self.chunks = ChunkCache(
+            store, self.archive.load, lambda: self.catch_up(timeout), settings.archive.cache_mib * MIB
+        )
+        store.chunks, bridge.fetching = self.chunks.rows, self.chunks.read
 
     async def submit(
         self, op: log_pb2.Op, timeout: float, event: AuditEvent | None, batches: Sequence[bytes] = ()
@@ -189,6 +194,7 @@ class Node:
             lambda: self.topology.configuration.level,
             self.auditor,
             self.pacer,
+            self.chunks.request,
         )
 
 

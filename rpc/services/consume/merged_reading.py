@@ -7,6 +7,7 @@ from collections import Counter, deque
 from msgspec.structs import replace
 
 from holdfast.cluster.cuts import check_cut, check_offsets
+from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.merging import MergedLog, Span, interleaving
 from holdfast.cluster.delivery.log.reading import PartitionRef, topic_deleted
 from holdfast.cluster.delivery.log.slices import Slice
@@ -59,6 +60,7 @@ class MergedReading:
             with_blanks=request.skips_removed and as_batches,
         )
         self._spans: dict[tuple[int, int], Span] = {}
+        self._adding: Lookups[PartitionRef, Span] = Lookups()
         self._end_index = 0
         self._resume = {(each.topic_id, each.partition): each for each in request.resume}
         self._keeps_ends = bool(request.resume) and not (request.follow or request.extend)
@@ -113,9 +115,13 @@ class MergedReading:
             UnknownTopicError: a topic was deleted.
             NoLeaderError: this broker is behind the one that served the replay before.
         """
-        spans = [self._span(reader, ref) for ref in refs]
-        self._log.add(reader, spans)
-        for span in spans:
+
+        def add_one(ref: PartitionRef) -> Span:
+            span = self._span(reader, ref)
+            self._log.add(reader, [span])
+            return span
+
+        for span in self._adding.run(refs, add_one):
             ref = span.ref
             if (ref.topic_id, ref.partition) not in self._spans:
                 self._new.append(span)

@@ -18,7 +18,7 @@ from holdfast.rpc.node.bridge import Repaired
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.services.common.group_host import GroupHost
 from holdfast.rpc.services.consume.receive_tokens import Token, decode
-from holdfast.storage import partitions
+from holdfast.storage import archive, partitions
 from holdfast.storage.damage import DamagedRowError
 from holdfast.v1 import bus_pb2
 
@@ -203,6 +203,9 @@ class Receiver:
 
 def _is_removed(state: GroupState, token: Token) -> bool:
     with state.context.read() as reader:
+        chunk = archive.chunk_at(reader, token.topic_id, token.partition, token.offset)
+        if chunk is not None and not chunk.removed:
+            return False
         row = partitions.index_at(reader, token.topic_id, token.partition, token.offset)
     return row is None or row.is_removed(token.offset)
 

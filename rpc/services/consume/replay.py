@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from holdfast.cluster.cuts import check_offsets
 from holdfast.cluster.delivery.events import BatchDamaged, RecordsDelivered
+from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import (
     PartitionRef,
     read_step,
@@ -42,6 +43,7 @@ from holdfast.rpc.services.consume.delivery_wire import Parts, batches_field, re
 from holdfast.rpc.services.consume.merged_reading import MergedReading
 from holdfast.rpc.services.consume.replay_options import check_options
 from holdfast.storage import partitions, topics
+from holdfast.storage.archive import ChunkRow, NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -112,6 +114,7 @@ class ReplayService(Service):
                 named. Also when retention overtakes the reader.
             NoLeaderError: an offset is not there yet, and no leader says whether it should be.
             DamagedRowError: a damaged batch that could not be repaired; it is not served.
+            StorageError, UnavailableError: an archived object is missing or damaged, or its store is down.
             OverloadedError: too many replays on this node.
         """
         if 0 < request.heartbeat_ms < _MIN_HEARTBEAT_MS:
@@ -145,6 +148,10 @@ class ReplayService(Service):
                     message = await self._bridge.read_repaired(
                         lambda: self._next_message(reading, egress), self._settings.repair_wait
                     )
+                    if reading.cold is not None:
+                        failure = self._node.chunks.request(reading.cold, watch.wake)
+                        if failure is not None and message is None:
+                            raise failure
                     if message is not None:
                         with egress.sending(len(message)):
                             yield message
@@ -216,7 +223,7 @@ class ReplayService(Service):
         return self._settings.call_timeout if left is None else min(left, self._settings.call_timeout)
 
     async def _read(self, read: Callable[[Reader], _T]) -> _T:
-        """Call a function in a read transaction, and again after damaged rows have been repaired."""
+        """Call a function in a read transaction, and again after a repair or a fetch from the archive."""
 
         def attempt() -> _T:
             with self._store.read() as reader:
@@ -291,6 +298,9 @@ class _Reading:
     ) -> None:
         self.topic = topic
         self.records_read = 0
+        #: The first archived chunk that the last ``read`` lacked.
+        self.cold: ChunkRow | None = None
+        self._starts: Lookups[PartitionRef, _Cursor] = Lookups()
         self._request = request
         self._settings = settings
         self._confirmed = confirmed
@@ -314,20 +324,15 @@ class _Reading:
     @property
     def ended(self) -> bool:
         """Everything asked for has been sent; asked when there is nothing to send now."""
-        return not self._follow or all(cursor.done for cursor in self._cursors)
+        return self.cold is None and (not self._follow or all(cursor.done for cursor in self._cursors))
 
     def start(self, reader: Reader) -> None:
         """Find where each partition starts and ends."""
-        self._cursors.clear()  # of a start that met a damaged row
         reached = {(at.topic_id, at.partition): at.next_offset for at in self._request.reached}
         if any(topic_id != self.topic.id for topic_id, _ in reached):
             raise invalid("reached", f"the replay has read another topic of the name {self.topic.name!r}")
         check_offsets(reader, self._request.history, ((*key, offset) for key, offset in reached.items()))
-        for ref in self._refs:
-            state = partitions.read_state(reader, ref.topic_id, ref.partition)
-            if state is None:
-                raise topic_deleted(ref)
-            self._cursors.append(self._cursor(reader, ref, state))
+        self._cursors = self._starts.run(self._refs, partial(self._cursor, reader))
         self._by_key = {cursor.key: cursor for cursor in self._cursors}
 
     def touch(self, keys: Iterable[tuple[int, int]]) -> None:
@@ -351,7 +356,7 @@ class _Reading:
         room = egress.allowance(self._max_bytes)
         rows = self._settings.max_rows_per_read
         moved = not self._announced
-        self.records_read = 0
+        self.records_read, self.cold = 0, None
         count = len(self._cursors)
         for step_number in range(count):
             at = (self._turn + step_number) % count
@@ -364,6 +369,9 @@ class _Reading:
             before = cursor.offset
             try:
                 used, looked_at = self._read_partition(reader, cursor, room, rows, batches, response)
+            except NotLoadedError as miss:
+                self.cold = self.cold or miss.chunk
+                continue
             except DamagedRowError:
                 if not moved:
                     raise
@@ -374,7 +382,8 @@ class _Reading:
             rows -= looked_at
             moved = moved or cursor.offset != before
         else:
-            self._turn += 1
+            # A replay that only waits keeps asking for the same chunk, and so learns of its failure.
+            self._turn += moved or self.cold is None
         caught_up = not self._caught_up and self._is_caught_up()
         if not moved and not caught_up:
             return None
@@ -449,7 +458,10 @@ class _Reading:
     def _is_caught_up(self) -> bool:
         return all(cursor.done or cursor.offset >= cursor.call_end for cursor in self._cursors)
 
-    def _cursor(self, reader: Reader, ref: PartitionRef, state: partitions.PartitionState) -> _Cursor:
+    def _cursor(self, reader: Reader, ref: PartitionRef) -> _Cursor:
+        state = partitions.read_state(reader, ref.topic_id, ref.partition)
+        if state is None:
+            raise topic_deleted(ref)
         request = self._request
         resumed = ref.partition in request.resume.offsets
         start = (self._resumed if resumed else self._window).first(reader, ref, state)

@@ -7,6 +7,7 @@ from functools import partial
 from itertools import islice
 
 from holdfast.cluster.delivery.group.replay_report import describe_replay
+from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.replay_windows import choose_topics, window_of
 from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.group_definition import Definition, check_sources
@@ -64,7 +65,7 @@ class NamedReplayService(Service):
             group = definition_of(check_can_replay(reader, asked.group)) or Definition()
             topics = choose_topics(reader, asked, group)
         for topic in topics:
-            window = await self._bridge.read_repaired(partial(self._window, asked, topic), left())
+            window = await self._bridge.read_repaired(partial(self._window, asked, topic, Lookups()), left())
             op.start_replay.windows.append(window)
             await asyncio.sleep(0)
         await self._node.submit(op, left(), event)
@@ -166,9 +167,11 @@ class NamedReplayService(Service):
         await self._policy.demand([Need(action, "group", group)])
         return group
 
-    def _window(self, asked: pb.ReplayDefinition, topic: TopicRow) -> log_pb2.ReplayWindow:
+    def _window(
+        self, asked: pb.ReplayDefinition, topic: TopicRow, lookups: Lookups[int, tuple[int, int]]
+    ) -> log_pb2.ReplayWindow:
         with self._store.read() as reader:
-            return window_of(reader, asked, topic, self._clock.wall_us())
+            return window_of(reader, asked, topic, self._clock.wall_us(), lookups)
 
     def _describe(self, name: str) -> pb.NamedReplay:
         with self._store.read() as reader:

@@ -223,7 +223,7 @@ class GroupsService(Service):
         self, group: str, topic: TopicRow, numbers: Iterable[int], window: Window
     ) -> dict[int, int]:
         """The offset that is meant in each partition, now."""
-        found: dict[int, int] = {}
+        states = {}
         with self._store.read() as reader:
             if not groups.exists(reader, group):
                 raise unknown_group(group)
@@ -231,9 +231,8 @@ class GroupsService(Service):
                 state = partitions.read_state(reader, topic.id, partition)
                 if state is None:
                     raise unknown_topic(topic.name)
-                ref = PartitionRef(topic.name, topic.id, partition)
-                found[partition] = window.position(reader, ref, state)
-        return found
+                states[PartitionRef(topic.name, topic.id, partition)] = state
+            return {ref.partition: offset for ref, offset in window.positions(reader, states).items()}
 
 
 def page_limit(asked: int) -> int:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from holdfast.cluster.delivery.dead_letters.whereabouts import Place, read_record
 from holdfast.cluster.delivery.group.stuck import Stuck, find_stuck
 from holdfast.cluster.state.names import check_name
@@ -10,7 +12,8 @@ from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.groups.retries import fill_retry, hide_errors
-from holdfast.storage import topics
+from holdfast.storage import archive, topics
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Reader
 from holdfast.v1 import monitoring_pb2 as pb
 
@@ -62,7 +65,10 @@ class StuckRecordService(Service):
             hide_errors(message.retry)
             return message
         topic = topics.read(reader, topic_id)
-        stored = None if topic is None else read_record(reader, Place(topic, partition, offset))
-        if stored is not None and stored.record.key:
-            message.key = stored.record.key[:_KEY_BYTES]
+        # Monitoring downloads nothing, so an archived record has its key only while it is cached.
+        cached = archive.with_chunks(reader, self._node.chunks.peek)
+        with suppress(NotLoadedError):
+            stored = None if topic is None else read_record(cached, Place(topic, partition, offset))
+            if stored is not None and stored.record.key:
+                message.key = stored.record.key[:_KEY_BYTES]
         return message

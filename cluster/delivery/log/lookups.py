@@ -1,0 +1,42 @@
+"""Runs many lookups of which each may need an archived chunk, such as a seek in every partition."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Generic, TypeVar
+
+from holdfast.storage.archive import NotLoadedError
+
+_K = TypeVar("_K")
+_V = TypeVar("_V")
+
+#: An attempt ends after so many misses, because no more chunks are fetched at once.
+_MAX_MISSES = 32
+
+
+class Lookups(Generic[_K, _V]):
+    """Keeps the results of an incomplete attempt for the next one.
+
+    The chunks of all lookups are then fetched side by side, and need not fit into the cache together.
+    """
+
+    def __init__(self) -> None:
+        self._found: dict[_K, _V] = {}
+
+    def run(self, keys: Sequence[_K], find: Callable[[_K], _V]) -> list[_V]:
+        """Return ``find`` of each key, and forget the results.
+
+        Raises:
+            NotLoadedError: of the first key that lacks a chunk. Call again after the fetch.
+        """
+        misses: list[NotLoadedError] = []
+        for key in keys:
+            if key not in self._found and len(misses) < _MAX_MISSES:
+                try:
+                    self._found[key] = find(key)
+                except NotLoadedError as miss:
+                    misses.append(miss)
+        if misses:
+            raise misses[0]
+        found, self._found = self._found, {}
+        return [found[key] for key in keys]

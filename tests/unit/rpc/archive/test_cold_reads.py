@@ -1,0 +1,284 @@
+"""Reads archived records through a broker's services and a real client, in virtual time."""
+
+import asyncio
+from contextlib import suppress
+from functools import wraps
+
+import pytest
+
+import holdfast
+from holdfast.cluster.archive.planning import Sizes
+from holdfast.errors import StorageError, UnavailableError
+from holdfast.records import partition_for
+from holdfast.rpc.archive.cache import MIN_CHUNKS, SWEEP_S
+from holdfast.rpc.jobs.routing import Routing
+from holdfast.storage import archive, partitions
+from tests.model.readers import event_time
+from tests.model.system import System, logged
+
+CHUNK = 4
+ORDERINGS = [{"ordering": "none"}, {"ordering": "key"}, {"ordering": "partition"}]
+KINDS = [*ORDERINGS, {"ordering": "key", "fair_by": "key"}, {"ordering": "none", "where": "json.n >= 0"}]
+
+
+@pytest.fixture
+def system():
+    system = System()
+    yield system
+    system.close()
+
+
+def virtual(test):
+    return wraps(test)(lambda system, **options: system.run(test(system, **options)))
+
+
+def key_in(number, width, n=0):
+    keys = (b"k%d" % each for each in range(200))
+    return [key for key in keys if partition_for(key, width) == number][n % CHUNK]
+
+
+async def publish(system, topic, width, each):
+    """Publish single records to the partitions in turn. A record's offset is the day of its event."""
+    await system.bus.create_topic(topic, partitions=width)
+    places = [(number, offset) for offset in range(each) for number in range(width)]
+    for number, n in places:
+        await system.bus.publish(topic, {"n": n}, key_in(number, width, n), timestamp=event_time(n))
+    return places
+
+
+async def evict(system):
+    system.node.archive.sizes = Sizes(chunk_batches=CHUNK)
+    await system.archive("cold")
+    system.bucket.requests.clear()
+    assert chunks(system)
+
+
+async def fill(system, width=1, each=3 * CHUNK):
+    places = await publish(system, "cold", width, each)
+    await evict(system)
+    return places
+
+
+def chunks(system):
+    with system.node.store.read() as reader:
+        return list(archive.scan_chunks(reader))
+
+
+def places_of(records):
+    return [(record.partition, record.offset) for record in records]
+
+
+async def replayed(system, topic="cold", **options):
+    return places_of([record async for record in system.bus.replay(topic, **options)])
+
+
+async def define(system, topics=("cold",), **options):
+    await system.bus.put_group("g", holdfast.GroupDefinition(topics=topics, **options))
+
+
+async def take(member, seconds=3, ack=True):
+    found = []
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            async for record in member:
+                found.append(record)
+                if ack:
+                    record.ack()
+    return found
+
+
+@virtual
+async def test_cold_partitions_are_fetched_together_kafka_14915(system):
+    places = await fill(system, width=8, each=CHUNK)
+    await define(system)
+    system.bucket.latency = 1.0
+    async with system.bus.join("g") as member:
+        assert sorted(places_of(await take(member, 1.5))) == sorted(places)
+    for topic in ("cold", ["cold"]):
+        await system.restart()
+        async with asyncio.timeout(1.5):
+            assert sorted(await replayed(system, topic)) == sorted(places)
+
+
+@virtual
+async def test_replays_read_ahead_and_share_their_fetches(system):
+    places = await fill(system, each=30 * CHUNK)
+    system.bucket.latency = 1.0
+    async with asyncio.timeout(5):
+        assert await asyncio.gather(replayed(system), replayed(system)) == [places, places]
+    assert system.bucket.requests == {"read": 30}
+
+
+@virtual
+async def test_a_seek_by_time_fetches_one_chunk_of_each_partition(system):
+    await fill(system, width=3, each=8 * CHUNK)
+    await define(system)
+    await system.bus.seek_group("g", "cold", event_time(18))
+    await asyncio.sleep(1)
+    assert [each.records for each in await system.bus.lag("g")] == [8 * CHUNK - 18] * 3
+    assert system.bucket.requests == {"read": 3}
+
+
+@pytest.mark.parametrize("kind", KINDS, ids=str)
+@virtual
+async def test_an_outage_holds_up_no_warm_partition_and_costs_no_attempt(system, kind):
+    cold, warm = await fill(system, width=2), await publish(system, "warm", 1, 6)
+    await define(system, ("cold", "warm"), **kind)
+    system.bucket.down = True
+    with logged() as warnings:
+        async with system.bus.join("g") as member:
+            assert sorted(places_of(await take(member, 0.5))) == warm
+            assert not await take(member, 5)
+            assert system.bucket.requests["read"] <= 2 * 6, "one request a second for each partition"
+            system.bucket.down = False
+            found = await take(member)
+    assert sorted(places_of(found)) == sorted(cold)
+    assert {record.attempt for record in found} == {1}
+    assert sum("waits for the archive" in line for line in warnings) == 1
+
+
+@virtual
+async def test_a_replay_serves_a_warm_partition_while_a_cold_one_waits(system):
+    await system.bus.create_topic("cold", partitions=2)
+    await system.bus.publish("cold", "old", key_in(0, 2))
+    await evict(system)
+    await system.bus.publish("cold", "new", key_in(1, 2))
+    system.bucket.latency, began = 20, system.clock.time()
+    found = [(each.value, round(system.clock.time() - began)) async for each in system.bus.replay("cold")]
+    assert found == [(b"new", 0), (b"old", 20)]
+
+
+@virtual
+async def test_a_route_says_why_it_waits_and_other_routes_go_on(system):
+    places = await fill(system)
+    await publish(system, "warm", 1, 2)
+    for name in ("cold", "warm"):
+        await system.bus.create_topic(f"{name}-copy", partitions=1)
+        await system.bus.set_route(name, name, to=f"{name}-copy", start="earliest")
+    system.bucket.down = True
+    routing = asyncio.create_task(system.run_job(Routing))
+    await asyncio.sleep(2)
+    assert len(await replayed(system, "warm-copy")) == 2
+    assert "the store is down" in system.node.waiting_routes["cold"]
+    system.bucket.down = False
+    await routing
+    assert await replayed(system, "cold-copy") == places
+    assert not system.node.waiting_routes
+
+
+@pytest.mark.parametrize("kind", KINDS[1:4], ids=str)
+@virtual
+async def test_mixed_readers_finish_within_a_cache_that_is_too_small_kafka_19763_redpanda_7042(system, kind):
+    places = await fill(system, width=2 * MIN_CHUNKS)
+    cache, bus, start = system.node.chunks, system.bus, event_time(2)
+    cache.max_bytes, later = 0, [place for place in places if place[1] >= 2]
+    await define(system, start=start, **kind)
+    await bus.create_topic("copy", partitions=1)
+    await bus.set_route("r", "cold", to="copy", start=start)
+    with logged(name="holdfast.rpc.archive") as warnings:
+        async with bus.join("g") as member:
+            group, plain, merged, _ = await asyncio.gather(
+                take(member, 5),
+                replayed(system, start=start),
+                replayed(system, ["cold"], start=start),
+                system.run_job(Routing),
+            )
+        assert sorted(places_of(group)) == sorted(plain) == sorted(later)
+        assert merged == later
+        assert [each.routed_from[1:] async for each in bus.replay("copy")] == later
+        assert len(cache._entries) == MIN_CHUNKS
+        await asyncio.sleep(2 * SWEEP_S)
+    assert cache.bytes == 0
+    assert "raise archive.cache_mib" in warnings[0]
+
+
+@virtual
+async def test_one_read_may_need_more_chunks_than_the_cache_holds(system):
+    places = await fill(system, each=2 * MIN_CHUNKS * CHUNK)
+    node, topic_id = system.node, chunks(system)[0].topic_id
+    node.chunks.max_bytes = 0
+
+    def count():
+        with node.store.read() as reader:
+            return len(list(partitions.index_scan(reader, topic_id, 0, 0)))
+
+    assert await node.bridge.read_repaired(count, 1) == len(places)
+    system.bucket.latency = 1_000
+    await asyncio.sleep(2 * SWEEP_S)
+    with pytest.raises(UnavailableError, match="has not answered"):
+        await node.bridge.read_repaired(count, 1)
+
+
+@pytest.mark.parametrize("fault", ["missing", "damaged"])
+@virtual
+async def test_a_lost_object_is_an_error_with_its_offsets_and_never_a_skip(system, fault):
+    await fill(system)
+    await system.bus.publish("cold", "local")
+    objects = system.bucket.objects
+    (name,) = (each for each in objects if each.endswith(".chunks"))
+    intact = objects.pop(name)
+    if fault == "damaged":
+        objects[name] = b"?" + intact[1:]
+    for topic in ("cold", ["cold"]):
+        with pytest.raises(StorageError, match="offsets 0 to 3"):
+            await replayed(system, topic)
+    await define(system)
+    with logged() as warnings:
+        async with system.bus.join("g") as member:
+            assert not await take(member)
+            assert "offsets 0 to 3" in warnings[-1]
+            objects[name] = intact
+            assert len(await take(member)) == 3 * CHUNK + 1
+
+
+@virtual
+async def test_a_dead_letter_waits_for_its_record_while_acks_go_on(system):
+    await publish(system, "cold", 1, 2)
+    await system.bus.create_topic("dead", partitions=1)
+    await define(system, ordering="none", dead_letter="dead")
+    async with system.bus.join("g") as member:
+        first, second = await take(member, ack=False)
+        await evict(system)
+        system.bucket.down = True
+        first.reject()
+        await asyncio.sleep(1)
+        second.ack()
+        await asyncio.sleep(0.5)
+        assert [each.records for each in await system.bus.lag("g")] == [1]
+        system.bucket.down = False
+        assert not await take(member)
+    assert [each.key async for each in system.bus.dead_letters("dead")] == [b"k0"]
+
+
+@virtual
+async def test_a_member_keeps_its_archived_records_under_a_new_leader(system):
+    await fill(system, each=CHUNK)
+    await define(system, ordering="key")
+    async with system.bus.join("g") as member, system.bus.join("g") as other:
+        held = await take(member, ack=False) + await take(other, ack=False)
+        assert len(held) == CHUNK
+        await system.restart()
+        assert not await take(member) + await take(other)
+        await asyncio.gather(*(record.ack() for record in held))
+    assert [each.records for each in await system.bus.lag("g")] == [0]
+
+
+@virtual
+async def test_monitoring_downloads_nothing(system):
+    bus = system.bus
+    await publish(system, "cold", 1, 3 * CHUNK)
+    await define(system, ordering="key")
+    await bus.put_group("unstarted", holdfast.GroupDefinition(topics=["cold"], start=event_time(6)))
+    async with bus.join("g") as member:
+        for record in await take(member, ack=False):
+            await record.park()
+    await evict(system)
+    await system.restart()
+    assert (await bus.lag("g"))[0].records == 3 * CHUNK
+    assert await bus.lag("unstarted")
+    assert len(await bus.stuck_records("g")) == CHUNK
+    await bus.diagnose_group("g")
+    await bus.groups()
+    await bus.topics()
+    await asyncio.sleep(20)
+    assert not system.bucket.requests
