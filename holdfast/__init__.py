@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from holdfast.client.handlers.context import Context
     from holdfast.client.handlers.subscriber import Handler, subscriber
     from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
+    from holdfast.client.model.archive import ArchiveDamage, ArchivedTopic, ArchiveReport, ArchiveStatus
     from holdfast.client.model.backlog import BacklogLimit, GroupBacklog
     from holdfast.client.model.bookmark import Bookmark
     from holdfast.client.model.cluster_health import BrokerHealth, ClusterHealth
@@ -176,6 +177,7 @@ _HOMES = {
     "client.model.replays": ("ReplayInfo",),
     "client.model.erasure": ("Erased",),
     "client.model.routes": ("RecordInRoute", "RouteInfo", "RouteTrial", "RouteVerdict"),
+    "client.model.archive": ("ArchiveDamage", "ArchiveReport", "ArchiveStatus", "ArchivedTopic"),
     "client.model.schemas": ("SchemaInfo", "SchemaProblem", "SchemaReport"),
     "client.blocking.client": ("SyncClient", "SyncSubscription", "connect_sync"),
     "client.blocking.transaction": ("SyncTransaction",),
@@ -206,6 +208,10 @@ __all__ = [
     "Activity",
     "ActivitySample",
     "Appender",
+    "ArchiveDamage",
+    "ArchiveReport",
+    "ArchiveStatus",
+    "ArchivedTopic",
     "Assigned",
     "BacklogLimit",
     "Batch",

@@ -50,6 +50,24 @@ groups:
           summary: 'Standby {{ $labels.peer }} is {{ $value | humanizeDuration }} behind the leader'
           description: 'A loss of the active site would lose the records of that time. Check the standby and the network between the sites.'
 
+      # The range is shorter than the wait, so a single failed request raises no alert.
+      - alert: HoldfastArchiveFails
+        expr: >-
+          max by (instance) (holdfast_archive_failing == 1
+          or increase(holdfast_archive_requests_total{outcome="failed"}[4m]) > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Broker {{ $labels.instance }} cannot use the archive'
+          description: 'Old records stay on the disks, or their readers wait. For the cause, run: holdfast archive status'
+
+      - alert: HoldfastArchiveBehind
+        expr: max by (topic) (holdfast_archive_lag_seconds) > 7200
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Records of {{ $labels.topic }} have waited {{ $value | humanizeDuration }} for the archive'
+
       - alert: HoldfastStorageFull
         expr: holdfast_storage_writable == 0
         labels: {severity: critical}

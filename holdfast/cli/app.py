@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from holdfast.cli.commands import (
+    archive,
     auth,
     backup,
     cluster,
@@ -111,6 +112,7 @@ app.add_typer(route.app, name="route", rich_help_panel=_STATE)
 app.add_typer(cluster.app, name="cluster", rich_help_panel=_STATE)
 app.add_typer(context.app, name="context", rich_help_panel=_STATE)
 app.add_typer(dead_letter.app, name="dead-letter", rich_help_panel=_STATE)
+app.add_typer(archive.app, name="archive", rich_help_panel=_STATE)
 app.add_typer(quota.app, name="quota", rich_help_panel=_STATE)
 app.add_typer(auth.app, name="auth", rich_help_panel=_SECURITY)
 app.add_typer(security.app, name="security", rich_help_panel=_SECURITY)

@@ -14,6 +14,7 @@ from typing import Literal
 import grpc
 
 from holdfast.client.calls.access import AccessCalls
+from holdfast.client.calls.archive import ArchiveCalls
 from holdfast.client.calls.backup import BackupCalls
 from holdfast.client.calls.cluster import ClusterCalls
 from holdfast.client.calls.dead_letters import DeadLetterCalls
@@ -76,6 +77,7 @@ class Client(
     EraseCalls,
     RouteCalls,
     SchemaCalls,
+    ArchiveCalls,
     NamedReplayCalls,
 ):
     """Connects to a cluster. Create it with ``holdfast.connect``, and open it with ``async with``.

@@ -11,6 +11,7 @@ from typing import TypeVar
 from holdfast import Activity, Client, ClusterHealth, RouteInfo, StuckRecord, Summary, TokenInfo
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
 from holdfast.operations import findings
+from holdfast.operations.archive import of_archive
 from holdfast.operations.findings import Expiry, Finding, Space
 from holdfast.operations.sites import of_sites
 from holdfast.text.shell import command
@@ -18,6 +19,7 @@ from holdfast.text.shell import command
 _T = TypeVar("_T")
 
 _AT_ONCE = 8
+_ARCHIVE_LEVEL = 5
 #: A record that fails once and succeeds at its next attempt needs no person.
 _STUCK_AFTER = timedelta(seconds=30)
 
@@ -58,21 +60,23 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     stuck: dict[str, StuckRecord] = {}
     routes: list[RouteInfo] = []
     tokens: list[TokenInfo] = []
+    archive: list[Finding] = []
     unseen: list[Finding] = []
     if health.leader_id is None:
         checks.failures.append("Stuck records, routes and tokens cannot be checked without a leader.")
     else:
-        stuck, routes, tokens = await asyncio.gather(
+        stuck, routes, tokens, archive = await asyncio.gather(
             checks.stuck(_suspects(behind, failing, limit), now),
             checks.listed(bus.routes(timeout=timeout)),
             checks.listed(checks.tokens()),
+            checks.listed(checks.archive(health.info.level)),
         )
         unseen = await checks.listed(checks.unseen()) if whole else []
     activity = Activity() if isinstance(history, HoldfastError) else history
     space = findings.space_of(health, activity.samples)
     expiry = findings.next_expiry(activity, tokens, now)
     found = [*findings.of_cluster(health, activity, space, expiry, now), *findings.of_replication(health)]
-    found += of_sites(health)
+    found += [*of_sites(health), *archive[:limit]]
     if isinstance(behind, Summary) and isinstance(failing, Summary):
         found += findings.of_groups(behind, failing, stuck, now, limit)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
@@ -121,6 +125,12 @@ class _Checks:
         """Return all tokens to an administrator, and everybody else's own."""
         access = await self._bus.check_access(action="manage", resource="*", timeout=self._timeout)
         return await self._bus.tokens("" if access.allowed else access.identity, timeout=self._timeout)
+
+    async def archive(self, level: int) -> list[Finding]:
+        """Return the findings about the archive. The brokers of a lower level may not know the call."""
+        if level < _ARCHIVE_LEVEL:
+            return []
+        return list(of_archive(await self._bus.archive_status(timeout=self._timeout)))
 
     async def unseen(self) -> list[Finding]:
         """Return a finding if the brokers may be hiding topics or groups from the caller."""

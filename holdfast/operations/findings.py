@@ -94,7 +94,7 @@ def of_cluster(
             risk = " The next failure stops writes." if health.may_fail == 0 else ""
             advice = f"Start it again at {broker.address}, or replace it if its disk is lost.{risk}"
             yield Finding("warn", f"Broker {broker.node_id} does not answer", advice, command=status)
-    reduce = "Shorten the retention of the largest topics, or raise the brokers' quota."
+    reduce = "Shorten the retention of the largest topics, archive them, or raise the brokers' quota."
     leader = next((each.info for each in health.brokers if each.node_id == health.leader_id), None)
     if leader is not None and leader.quota_bytes and not leader.accepting_writes:
         yield Finding("bad", "The cluster refuses records because it is full", reduce, ("topics",))

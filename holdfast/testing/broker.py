@@ -9,6 +9,8 @@ import math
 import secrets
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import lru_cache
 from typing import Any
 
 from holdfast.cluster.commands import encode_entry, encode_op
@@ -28,10 +30,12 @@ from holdfast.errors import (
     NoLeaderError,
     UnknownTopicError,
 )
+from holdfast.rpc.archive.bucket import MemoryBucket
 from holdfast.rpc.node.bridge import unwrap
-from holdfast.storage import journal, partitions, topics
+from holdfast.storage import archive, chunks, journal, partitions, topics
 from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.storage.memory_store import MemoryStore
+from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.testing.clock import VirtualClock
 from holdfast.v1 import log_pb2, records_pb2, topics_pb2
@@ -49,6 +53,7 @@ class LocalBroker:
     """One broker, which leads.
 
     Attributes:
+        bucket: the archive, whatever its location is.
         live: the groups of its present term.
         times: its clock, as services have it.
         on_applied: told of each entry of the log.
@@ -57,6 +62,7 @@ class LocalBroker:
     def __init__(self, clock: VirtualClock) -> None:
         self.settings = _SETTINGS
         self.store = MemoryStore()
+        self.bucket = MemoryBucket()
         self._clock = clock
         self._limits = limits_of(LATEST)
         self._machine = StateMachine()
@@ -107,7 +113,7 @@ class LocalBroker:
             UnknownTopicError: there is no such topic.
         """
         row = self._known(name)
-        with self.store.read() as reader:
+        with self._read_all() as reader:
             for number in range(row.partitions):
                 for item in read_all(reader, PartitionRef(name, row.id, number)):
                     yield records_pb2.StoredBatch(
@@ -125,7 +131,7 @@ class LocalBroker:
             UnknownTopicError: there is no such topic.
         """
         row = self._known(name)
-        with self.store.read() as reader:
+        with self._read_all() as reader:
             for number in range(row.partitions):
                 state = partitions.read_state(reader, row.id, number)
                 offset, end = 0, 0 if state is None else state.next_offset
@@ -136,6 +142,18 @@ class LocalBroker:
                         break
                     yield from page.found
                     offset = page.next_offset
+
+    @contextmanager
+    def _read_all(self) -> Iterator[Reader]:
+        """Open a snapshot that reads archived records straight from the bucket, without waiting."""
+
+        @lru_cache(maxsize=1)
+        def load(chunk: archive.ChunkRow) -> list[partitions.IndexRow]:
+            data = self.bucket.objects[archive.object_of(reader, chunk).name]
+            return chunks.unpack(chunk, data[chunk.position : chunk.position + chunk.length])
+
+        with self.store.read() as reader:
+            yield archive.with_chunks(reader, load)
 
     def _known(self, name: str) -> TopicRow:
         row = self.topic(name)

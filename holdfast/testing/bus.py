@@ -22,6 +22,7 @@ from types import TracebackType
 from typing import Any, ClassVar
 
 from holdfast.client.calls import dead_letter_requests as dead_letters
+from holdfast.client.calls.archive import ArchiveCalls
 from holdfast.client.calls.dead_letter_requests import DeadLetter
 from holdfast.client.calls.erasing import EraseCalls
 from holdfast.client.calls.replays import NamedReplayCalls
@@ -84,7 +85,7 @@ class _Running:
     task: asyncio.Task[BaseException | None]
 
 
-class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls):
+class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls, ArchiveCalls):
     """Runs handlers against the rules of brokers, without a broker: no server, no sockets, no disk.
 
     ::

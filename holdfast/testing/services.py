@@ -166,6 +166,7 @@ class LocalNode:
             "test",
             connect=_no_other_broker,
             delivery=broker.settings,
+            open_bucket=lambda url: broker.bucket,
         )
         node.groups = _LocalGroups(broker, engine.bridge, topology)
         # A publish that is held or refused waits in real time, and must then see the backlog anew.

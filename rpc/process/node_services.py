@@ -18,6 +18,7 @@ from holdfast.rpc.jobs.routing import Routing
 from holdfast.rpc.jobs.timers import Timers
 from holdfast.rpc.node.history_check import HistoryCheck
 from holdfast.rpc.services.admin.access import AccessService
+from holdfast.rpc.services.admin.archive import ArchiveService
 from holdfast.rpc.services.admin.backup import BackupService
 from holdfast.rpc.services.admin.cluster import ClusterService
 from holdfast.rpc.services.admin.cluster_changes import MembershipService
@@ -76,6 +77,7 @@ SERVICES: tuple[type[Service], ...] = (
     ErasureService,
     QuotaService,
     SchemaService,
+    ArchiveService,
     RouteService,
     NamedReplayService,
     TimerService,

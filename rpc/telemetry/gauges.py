@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from holdfast.cluster.results import StandbyLag
 from holdfast.rpc.telemetry.prometheus import full_name, head, labelled
-from holdfast.v1 import replays_pb2, routes_pb2
+from holdfast.v1 import archive_pb2, replays_pb2, routes_pb2
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +102,7 @@ class TopicsMoment:
     sizes: tuple[TopicSize, ...] = ()
     left_out: int = 0
     backlogs: tuple[BacklogUse, ...] = ()
+    archived: tuple[archive_pb2.ArchivedTopic, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +146,7 @@ class BrokerGauges:
     waiting_routes: Collection[str] = ()
     named_replays: tuple[replays_pb2.NamedReplay, ...] = ()
     clock_ahead_s: float = 0.0
+    archive_fails: bool = False
 
 
 #: The values of a series' labels, and its own.
@@ -184,6 +186,15 @@ def _of_replays(
         return [((each.name, each.definition.group), read(each)) for each in now.named_replays]
 
     return Gauge(f"holdfast.named_replay.{name}", unit, description, ("replay", "group"), rows)
+
+
+def _of_archive(
+    name: str, unit: str, description: str, read: Callable[[archive_pb2.ArchivedTopic], float]
+) -> Gauge:
+    def rows(now: BrokerGauges) -> Collection[Row]:
+        return [((topic.name,), read(topic)) for topic in now.topics.archived]
+
+    return Gauge(f"holdfast.archive.{name}", unit, description, ("topic",), rows)
 
 
 def _route_count(field: str, description: str) -> Gauge:
@@ -513,6 +524,25 @@ GAUGES = (
         "{state}",
         "Whether a named replay waits for a worker (1) or not (0)",
         lambda r: r.state == replays_pb2.REPLAY_STATE_RUNNING and not r.members,
+    ),
+    _of_archive("stored", "By", "Compressed bytes of a topic's archived records", lambda t: t.stored_bytes),
+    _of_archive(
+        "waiting",
+        "By",
+        "Estimated bytes of a topic's records that are old enough for the archive, but still local",
+        lambda t: t.waiting_bytes,
+    ),
+    _of_archive(
+        "lag",
+        "s",
+        "Time for which the oldest local record of a topic has been old enough for the archive",
+        lambda t: t.waiting_ms / 1000,
+    ),
+    _one(
+        "holdfast.archive.failing",
+        "{state}",
+        "1 while this broker cannot read the archive, or as the leader cannot upload or delete, otherwise 0",
+        lambda g: g.archive_fails,
     ),
     Gauge(
         "holdfast.metrics.left_out",

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from holdfast.cluster import events as engine
+from holdfast.cluster.archive.events import Archived, ArchiveRequest
 from holdfast.cluster.compaction.events import RoundEnded
 from holdfast.cluster.delivery import events as delivery
 from holdfast.cluster.erasure.events import RecordsErased
@@ -591,6 +592,34 @@ def _jobs(meter: Instruments) -> dict[type, Handler]:
     }
 
 
+def _archive(meter: Instruments) -> dict[type, Handler]:
+    """Count archived records, and measure the requests to the archive's store."""
+    records = meter.create_counter(
+        "holdfast.archive.records", "{record}", "Records that this broker has moved to the archive, by topic"
+    )
+    requests = meter.create_counter(
+        "holdfast.archive.requests",
+        "{request}",
+        "Requests to the archive, by method (read, write, delete or names) and outcome (ok or failed)",
+    )
+    transferred = meter.create_counter(
+        "holdfast.archive.bytes", "By", "Bytes that were read from or written to the archive, by method"
+    )
+    seconds = _latency(meter, "holdfast.archive.duration", "Time of a request to the archive, by method")
+
+    def on_request(event: ArchiveRequest) -> None:
+        labels = {"method": event.method}
+        requests.add(1, {**labels, "outcome": "failed" if event.failed else "ok"})
+        seconds.record(event.seconds, labels)
+        if event.size:
+            transferred.add(event.size, labels)
+
+    return {
+        Archived: lambda e: records.add(e.records, {"topic": e.topic}),
+        ArchiveRequest: on_request,
+    }
+
+
 #: The subjects, in the order of the metrics page.
 _SUBJECTS = (
     _publishing,
@@ -605,4 +634,5 @@ _SUBJECTS = (
     _state_changes,
     _timers,
     _jobs,
+    _archive,
 )

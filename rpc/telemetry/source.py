@@ -10,6 +10,7 @@ from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 
+from holdfast.cluster.archive.status import describe_topic
 from holdfast.cluster.delivery.group.replay_report import describe_replay
 from holdfast.cluster.results import EngineStatus, Role
 from holdfast.cluster.state import backlog_limits
@@ -30,7 +31,7 @@ from holdfast.rpc.telemetry.gauges import (
     TopicsMoment,
     TopicTimers,
 )
-from holdfast.storage import delayed, erasures, lineage, marks, partitions, topics
+from holdfast.storage import archive, delayed, erasures, lineage, marks, partitions, topics
 from holdfast.storage import groups as group_rows
 from holdfast.storage.port import Reader, Store, Table
 from holdfast.v1 import replays_pb2, routes_pb2, topics_pb2
@@ -68,7 +69,9 @@ class GaugeSource:
         waiting_routes: Callable[[], Collection[str]] = tuple,
         spent_turns: Callable[[], int] = int,
         stalls: Callable[[], int] = int,
+        archive_problem: Callable[[], str] = str,
     ) -> None:
+        self._archive_problem = archive_problem
         self._spent_turns = spent_turns
         self._stalls = stalls
         self._waiting_routes = waiting_routes
@@ -99,6 +102,8 @@ class GaugeSource:
                     status_waiting=self._status_waiting(),
                     spent_turns=self._spent_turns(),
                     stalls=self._stalls(),
+                    archive_fails=bool(self._archive_problem())
+                    or _check_failed(self._store, self._status().node_id),
                     routes=_routes(self._store) if gauges.is_leader else (),
                     named_replays=_named_replays(self._store) if gauges.is_leader else (),
                     waiting_routes=self._waiting_routes(),
@@ -173,6 +178,16 @@ def _routes(store: Store) -> tuple[routes_pb2.Route, ...]:
             return tuple(describe_routes(reader, found)) if found else ()
     except HoldfastError:
         return ()  # The store is closing.
+
+
+def _check_failed(store: Store, node_id: str) -> bool:
+    """Tell whether this broker's last check of the archive's location has failed."""
+    try:
+        with store.read() as reader:
+            location = archive.read_location(reader)
+    except HoldfastError:
+        return False  # The store is closing.
+    return location is not None and any(it.problem for it in location.checks if it.node_id == node_id)
 
 
 def _named_replays(store: Store) -> tuple[replays_pb2.NamedReplay, ...]:
@@ -254,9 +269,14 @@ def _read_sizes(reader: Reader, stamp_us: Callable[[], int] = _wall_us) -> Topic
         known[topic_id] = known.get(topic_id, 0) + state.bytes
     if reader.count(Table.PARTITIONS) > MAX_PARTITIONS:
         known.popitem()  # not all of its partitions were read
-    names = [(topic.id, topic.name) for topic in topics.scan(reader)]
-    found = tuple(TopicSize(name, known[number]) for number, name in names if number in known)[:MAX_TOPICS]
-    return TopicsMoment(found, len(names) - len(found), tuple(_backlogs(reader, stamp_us())))
+    rows, now_us = list(topics.scan(reader)), stamp_us()
+    shown = [row for row in rows if row.id in known][:MAX_TOPICS]
+    return TopicsMoment(
+        tuple(TopicSize(row.name, known[row.id] - archive.totals(reader, row.id).size) for row in shown),
+        len(rows) - len(shown),
+        tuple(_backlogs(reader, now_us)),
+        tuple(filter(None, (describe_topic(reader, row, now_us) for row in rows))),
+    )
 
 
 def _backlogs(reader: Reader, now_us: int) -> Iterator[BacklogUse]:

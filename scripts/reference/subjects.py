@@ -74,6 +74,7 @@ SUBJECTS = (
         "cluster cluster_health monitoring",
         "Client.status Client.statuses Client.digest ClusterInfo MemberInfo PartitionDigest",
     ),
+    Subject("archive", "The archive", "archive"),
     Subject("backup", "Backups", "backup"),
 )
 

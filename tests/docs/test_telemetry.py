@@ -40,6 +40,9 @@ QUIET = {
     'holdfast_storage_quota_bytes{instance="n1"}': "100x480",
     'holdfast_topic_backlog_used{group="g",topic="t"}': "0.4x480",
     'holdfast_route_waiting{route="r"}': "0x480",
+    'holdfast_archive_failing{instance="n1"}': "0x480",
+    'holdfast_archive_lag_seconds{topic="t"}': "3600x480",
+    'holdfast_archive_requests_total{instance="n2",outcome="failed"}': "1x470 2x10",
     'holdfast_route_errors_total{route="r"}': "3x480",
     'holdfast_route_missed_total{route="r"}': "0x480",
     'holdfast_group_lag{group="g",topic="t",partition="0"}': "5x480",
@@ -103,6 +106,17 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     "two topics together hold nearly all delayed records": (
         {'holdfast_timers_waiting{topic="u"}': "400000x480"},
         {"HoldfastDelayedNearlyFull"},
+    ),
+    "uploads fail": (
+        {
+            'holdfast_archive_failing{instance="n1"}': "1x480",
+            'holdfast_archive_lag_seconds{topic="t"}': "9000x480",
+        },
+        {"HoldfastArchiveFails", "HoldfastArchiveBehind"},
+    ),
+    "downloads fail": (
+        {'holdfast_archive_requests_total{instance="n2",outcome="failed"}': "0+1x480"},
+        {"HoldfastArchiveFails"},
     ),
     "no room": ({'holdfast_storage_writable{instance="n1"}': "0x480"}, {"HoldfastStorageFull"}),
     "a dead letter before the group's first scrape": (

@@ -25,6 +25,7 @@ from holdfast.rpc.services.consume.receive_tokens import Token
 from holdfast.v1 import (
     access_pb2,
     access_pb2_grpc,
+    archive_pb2,
     bus_pb2,
     cluster_pb2,
     erasures_pb2,
@@ -161,6 +162,9 @@ CALLS: dict[str, Call] = {
     "Quotas/SetQuota": Call(quotas_pb2.SetQuotaRequest(quota=QUOTA), ADMINISTER),
     "Quotas/RemoveQuota": Call(quotas_pb2.RemoveQuotaRequest(identity="x"), ADMINISTER),
     "Quotas/ListQuotas": Call(quotas_pb2.ListQuotasRequest(), ADMINISTER),
+    "Archive/SetArchive": Call(archive_pb2.SetArchiveRequest(), ADMINISTER),
+    "Archive/GetArchiveStatus": Call(archive_pb2.GetArchiveStatusRequest(), free="known"),
+    "Archive/VerifyArchive": Call(archive_pb2.VerifyArchiveRequest(topic="out"), ("manage out",)),
     "Schemas/SetSchema": Call(
         schemas_pb2.SetSchemaRequest(topic="out", document="{}", warn_only=True), ("manage out",)
     ),

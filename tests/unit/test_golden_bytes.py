@@ -30,6 +30,7 @@ NAMES = (
     "records",
     "topics",
     "schemas",
+    "archive",
     "bus",
     "groups",
     "cluster",

@@ -87,6 +87,15 @@ TombstoneTtl = Annotated[
         "removed. Default: 1d.",
     ),
 ]
+ArchiveAfter = Annotated[
+    str | None,
+    typer.Option(
+        "--archive-after",
+        metavar="DURATION",
+        help="Move records of this age to the archive, such as 1d. They stay readable. 'none' moves no "
+        "further records.",
+    ),
+]
 _TIMEOUT = 10.0
 
 
@@ -112,6 +121,7 @@ def create(
     priority: PriorityOption = None,
     compact_after: CompactAfter = None,
     tombstone_ttl: TombstoneTtl = None,
+    archive_after: ArchiveAfter = None,
     if_not_exists: Annotated[
         bool,
         typer.Option(
@@ -124,7 +134,7 @@ def create(
 ) -> None:
     """Create a topic."""
     limits = _limits(retention, retention_size, max_record, idempotency_ttl, backlog, priority)
-    limits |= _compaction(compact_after, tombstone_ttl)
+    limits |= _ages(compact_after, tombstone_ttl, archive_after)
     from holdfast.cli.framework.session import with_client
 
     topic = with_client(
@@ -180,6 +190,7 @@ def update(
     priority: PriorityOption = None,
     compact_after: CompactAfter = None,
     tombstone_ttl: TombstoneTtl = None,
+    archive_after: ArchiveAfter = None,
     yes: Annotated[
         bool, typer.Option("--yes", "-y", help="Do not ask for confirmation before records are deleted.")
     ] = False,
@@ -189,11 +200,11 @@ def update(
 ) -> None:
     """Change a topic's settings. Options that you omit keep their values."""
     changes = _limits(retention, retention_size, max_record, idempotency_ttl, backlog, priority)
-    changes |= _compaction(compact_after, tombstone_ttl)
+    changes |= _ages(compact_after, tombstone_ttl, archive_after)
     if not changes:
         raise typer.BadParameter(
             "nothing to change: give --retention, --retention-size, --max-record, --idempotency-ttl, "
-            "--backlog, --priority, --compact-after or --tombstone-ttl."
+            "--backlog, --priority, --compact-after, --tombstone-ttl or --archive-after."
         )
     from holdfast.cli.actions.trimming import lost_by
     from holdfast.cli.framework.session import with_client
@@ -310,14 +321,15 @@ def _limits(
     return found
 
 
-def _compaction(compact_after: str | None, tombstone_ttl: str | None) -> dict[str, int]:
-    """Return the settings of compaction that were given, 0 for "none"."""
+def _ages(compact_after: str | None, tombstone_ttl: str | None, archive_after: str | None) -> dict[str, int]:
+    """Return the settings of compaction and the archive that were given, 0 for "none"."""
     found: dict[str, int] = {}
     for option, text, name in (
         ("--compact-after", compact_after, "compact_after_ms"),
         ("--tombstone-ttl", tombstone_ttl, "tombstone_ttl_ms"),
+        ("--archive-after", archive_after, "archive_after_ms"),
     ):
-        if text == "none" and name == "compact_after_ms":
+        if text == "none" and name != "tombstone_ttl_ms":
             found[name] = 0
         elif text is not None:
             with parsing(option):
@@ -339,6 +351,7 @@ def _as_dict(topic: Any) -> dict[str, Any]:
         "priority": topic.priority,
         "compact_after_ms": topic.compact_after_ms or None,
         "tombstone_ttl_ms": topic.tombstone_ttl_ms or None,
+        "archive_after_ms": topic.archive_after_ms or None,
         "created_at": topic.created_at.isoformat(),
     }
     if topic.partition_info:
@@ -374,6 +387,10 @@ def _show(topic: Any, as_json: bool) -> None:
         limits.append(f"records of at most {human_bytes(topic.max_record_bytes)}")
     many = "partition" if topic.partitions == 1 else "partitions"
     kept = ", ".join(limits) or "records are kept forever"
+    if topic.archive_after_ms:
+        kept += f"; archived after {human_duration(topic.archive_after_ms)}"
+        if 0 < topic.retention_ms <= topic.archive_after_ms:
+            note("retention removes the records before they are old enough for the archive")
     if topic.idempotency_ttl_ms:
         kept += f"; idempotency keys are remembered for {human_duration(topic.idempotency_ttl_ms)}"
     if topic.priority != "normal":

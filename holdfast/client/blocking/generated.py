@@ -22,6 +22,7 @@ from holdfast.client.calls.lag import PartitionLag
 from holdfast.client.calls.quotas import Quota
 from holdfast.client.client import Client
 from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
+from holdfast.client.model.archive import ArchiveReport, ArchiveStatus
 from holdfast.client.model.backlog import BacklogLimit
 from holdfast.client.model.bookmark import Bookmark
 from holdfast.client.model.cluster_health import ClusterHealth
@@ -126,6 +127,10 @@ class BlockingCalls:
         """
         self._inner.run(self._client.allow(identity, action, pattern, timeout=timeout))
 
+    def archive_status(self, *, timeout: Duration | None = None) -> ArchiveStatus:
+        """Return what is archived, what waits and what fails. The brokers download nothing for this call."""
+        return self._inner.run(self._client.archive_status(timeout=timeout))
+
     def backup(
         self, place: str | os.PathLike[str], *, full: bool = False, report: Report | None = None
     ) -> Point:
@@ -172,6 +177,7 @@ class BlockingCalls:
         priority: str | None = None,
         compact_after_ms: Milliseconds | None = None,
         tombstone_ttl_ms: Milliseconds | None = None,
+        archive_after_ms: Milliseconds | None = None,
         timeout: Duration | None = None,
     ) -> TopicInfo:
         """Change the given settings of a topic, and keep the others.
@@ -187,6 +193,8 @@ class BlockingCalls:
                 of the old priority.
             compact_after_ms: as ``create_topic``; 0 turns compaction off.
             tombstone_ttl_ms: as ``create_topic``.
+            archive_after_ms: as ``create_topic``. With 0, no further records move, and archived records stay
+                readable.
 
         Raises:
             UnknownTopicError: the topic does not exist.
@@ -203,6 +211,7 @@ class BlockingCalls:
                 priority=priority,
                 compact_after_ms=compact_after_ms,
                 tombstone_ttl_ms=tombstone_ttl_ms,
+                archive_after_ms=archive_after_ms,
                 timeout=timeout,
             )
         )
@@ -349,6 +358,7 @@ class BlockingCalls:
         priority: str = "normal",
         compact_after_ms: Milliseconds = 0,
         tombstone_ttl_ms: Milliseconds = 0,
+        archive_after_ms: Milliseconds = 0,
         if_not_exists: bool = False,
         timeout: Duration | None = None,
     ) -> TopicInfo:
@@ -369,6 +379,8 @@ class BlockingCalls:
                 old. Records without a key stay. 0 means no compaction.
             tombstone_ttl_ms: how long a tombstone, which is a key with an empty value, stays after the older
                 records of its key were removed. 0 means a day.
+            archive_after_ms: move records of this age to the location of ``set_archive``, where they stay
+                readable. 0 means never. A compacted topic cannot be archived.
             if_not_exists: accept an existing topic with the same number of partitions. The topic keeps its
                 settings. A warning is logged if they differ from an argument that is not at its default.
 
@@ -388,6 +400,7 @@ class BlockingCalls:
                 priority=priority,
                 compact_after_ms=compact_after_ms,
                 tombstone_ttl_ms=tombstone_ttl_ms,
+                archive_after_ms=archive_after_ms,
                 if_not_exists=if_not_exists,
                 timeout=timeout,
             )
@@ -1212,6 +1225,34 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.seek_route(name, to, timeout=timeout))
 
+    def set_archive(
+        self,
+        location: str | os.PathLike[str],
+        *,
+        take_over: bool = False,
+        wait: Duration = 10.0,
+        timeout: Duration | None = None,
+    ) -> ArchiveStatus:
+        """Set where the brokers archive the records of topics that have ``archive_after_ms``.
+
+        Args:
+            location: a URL such as ``s3://bucket/bus``, or the absolute path of a directory that all brokers
+                share. Each broker takes its credentials from its environment.
+            take_over: after a recovery, declare that the former cluster is gone. This cluster may then delete
+                the objects that it inherited.
+            wait: how long to wait until every broker has confirmed that it can use the location. The others
+                are logged, and listed in the result's ``unconfirmed``.
+
+        Raises:
+            InvalidArgumentError: the location is neither a URL nor an absolute path.
+            FailedPreconditionError: another cluster uses the location, records are archived elsewhere, or the
+                cluster's feature level is below 5.
+            PermissionDeniedError: the caller is not an administrator.
+        """
+        return self._inner.run(
+            self._client.set_archive(location, take_over=take_over, wait=wait, timeout=timeout)
+        )
+
     def set_quota(
         self,
         identity: str,
@@ -1565,12 +1606,13 @@ class BlockingCalls:
         priority: str | None = None,
         compact_after_ms: Milliseconds | None = None,
         tombstone_ttl_ms: Milliseconds | None = None,
+        archive_after_ms: Milliseconds | None = None,
         timeout: Duration | None = None,
     ) -> TopicInfo:
         """Replace all settings of a topic: those that are not named go back to their defaults.
 
         This call is deprecated: ``change_topic`` takes the same arguments and keeps what is not named. Here,
-        only the two settings of compaction are kept. A warning is logged when another setting is cleared.
+        only the settings of compaction and the archive are kept. A warning is logged when another is cleared.
 
         Raises:
             UnknownTopicError: the topic does not exist.
@@ -1587,6 +1629,7 @@ class BlockingCalls:
                 priority=priority,
                 compact_after_ms=compact_after_ms,
                 tombstone_ttl_ms=tombstone_ttl_ms,
+                archive_after_ms=archive_after_ms,
                 timeout=timeout,
             )
         )
@@ -1601,6 +1644,27 @@ class BlockingCalls:
             FailedPreconditionError: a broker runs an older release, or is unreachable.
         """
         self._inner.run(self._client.upgrade_cluster(without=without, timeout=timeout))
+
+    def verify_archive(
+        self,
+        topic: str = "",
+        *,
+        on_progress: Callable[[int, int], object] | None = None,
+        timeout: Duration | None = None,
+    ) -> ArchiveReport:
+        """Have a broker download all archived records, and compare them with the cluster's checksums.
+
+        Args:
+            topic: the topic's name. The default is all topics that the caller may see.
+            on_progress: called with the bytes that are checked, and the bytes in all.
+            timeout: for each step of a few MiB. The whole call may take any time.
+
+        Raises:
+            UnknownTopicError: the topic does not exist.
+            FailedPreconditionError: the cluster has no archive.
+            PermissionDeniedError: the caller may not manage one of the topics.
+        """
+        return self._inner.run(self._client.verify_archive(topic, on_progress=on_progress, timeout=timeout))
 
     def wait_for_route(self, name: str, *, timeout: Duration | None = None) -> RouteInfo:
         """Return when a route has passed every record that was acknowledged before this call.

@@ -25,7 +25,7 @@ from holdfast.client.transport.endpoint import (
     UPDATE_TOPIC,
     Endpoint,
 )
-from holdfast.client.transport.feature_level import check_compaction_level
+from holdfast.client.transport.feature_level import check_topic_level
 from holdfast.common.priorities import priority_of
 from holdfast.errors import DeadlineExceededError, HoldfastError, TopicExistsError, UnknownTopicError
 from holdfast.v1 import cluster_pb2, topics_pb2
@@ -51,7 +51,7 @@ class Admin:
         if_not_exists: bool,
         timeout: Duration | None,
     ) -> TopicInfo:
-        await check_compaction_level(self._connection, limits, timeout)
+        await check_topic_level(self._connection, limits, timeout)
         tries = Tries()
         request = topics_pb2.CreateTopicRequest(
             name=name, partitions=partitions, limits=limits, if_not_exists=if_not_exists
@@ -79,7 +79,7 @@ class Admin:
     async def update_topic(
         self, name: str, limits: topics_pb2.TopicLimits, timeout: Duration | None
     ) -> TopicInfo:
-        await check_compaction_level(self._connection, limits, timeout)
+        await check_topic_level(self._connection, limits, timeout)
         request = topics_pb2.UpdateTopicRequest(name=name, limits=limits)
         return to_topic_info(await self._connection.call(UPDATE_TOPIC, request, timeout))
 
@@ -91,7 +91,7 @@ class Admin:
         timeout: Duration | None,
     ) -> TopicInfo:
         """Set the limits of a topic, except for the fields in ``unchanged``."""
-        await check_compaction_level(self._connection, limits, timeout)
+        await check_topic_level(self._connection, limits, timeout)
         request = topics_pb2.UpdateTopicRequest(name=name, limits=limits, unchanged=unchanged)
         # Below feature level 4 brokers replace all limits, so the present values are sent along.
         present = await self._connection.call(GET_TOPIC, topics_pb2.GetTopicRequest(name=name), timeout)
@@ -182,6 +182,7 @@ def to_topic_info(topic: topics_pb2.Topic) -> TopicInfo:
         priority=priority_of(topic.limits.priority).word,
         compact_after_ms=topic.limits.compact_after_ms,
         tombstone_ttl_ms=topic.limits.tombstone_ttl_ms,
+        archive_after_ms=topic.limits.archive_after_ms,
     )
 
 

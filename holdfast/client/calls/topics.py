@@ -30,6 +30,8 @@ _DEFAULTS: dict[str, Any] = {
     "backlog": (),
     "priority": "normal",
 }
+#: The durations that brokers keep when an update lacks them, in the order in which the calls take them.
+_OPTIONAL = ("compact_after_ms", "tombstone_ttl_ms", "archive_after_ms")
 
 
 class TopicCalls:
@@ -57,6 +59,7 @@ class TopicCalls:
         priority: str = "normal",
         compact_after_ms: Milliseconds = 0,
         tombstone_ttl_ms: Milliseconds = 0,
+        archive_after_ms: Milliseconds = 0,
         if_not_exists: bool = False,
         timeout: Duration | None = None,
     ) -> TopicInfo:
@@ -77,6 +80,8 @@ class TopicCalls:
                 old. Records without a key stay. 0 means no compaction.
             tombstone_ttl_ms: how long a tombstone, which is a key with an empty value, stays after the older
                 records of its key were removed. 0 means a day.
+            archive_after_ms: move records of this age to the location of ``set_archive``, where they stay
+                readable. 0 means never. A compacted topic cannot be archived.
             if_not_exists: accept an existing topic with the same number of partitions. The topic keeps its
                 settings. A warning is logged if they differ from an argument that is not at its default.
 
@@ -93,6 +98,7 @@ class TopicCalls:
             priority=priority,
             compact_after_ms=compact_after_ms,
             tombstone_ttl_ms=tombstone_ttl_ms,
+            archive_after_ms=archive_after_ms,
         )
         number = to_whole(partitions, "partitions")
         created = await self._administrator.create_topic(name, number, limits, if_not_exists, timeout)
@@ -129,6 +135,7 @@ class TopicCalls:
         priority: str | None = None,
         compact_after_ms: Milliseconds | None = None,
         tombstone_ttl_ms: Milliseconds | None = None,
+        archive_after_ms: Milliseconds | None = None,
         timeout: Duration | None = None,
     ) -> TopicInfo:
         """Change the given settings of a topic, and keep the others.
@@ -144,6 +151,8 @@ class TopicCalls:
                 of the old priority.
             compact_after_ms: as ``create_topic``; 0 turns compaction off.
             tombstone_ttl_ms: as ``create_topic``.
+            archive_after_ms: as ``create_topic``. With 0, no further records move, and archived records stay
+                readable.
 
         Raises:
             UnknownTopicError: the topic does not exist.
@@ -151,7 +160,7 @@ class TopicCalls:
         """
         given = (max_record_bytes, retention_ms, retention_bytes, idempotency_ttl_ms, backlog, priority)
         limits, unnamed = _named_limits(given)
-        _set_compaction(limits, compact_after_ms, tombstone_ttl_ms)
+        _set_optional(limits, (compact_after_ms, tombstone_ttl_ms, archive_after_ms))
         updated = await self._administrator.change_topic(name, limits, unnamed, timeout)
         self._forget(name)
         return updated
@@ -169,12 +178,13 @@ class TopicCalls:
         priority: str | None = None,
         compact_after_ms: Milliseconds | None = None,
         tombstone_ttl_ms: Milliseconds | None = None,
+        archive_after_ms: Milliseconds | None = None,
         timeout: Duration | None = None,
     ) -> TopicInfo:
         """Replace all settings of a topic: those that are not named go back to their defaults.
 
         This call is deprecated: ``change_topic`` takes the same arguments and keeps what is not named. Here,
-        only the two settings of compaction are kept. A warning is logged when another setting is cleared.
+        only the settings of compaction and the archive are kept. A warning is logged when another is cleared.
 
         Raises:
             UnknownTopicError: the topic does not exist.
@@ -182,7 +192,7 @@ class TopicCalls:
         """
         given = (max_record_bytes, retention_ms, retention_bytes, idempotency_ttl_ms, backlog, priority)
         limits, unnamed = _named_limits(given)
-        _set_compaction(limits, compact_after_ms, tombstone_ttl_ms)
+        _set_optional(limits, (compact_after_ms, tombstone_ttl_ms, archive_after_ms))
         before = await self._administrator.topic(name, timeout)
         updated = await self._administrator.update_topic(name, limits, timeout)
         self._forget(name)
@@ -260,14 +270,13 @@ class TopicCalls:
         return await self._administrator.digest(topic, min_applied_index, timeout)
 
 
-def new_topic_limits(
-    compact_after_ms: Milliseconds = 0, tombstone_ttl_ms: Milliseconds = 0, **settings: Any
-) -> topics_pb2.TopicLimits:
+def new_topic_limits(**settings: Any) -> topics_pb2.TopicLimits:
     """Check the settings of ``create_topic``, and return their wire form."""
+    optional = [settings.pop(name, 0) or None for name in _OPTIONAL]
     for unknown in sorted(settings.keys() - _DEFAULTS.keys()):
         raise InvalidArgumentError(f"a topic has no setting {unknown}", metadata={"field": unknown})
     limits = _limits(**(_DEFAULTS | settings))
-    _set_compaction(limits, compact_after_ms or None, tombstone_ttl_ms or None)
+    _set_optional(limits, optional)
     return limits
 
 
@@ -288,14 +297,11 @@ def warn_of_kept_settings(topic: TopicInfo, limits: topics_pb2.TopicLimits) -> N
         )
 
 
-def _set_compaction(
-    limits: topics_pb2.TopicLimits, after_ms: Milliseconds | None, ttl_ms: Milliseconds | None
-) -> None:
-    """Set the settings of compaction that are given. Brokers keep those that are absent."""
-    if after_ms is not None:
-        limits.compact_after_ms = to_whole(to_ms(after_ms, "compact_after_ms"), "compact_after_ms", I64)
-    if ttl_ms is not None:
-        limits.tombstone_ttl_ms = to_whole(to_ms(ttl_ms, "tombstone_ttl_ms"), "tombstone_ttl_ms", I64)
+def _set_optional(limits: topics_pb2.TopicLimits, values: Sequence[Milliseconds | None]) -> None:
+    """Set the optional durations that are not None."""
+    for name, value in zip(_OPTIONAL, values, strict=True):
+        if value is not None:
+            setattr(limits, name, to_whole(to_ms(value, name), name, I64))
 
 
 def _named_limits(values: Sequence[object]) -> tuple[topics_pb2.TopicLimits, list[str]]:

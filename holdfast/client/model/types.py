@@ -453,6 +453,7 @@ class TopicInfo:
         priority: of its records under load: `critical`, `normal` or `bulk`.
         compact_after_ms: a record is removed once a later one of its key is this old. 0 means never.
         tombstone_ttl_ms: how long a tombstone stays after the older records of its key were removed.
+        archive_after_ms: records of this age move to the archive. 0 means never.
     """
 
     name: str
@@ -468,6 +469,7 @@ class TopicInfo:
     priority: str = "normal"
     compact_after_ms: int = 0
     tombstone_ttl_ms: int = 0
+    archive_after_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ from holdfast.v1 import bus_pb2, cluster_pb2, routes_pb2, topics_pb2
 
 #: The level of filters, exclusions, and members that are sent only their own topics.
 GROUPS_LEVEL = 4
+_ARCHIVE_LEVEL = 5
 _FILTER_LETTERS_LEVEL = 5
 _ROUTE_EXCLUSIONS_LEVEL = 5
 #: A new cluster reaches its level within moments: so many looks, so many seconds apart, wait for that.
@@ -41,16 +42,18 @@ async def check_filter_level(
     await check_level(connection, feature, field, timeout, level)
 
 
-async def check_compaction_level(
+async def check_topic_level(
     connection: Connection, limits: topics_pb2.TopicLimits, timeout: Duration | None
 ) -> None:
-    """Check that every broker knows compaction, if a topic's limits ask for it.
+    """Check that every broker knows compaction and the archive, if a topic's limits ask for them.
 
     Raises:
         FailedPreconditionError: the cluster's feature level is too low.
     """
     if limits.compact_after_ms or limits.tombstone_ttl_ms:
         await check_level(connection, "compacted topics", "compact_after_ms", timeout)
+    if limits.archive_after_ms:
+        await check_level(connection, "archived topics", "archive_after_ms", timeout, _ARCHIVE_LEVEL)
 
 
 async def check_route_level(

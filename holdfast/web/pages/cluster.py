@@ -1,4 +1,4 @@
-"""Serves the brokers, the grants and tokens, and the audit trail."""
+"""Serves the brokers, the archive, the grants and tokens, and the audit trail."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from fastapi import APIRouter, Request, Response
 
 from holdfast import Client, Record
 from holdfast.errors import UnknownTopicError
+from holdfast.operations.archive import of_archive
 from holdfast.operations.sites import site_lines
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.reading import read_newest
@@ -28,6 +29,13 @@ async def brokers(request: Request, bus: Bus) -> Response:
     """Show the brokers, their releases, the feature level and the elections."""
     health, activity = await asyncio.gather(bus.cluster_health(), attempt(bus.activity()))
     return page(request, "cluster.html", health=health, activity=activity, sites=site_lines(health))
+
+
+@router.get("/archive")
+async def archive(request: Request, bus: Bus) -> Response:
+    """Show what is archived, what waits and what fails."""
+    status = await bus.archive_status()
+    return page(request, "archive.html", archive=status, findings=list(of_archive(status)))
 
 
 @router.get("/access")

@@ -166,6 +166,8 @@ async def cluster(test, bus):
     await bus.upgrade_cluster()
     await bus.transfer_leadership()
     await bus.rewind_clock()
+    assert await bus.set_archive("/archive") == await bus.archive_status()
+    assert (await bus.verify_archive()).ok
     with pytest.raises(FailedPreconditionError):
         await bus.switch_site("west")
     other = {"client": "127.0.0.1:17450", "peer": "127.0.0.1:17451"}

@@ -526,3 +526,17 @@ async def test_a_schema_refuses_http_records_and_its_page_shows_them(shop):
     assert "are refused Violations 1" in words(page)
     assert MARKUP in words(page)
     assert "no version 2" in await get(shop, "/topics/orders/schema", version=2)
+
+
+async def test_the_archive_page_shows_what_waits_and_what_fails(shop):
+    assert "No archive yet" in await get(shop, "/cluster/archive")
+    await shop.bus.set_archive(f"/{MARKUP}")
+    await shop.bus.change_topic("orders", archive_after_ms="10s")
+    await shop.bus.publish("orders", b"1")
+    shop.test._broker.bucket.down = True
+    await shop.test.advance(30)
+    page = await get(shop, "/cluster/archive")
+    assert "<img src=x" not in page
+    assert re.search("Archiving fails.* the store is down.* orders 10 ?s 0 0 B 1 for", words(page))
+    assert "/cluster/archive" in await get(shop, "/")
+    assert "archived after 10" in await get(shop, "/topics/orders")

@@ -1,0 +1,137 @@
+"""``holdfast archive``: set, watch and verify the place where old records are kept."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.output.printing import note, print_json, print_table, say
+from holdfast.cli.output.progress import ProgressBar
+from holdfast.text.durations import human_duration
+from holdfast.text.rounding import duration
+from holdfast.text.sizes import counted, human_bytes
+
+if TYPE_CHECKING:
+    from holdfast import ArchivedTopic
+
+app = typer.Typer(no_args_is_help=True, help="Keep old records in an object store or a shared directory.")
+
+
+@app.command("set")
+def set_archive(
+    location: Annotated[
+        str,
+        typer.Argument(
+            metavar="LOCATION", help="A URL such as s3://bucket/bus, or a directory that all brokers share."
+        ),
+    ],
+    take_over: Annotated[
+        bool,
+        typer.Option(
+            "--take-over",
+            help="After a recovery, declare that the former cluster is gone, so that its objects may be "
+            "deleted when they expire.",
+        ),
+    ] = False,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = 30.0,
+    as_json: Json = False,
+) -> None:
+    """Set the archive's location, and check that every broker can use it.
+
+    The exit code is 1 if a broker cannot. The location stays set, and that broker keeps trying.
+    """
+    from holdfast.cli.framework.session import with_client
+
+    # A mistyped URL, such as s3:/bucket, must not become a directory.
+    if location.strip() and ":" not in location and not location.startswith("/"):
+        location = str(Path(location).expanduser().resolve())
+    found = with_client(
+        endpoints,
+        lambda bus: bus.set_archive(location, take_over=take_over, wait=timeout / 3, timeout=timeout),
+    )
+    if as_json:
+        print_json(asdict(found))
+    elif found.unconfirmed:
+        say(f"the archive is {found.location}, but {', '.join(found.unconfirmed)} cannot read it yet")
+    else:
+        say(f"the archive is {found.location}, and every broker can use it")
+    raise typer.Exit(1 if found.unconfirmed else 0)
+
+
+@app.command("status")
+def status(endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 10.0, as_json: Json = False) -> None:
+    """Show what is archived, what waits and what fails.
+
+    The exit code is 1 if something needs a person.
+    """
+    from holdfast.cli.framework.session import with_client
+    from holdfast.operations.archive import of_archive
+
+    found = with_client(endpoints, lambda bus: bus.archive_status(timeout=timeout))
+    findings = list(of_archive(found))
+    if as_json:
+        print_json(asdict(found))
+    elif not found.location:
+        note("no archive yet; set one: holdfast archive set LOCATION")
+    else:
+        say(f"location: {found.location}")
+        if found.topics:
+            print_table(["TOPIC", "AFTER", "ARCHIVED", "SIZE", "WAITING"], map(_row, found.topics))
+        else:
+            note("no topic is archived; choose one: holdfast topic update TOPIC --archive-after 1d")
+        if found.expired_objects:
+            say(f"{counted(found.expired_objects, 'expired object')} will be deleted")
+        for finding in findings:
+            say(f"warning: {finding.title}. {finding.advice}")
+    raise typer.Exit(1 if findings else 0)
+
+
+def _row(topic: ArchivedTopic) -> list[object]:
+    after = human_duration(topic.archive_after_ms) if topic.archive_after_ms else "off"
+    waiting = "nothing"
+    if topic.waiting_records:
+        waiting = f"{counted(topic.waiting_records, 'record')} for {duration(topic.waiting_seconds)}"
+    return [topic.name, after, topic.records, human_bytes(topic.stored_bytes), waiting]
+
+
+@app.command("verify")
+def verify(
+    topic: Annotated[
+        str,
+        typer.Argument(
+            metavar="[TOPIC]", help="The topic to check. Default: all topics.", show_default=False
+        ),
+    ] = "",
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = 30.0,
+    as_json: Json = False,
+) -> None:
+    """Have a broker download and check all archived records.
+
+    The exit code is 1 if an object is missing or damaged. The timeout applies to each step of a few MiB.
+    """
+    from holdfast.cli.framework.session import with_client
+
+    with ProgressBar("verifying") as bar:
+        report = with_client(
+            endpoints, lambda bus: bus.verify_archive(topic, on_progress=bar.update, timeout=timeout)
+        )
+    if as_json:
+        print_json({"ok": report.ok, **asdict(report)})
+    else:
+        rows = [
+            [it.topic, it.partition, it.start_offset, it.end_offset - 1, it.object_name]
+            for it in report.damage
+        ]
+        if rows:
+            print_table(["TOPIC", "PARTITION", "FIRST", "LAST", "MISSING OR DAMAGED OBJECT"], rows)
+        verdict = (
+            "all are intact" if report.ok else f"{counted(report.damaged_offsets, 'offset')} cannot be read"
+        )
+        say(f"checked {counted(report.records, 'archived record')}: {verdict}")
+    raise typer.Exit(0 if report.ok else 1)

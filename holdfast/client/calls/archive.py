@@ -1,0 +1,124 @@
+"""Sets, describes and verifies the archive."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable
+
+from holdfast.client.calls.base import Calls
+from holdfast.client.model.archive import ArchiveDamage, ArchiveReport, ArchiveStatus, from_status
+from holdfast.client.model.inputs import to_key
+from holdfast.client.model.times import Duration, to_wait
+from holdfast.client.transport.endpoint import Method
+from holdfast.errors import FailedPreconditionError
+from holdfast.v1 import archive_pb2 as pb
+
+logger = logging.getLogger(__name__)
+
+_SET: Method[pb.SetArchiveRequest, pb.SetArchiveResponse] = Method(
+    "Archive", "SetArchive", pb.SetArchiveResponse
+)
+_STATUS: Method[pb.GetArchiveStatusRequest, pb.ArchiveStatus] = Method(
+    "Archive", "GetArchiveStatus", pb.ArchiveStatus
+)
+_VERIFY: Method[pb.VerifyArchiveRequest, pb.VerifyArchiveResponse] = Method(
+    "Archive", "VerifyArchive", pb.VerifyArchiveResponse
+)
+_POLL_S = 0.1
+_MAX_DAMAGE = 1_000
+
+
+class ArchiveCalls(Calls):
+    """Adds to ``Client`` the calls about the archive, which holds the old records of topics."""
+
+    async def set_archive(
+        self,
+        location: str | os.PathLike[str],
+        *,
+        take_over: bool = False,
+        wait: Duration = 10.0,
+        timeout: Duration | None = None,
+    ) -> ArchiveStatus:
+        """Set where the brokers archive the records of topics that have ``archive_after_ms``.
+
+        Args:
+            location: a URL such as ``s3://bucket/bus``, or the absolute path of a directory that all brokers
+                share. Each broker takes its credentials from its environment.
+            take_over: after a recovery, declare that the former cluster is gone. This cluster may then delete
+                the objects that it inherited.
+            wait: how long to wait until every broker has confirmed that it can use the location. The others
+                are logged, and listed in the result's ``unconfirmed``.
+
+        Raises:
+            InvalidArgumentError: the location is neither a URL nor an absolute path.
+            FailedPreconditionError: another cluster uses the location, records are archived elsewhere, or the
+                cluster's feature level is below 5.
+            PermissionDeniedError: the caller is not an administrator.
+        """
+        seconds, now = to_wait(wait, "wait"), asyncio.get_running_loop().time
+        text = os.fspath(location) if isinstance(location, os.PathLike) else location
+        request = pb.SetArchiveRequest(location=to_key(text, "location").decode(), take_over=take_over)
+        await self._connected.call(_SET, request, timeout)
+        until = now() + seconds
+        while True:
+            status = await self.archive_status(timeout=timeout)
+            if not status.unconfirmed or now() >= until:
+                break
+            await asyncio.sleep(_POLL_S)
+        for node_id, reason in status.unconfirmed.items():
+            logger.warning("broker %s has not confirmed the archive: %s", node_id, reason)
+        return status
+
+    async def archive_status(self, *, timeout: Duration | None = None) -> ArchiveStatus:
+        """Return what is archived, what waits and what fails. The brokers download nothing for this call."""
+        return from_status(await self._connected.call(_STATUS, pb.GetArchiveStatusRequest(), timeout))
+
+    async def verify_archive(
+        self,
+        topic: str = "",
+        *,
+        on_progress: Callable[[int, int], object] | None = None,
+        timeout: Duration | None = None,
+    ) -> ArchiveReport:
+        """Have a broker download all archived records, and compare them with the cluster's checksums.
+
+        Args:
+            topic: the topic's name. The default is all topics that the caller may see.
+            on_progress: called with the bytes that are checked, and the bytes in all.
+            timeout: for each step of a few MiB. The whole call may take any time.
+
+        Raises:
+            UnknownTopicError: the topic does not exist.
+            FailedPreconditionError: the cluster has no archive.
+            PermissionDeniedError: the caller may not manage one of the topics.
+        """
+        topic, status = to_key(topic, "topic").decode(), await self.archive_status(timeout=timeout)
+        if not status.location:
+            raise FailedPreconditionError(
+                "the cluster has no archive; set one: holdfast archive set LOCATION"
+            )
+        sizes = {each.name: each.stored_bytes for each in status.topics if topic in ("", each.name)}
+        report, total = ArchiveReport(), sum(sizes.values())
+        for name in [topic] if topic else list(sizes):
+            request = pb.VerifyArchiveRequest(topic=name)
+            while not (step := await self._connected.call(_VERIFY, request, timeout)).done:
+                request.partition, request.offset = step.partition, step.offset
+                report = _add_step(report, name, step)
+                if on_progress is not None:
+                    on_progress(report.stored_bytes, max(total, report.stored_bytes))
+        return report
+
+
+def _add_step(report: ArchiveReport, topic: str, step: pb.VerifyArchiveResponse) -> ArchiveReport:
+    found = [
+        ArchiveDamage(topic, it.partition, it.start_offset, it.end_offset, it.object_name, it.problem)
+        for it in step.damage
+    ]
+    return ArchiveReport(
+        report.records + step.records,
+        report.stored_bytes + step.stored_bytes,
+        report.damaged_offsets + sum(each.end_offset - each.start_offset for each in found),
+        (*report.damage, *found)[:_MAX_DAMAGE],
+    )

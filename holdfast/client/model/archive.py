@@ -1,0 +1,113 @@
+"""Describes the state of a cluster's archive, and the result of verifying it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from holdfast.v1 import archive_pb2 as pb
+
+
+@dataclass(frozen=True, slots=True)
+class ArchivedTopic:
+    """Says how much of a topic is in the archive, and how much waits for it.
+
+    Attributes:
+        archive_after_ms: the topic's setting. With 0, no further records move.
+        records, stored_bytes: the archived records, and their compressed size.
+        waiting_records, waiting_bytes: the records that are old enough but still on the brokers, and their
+            estimated size.
+        waiting_seconds: how long the oldest of them has been old enough. Up to an hour is normal.
+        stays_local: why the brokers do not archive the topic in spite of its setting, or empty.
+    """
+
+    name: str
+    archive_after_ms: int
+    records: int
+    stored_bytes: int
+    waiting_records: int
+    waiting_bytes: int
+    waiting_seconds: float
+    stays_local: str
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveStatus:
+    """Describes a cluster's archive. Only administrators see the location and the texts of errors.
+
+    Attributes:
+        location: the URL or the directory. It is empty if the cluster has no archive.
+        unconfirmed: the reason for each broker that is not known to read the location. No record moves
+            until each voting broker has read it once.
+        problem: why the leader's work on the archive fails now, or empty.
+        topics: the topics that have ``archive_after_ms`` or archived records.
+        expired_objects: the number of objects that are no longer needed, and that the leader will delete.
+        inherited_objects: the number of unneeded objects from before a recovery, which stay until
+            ``set_archive`` is called with ``take_over``.
+    """
+
+    location: str
+    unconfirmed: Mapping[str, str]
+    problem: str
+    topics: tuple[ArchivedTopic, ...]
+    expired_objects: int
+    inherited_objects: int
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveDamage:
+    """Names archived records whose object is missing or damaged.
+
+    Attributes:
+        end_offset: the offset after the last of these records.
+        object_name: the object's name below the archive's location.
+    """
+
+    topic: str
+    partition: int
+    start_offset: int
+    end_offset: int
+    object_name: str
+    problem: str
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveReport:
+    """Holds the result of ``verify_archive``.
+
+    Attributes:
+        records, stored_bytes: what was checked, including damaged records.
+        damaged_offsets: the number of offsets that cannot be read.
+        damage: the first 1,000 ranges of these offsets.
+    """
+
+    records: int = 0
+    stored_bytes: int = 0
+    damaged_offsets: int = 0
+    damage: tuple[ArchiveDamage, ...] = ()
+
+    @property
+    def ok(self) -> bool:
+        """Tell whether every checked record is intact."""
+        return not self.damage
+
+
+def from_status(status: pb.ArchiveStatus) -> ArchiveStatus:
+    """Build the status from its wire form."""
+    topics = tuple(
+        ArchivedTopic(
+            each.name,
+            each.archive_after_ms,
+            each.records,
+            each.stored_bytes,
+            each.waiting_records,
+            each.waiting_bytes,
+            each.waiting_ms / 1000,
+            each.stays_local,
+        )
+        for each in status.topics
+    )
+    unconfirmed = dict(sorted(status.unconfirmed.items()))
+    return ArchiveStatus(
+        status.location, unconfirmed, status.problem, topics, status.expired_objects, status.inherited_objects
+    )

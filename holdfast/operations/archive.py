@@ -1,0 +1,37 @@
+"""Decides what about the archive needs a person."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from holdfast import ArchiveStatus
+from holdfast.operations.findings import Finding
+from holdfast.text.rounding import duration
+from holdfast.text.shell import command
+from holdfast.text.sizes import counted
+
+#: The leader collects due records for up to an hour, so a shorter wait is normal.
+_BEHIND_SECONDS = 2 * 3600
+
+
+def of_archive(status: ArchiveStatus) -> Iterator[Finding]:
+    """Yield the findings about brokers without access, failed requests and records that stay local."""
+    for node_id, reason in status.unconfirmed.items():
+        advice = f"Check its credentials and mounts. The cause: {reason}"
+        yield _warning(f"Broker {node_id} cannot read the archive", advice)
+    if status.problem:
+        yield _warning("Archiving fails", f"Records stay on the brokers' disks. The cause: {status.problem}")
+    latest = max(status.topics, key=lambda topic: topic.waiting_seconds, default=None)
+    if latest is not None and latest.waiting_seconds > _BEHIND_SECONDS:
+        title = f"The archive of {latest.name} is {duration(latest.waiting_seconds)} behind"
+        yield _warning(title, "Unless it is catching up, check the store and archive.upload_mib_per_s.")
+    for topic in status.topics:
+        if topic.stays_local:
+            yield _warning(f"Topic {topic.name} is not archived", f"The cause: {topic.stays_local}")
+    if status.inherited_objects:
+        title = f"The archive keeps {counted(status.inherited_objects, 'expired object')} of a former cluster"
+        yield _warning(title, "If that cluster is gone for good, set the archive again with --take-over.")
+
+
+def _warning(title: str, advice: str) -> Finding:
+    return Finding("warn", title, advice, ("cluster", "archive"), command("archive status"))

@@ -1,0 +1,106 @@
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class SetArchiveRequest(_message.Message):
+    __slots__ = ("location", "take_over")
+    LOCATION_FIELD_NUMBER: _ClassVar[int]
+    TAKE_OVER_FIELD_NUMBER: _ClassVar[int]
+    location: str
+    take_over: bool
+    def __init__(self, location: _Optional[str] = ..., take_over: bool = ...) -> None: ...
+
+class SetArchiveResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class GetArchiveStatusRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ArchiveStatus(_message.Message):
+    __slots__ = ("location", "unconfirmed", "problem", "topics", "expired_objects", "inherited_objects")
+    class UnconfirmedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    LOCATION_FIELD_NUMBER: _ClassVar[int]
+    UNCONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    INHERITED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    location: str
+    unconfirmed: _containers.ScalarMap[str, str]
+    problem: str
+    topics: _containers.RepeatedCompositeFieldContainer[ArchivedTopic]
+    expired_objects: int
+    inherited_objects: int
+    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ...) -> None: ...
+
+class ArchivedTopic(_message.Message):
+    __slots__ = ("name", "archive_after_ms", "records", "stored_bytes", "waiting_records", "waiting_bytes", "waiting_ms", "stays_local")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ARCHIVE_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    STORED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    WAITING_RECORDS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_BYTES_FIELD_NUMBER: _ClassVar[int]
+    WAITING_MS_FIELD_NUMBER: _ClassVar[int]
+    STAYS_LOCAL_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    archive_after_ms: int
+    records: int
+    stored_bytes: int
+    waiting_records: int
+    waiting_bytes: int
+    waiting_ms: int
+    stays_local: str
+    def __init__(self, name: _Optional[str] = ..., archive_after_ms: _Optional[int] = ..., records: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., waiting_records: _Optional[int] = ..., waiting_bytes: _Optional[int] = ..., waiting_ms: _Optional[int] = ..., stays_local: _Optional[str] = ...) -> None: ...
+
+class VerifyArchiveRequest(_message.Message):
+    __slots__ = ("topic", "partition", "offset")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    partition: int
+    offset: int
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
+
+class VerifyArchiveResponse(_message.Message):
+    __slots__ = ("done", "partition", "offset", "records", "stored_bytes", "damage")
+    DONE_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    STORED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DAMAGE_FIELD_NUMBER: _ClassVar[int]
+    done: bool
+    partition: int
+    offset: int
+    records: int
+    stored_bytes: int
+    damage: _containers.RepeatedCompositeFieldContainer[ArchiveDamage]
+    def __init__(self, done: bool = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., records: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., damage: _Optional[_Iterable[_Union[ArchiveDamage, _Mapping]]] = ...) -> None: ...
+
+class ArchiveDamage(_message.Message):
+    __slots__ = ("partition", "start_offset", "end_offset", "object_name", "problem")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    START_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    END_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    OBJECT_NAME_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    start_offset: int
+    end_offset: int
+    object_name: str
+    problem: str
+    def __init__(self, partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., object_name: _Optional[str] = ..., problem: _Optional[str] = ...) -> None: ...

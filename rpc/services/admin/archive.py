@@ -1,0 +1,133 @@
+"""Sets, describes and verifies the archive."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from itertools import chain, islice
+
+from holdfast.cluster.archive.status import describe_location, describe_topic
+from holdfast.errors import UnavailableError
+from holdfast.rpc.access.audit import AuditEvent
+from holdfast.rpc.access.policy import ADMINISTER, Need
+from holdfast.rpc.access.rules import Free, administer, on_topic
+from holdfast.rpc.node.status import invalid
+from holdfast.rpc.services.common.node import Node
+from holdfast.rpc.services.common.service import Service, call
+from holdfast.storage import archive, topics
+from holdfast.storage.archive import ChunkRow
+from holdfast.storage.chunks import DamagedChunkError
+from holdfast.storage.topics import TopicRow
+from holdfast.v1 import archive_pb2 as pb
+from holdfast.v1 import log_pb2
+
+#: One call verifies this many chunks, and all calls together download at most this many at a time.
+_VERIFY_CHUNKS = 8
+#: A store's errors name buckets, accounts and paths.
+_HIDDEN = "(shown to administrators)"
+
+
+class ArchiveService(Service):
+    """Serves all calls of ``holdfast.v1.Archive``."""
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._downloads = asyncio.Semaphore(_VERIFY_CHUNKS)
+        self._setting = asyncio.Lock()
+
+    @call(
+        "Archive/SetArchive",
+        administer,
+        audit=lambda request: AuditEvent("set archive", "cluster", request),
+        leader=True,
+    )
+    async def set(
+        self, request: pb.SetArchiveRequest, timeout: float, event: AuditEvent
+    ) -> pb.SetArchiveResponse:
+        """Set the location. The errors are those of ``Archive.prepare``."""
+        node, left = self._node, self._node.countdown(timeout)
+        # A cluster that would refuse the operation must not leave a marker behind.
+        await node.level.require(log_pb2.Op(set_archive=log_pb2.SetArchiveOp()))
+        # Two concurrent calls would overwrite each other's marker.
+        async with self._setting:
+            op = await node.archive.prepare(request.location, request.take_over)
+            await node.submit(op, left(), event)
+        return pb.SetArchiveResponse()
+
+    @call("Archive/GetArchiveStatus", Free.KNOWN, leader=True)
+    async def status(self, request: pb.GetArchiveStatusRequest, timeout: float) -> pb.ArchiveStatus:
+        """Describe the archive, with the topics that the caller may see."""
+        await self._bridge.barrier(timeout)
+        with self._store.read() as reader:
+            status = describe_location(reader)
+            if not status.location:
+                return status
+            visible = [
+                row for row in topics.scan_by_name(reader) if self._policy.may(Need(None, "topic", row.name))
+            ]
+        for row in visible:
+            if found := await self._bridge.read_repaired(partial(self._describe, row), timeout):
+                status.topics.append(found)
+                await asyncio.sleep(0)
+        status.problem = self._node.archive.problem
+        if not self._policy.shows(ADMINISTER):
+            status.location, status.problem = _HIDDEN, status.problem and _HIDDEN
+            status.unconfirmed.update(dict.fromkeys(status.unconfirmed, _HIDDEN))
+        return status
+
+    @call("Archive/VerifyArchive", on_topic("manage"))
+    async def verify(self, request: pb.VerifyArchiveRequest, timeout: float) -> pb.VerifyArchiveResponse:
+        """Download a topic's next chunks past the cache, and compare them with their replicated hashes.
+
+        Raises:
+            UnavailableError: the store fails, or a chunk was replaced meanwhile.
+        """
+        if request.offset < 0:
+            raise invalid("offset", "offset must not be negative")
+        await self._node.catch_up(timeout)
+        topic = await self._topics.find(request.topic, timeout)
+        with self._store.read() as reader:
+            rest = chain.from_iterable(
+                archive.chunks_from(
+                    reader, topic.id, number, request.offset if number == request.partition else 0
+                )
+                for number in range(request.partition, topic.partitions)
+            )
+            chunks = list(islice(rest, _VERIFY_CHUNKS))
+        if not chunks:
+            return pb.VerifyArchiveResponse(done=True)
+        checks = [asyncio.create_task(self._damage(chunk, timeout)) for chunk in chunks]
+        try:
+            damage = await asyncio.gather(*checks)
+        finally:
+            for check in checks:
+                check.cancel()
+        return pb.VerifyArchiveResponse(
+            partition=chunks[-1].partition,
+            offset=chunks[-1].next_offset,
+            records=sum(chunk.records for chunk in chunks),
+            stored_bytes=sum(chunk.length for chunk in chunks),
+            damage=filter(None, damage),
+        )
+
+    def _describe(self, topic: TopicRow) -> pb.ArchivedTopic | None:
+        with self._store.read() as reader:
+            return describe_topic(reader, topic, self._bridge.stamp_us())
+
+    async def _damage(self, chunk: ChunkRow, timeout: float) -> pb.ArchiveDamage | None:
+        try:
+            async with self._downloads:
+                await self._node.archive.download(chunk)
+        except DamagedChunkError as error:
+            await self._node.catch_up(timeout)
+            with self._store.read() as reader:
+                if archive.chunk_at(reader, chunk.topic_id, chunk.partition, chunk.base_offset) != chunk:
+                    raise UnavailableError(f"{chunk} were trimmed or replaced meanwhile; retry") from error
+                return pb.ArchiveDamage(
+                    partition=chunk.partition,
+                    start_offset=chunk.base_offset,
+                    end_offset=chunk.next_offset,
+                    object_name=archive.object_of(reader, chunk).name,
+                    problem=error.message,
+                )
+        return None
