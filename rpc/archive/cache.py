@@ -62,6 +62,7 @@ class ChunkCache:
 
     def __init__(
         self,
+        loop: asyncio.AbstractEventLoop,
         store: Store,
         load: Callable[[ChunkRow], Awaitable[Rows]],
         catch_up: Callable[[], Awaitable[None]],
@@ -69,7 +70,7 @@ class ChunkCache:
     ) -> None:
         self.max_bytes, self.bytes = max_bytes, 0
         self._store, self._load, self._catch_up = store, load, catch_up
-        self._loop = asyncio.get_running_loop()
+        self._loop = loop
         self._entries: OrderedDict[ChunkRow, _Entry] = OrderedDict()
         #: The chunks that the running call of ``read`` holds, although they may have been evicted.
         self._held: dict[ChunkRow, Rows] = {}

@@ -102,7 +102,7 @@ class EngineBridge:
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, clock: Clock, initial: Progress) -> None:
-        self._loop = loop
+        self.loop = loop
         self._clock = clock
         self._engine: EnginePort | None = None
         self._progress = initial
@@ -129,7 +129,7 @@ class EngineBridge:
 
     def attach(self, engine: EnginePort) -> None:
         self._engine = engine
-        self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)
+        self._sweeper = self.loop.call_later(_SWEEP_S, self._sweep)
 
     # -- calls -------------------------------------------------------------
 
@@ -156,7 +156,7 @@ class EngineBridge:
             UnavailableError: the broker is stopping.
         """
         engine = self.check_open()
-        future: asyncio.Future[Completed] = self._loop.create_future()
+        future: asyncio.Future[Completed] = self.loop.create_future()
         deadline = self._clock.monotonic() + timeout
         engine.propose(op, future, deadline, term)
         self._pending[future] = deadline
@@ -185,7 +185,7 @@ class EngineBridge:
             HoldfastError: refused, or its outcome is not known.
         """
         self.check_open()
-        future: asyncio.Future[Completed] = self._loop.create_future()
+        future: asyncio.Future[Completed] = self.loop.create_future()
         deadline = self._clock.monotonic() + timeout
         ask(future, deadline)
         self._pending[future] = deadline
@@ -203,7 +203,7 @@ class EngineBridge:
         # Proposals are bounded by the engine's queue; barriers take no place in it.
         if len(self._pending) >= MAX_PENDING:
             raise OverloadedError(f"{MAX_PENDING} calls wait for the engine; retry")
-        future: asyncio.Future[Completed] = self._loop.create_future()
+        future: asyncio.Future[Completed] = self.loop.create_future()
         deadline = self._clock.monotonic() + timeout
         engine.read_barrier(future, deadline)
         self._pending[future] = deadline
@@ -222,7 +222,7 @@ class EngineBridge:
             UnavailableError: the broker is stopping.
         """
         engine = self.check_open()
-        future: asyncio.Future[Completed] = self._loop.create_future()
+        future: asyncio.Future[Completed] = self.loop.create_future()
         deadline = self._clock.monotonic() + timeout
         try:
             engine.repair(damage, future, deadline, needed=needed)
@@ -293,7 +293,7 @@ class EngineBridge:
         self.check_open()
         if self._progress.visible_index >= index:
             return
-        future: asyncio.Future[None] = self._loop.create_future()
+        future: asyncio.Future[None] = self.loop.create_future()
         heapq.heappush(self._visible_waiters, (index, next(self._ticket), future))
         if self._progress.visible_index >= index:
             # The engine got there since the look above, and saw nobody waiting.
@@ -360,10 +360,10 @@ class EngineBridge:
         if not self._note(completed, progress):
             return
         try:
-            self._loop.call_soon_threadsafe(self._tell, completed, progress)
+            self.loop.call_soon_threadsafe(self._tell, completed, progress)
         except RuntimeError:
             # The loop is closed: nobody is left to be told.
-            if not self._loop.is_closed():
+            if not self.loop.is_closed():
                 raise
 
     def watched(self) -> bool:
@@ -435,7 +435,7 @@ class EngineBridge:
                 listener(progress)
             except Exception as error:  # noqa: BLE001  (reported to the event loop)
                 # A listener that missed the end of a term would go on serving as if this node led.
-                self._loop.call_exception_handler({"message": "a listener failed", "exception": error})
+                self.loop.call_exception_handler({"message": "a listener failed", "exception": error})
 
     def _release_visible(self) -> None:
         visible = self._progress.visible_index
@@ -483,7 +483,7 @@ class EngineBridge:
                     "no answer from the engine within the deadline; its disk may be stuck"
                 )
                 future.set_result(Completed(future, None, late, 0))
-        self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)
+        self._sweeper = self.loop.call_later(_SWEEP_S, self._sweep)
 
 
 def _standing(progress: Progress) -> object:

@@ -144,7 +144,11 @@ class Node:
             store, bridge, self.steps, clock, open_bucket, settings.archive.delete_after_ms, events
         )
         self.chunks = ChunkCache(
-            store, self.archive.load, lambda: self.catch_up(timeout), settings.archive.cache_mib * MIB
+            bridge.loop,
+            store,
+            self.archive.load,
+            lambda: self.catch_up(timeout),
+            settings.archive.cache_mib * MIB,
         )
         store.chunks, bridge.fetching = self.chunks.rows, self.chunks.read
 
