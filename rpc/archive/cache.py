@@ -39,6 +39,8 @@ _ROW_OVERHEAD, _CHUNK_OVERHEAD = 600, 1_000
 FETCH_TIMEOUT_S = 30.0
 #: A chunk that could not be fetched is tried again after this time.
 _RETRY_S = 1.0
+#: Clients retry sooner, because another broker may reach the store, and other partitions may have news.
+_CLIENT_RETRY_MS = 200
 #: A prefetched chunk that nobody has read for this long no longer holds up other prefetches.
 _UNREAD_S = 5.0
 #: Chunks that were not used between two sweeps are dropped. So erased records leave the memory too.
@@ -222,8 +224,11 @@ class ChunkCache:
 
         if self._failure_lines.allows(self._loop.time()):
             logger.warning("archived records cannot be read: %s", cause)
+        metadata = {**cause.metadata, "archived_offset": str(chunk.base_offset)}
         kind = StorageError if isinstance(cause, StorageError) else UnavailableError
-        self._failures[chunk] = error = kind(cause.message, metadata=cause.metadata)
+        self._failures[chunk] = error = kind(
+            cause.message, metadata=metadata, retry_after_ms=_CLIENT_RETRY_MS if kind.retriable else 0
+        )
         self._loop.call_later(_RETRY_S, retry)
         self._end_prefetch(chunk)
         self._wake(chunk)

@@ -23,6 +23,8 @@ class Notifications:
 
     def __init__(self, state: GroupState) -> None:
         self._state = state
+        #: The group has records that are on their way from the archive.
+        self.is_fetching = False
         self._archive_warnings = LogLimit(1)
 
     def next_message(self, session: Session, *, news: bool) -> bus_pb2.SubscribeResponse | None:
@@ -186,12 +188,17 @@ class Notifications:
 
     def wake_after_fetch(self, chunk: ChunkRow, now: float) -> HoldfastError | None:
         """Have an archived chunk fetched, then wake the members. Warn them of a failure, and return it."""
-        error = self._state.context.request_chunk(chunk, self.wake)
+        error = self._state.context.request_chunk(chunk, self._end_fetch)
+        self.is_fetching |= error is None
         topic = self._state.topics.get(chunk.topic_id)
         if error is not None and topic is not None and self._archive_warnings.allows(now):
             text = f"topic {topic.name!r} partition {chunk.partition} waits for the archive: {error}"
             self._state.warn_members(bus_pb2.Notice(reason="ARCHIVE_UNREADABLE", text=text))
         return error
+
+    def _end_fetch(self) -> None:
+        self.is_fetching = False
+        self.wake()
 
     def ask(self, sessions: Iterable[Session]) -> None:
         """Wake those of these sessions that can take records, to fetch from the busy partitions."""

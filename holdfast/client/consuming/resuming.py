@@ -15,6 +15,7 @@ import grpc
 from holdfast.client.model.types import Batch
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.stored import ReplayMessage
+from holdfast.common.log_limit import LogLimit
 from holdfast.common.time_window import event_window, missed_in_words
 from holdfast.errors import (
     ClosedError,
@@ -77,6 +78,7 @@ class ResumingReplay(ABC, Generic[_Request]):
         self._timeout = timeout
         self._follow = follow
         self._subject = ""
+        self._archive_warnings = LogLimit(1)
         self._begun = False
         self._caught_up = False
         #: The replay belongs to the history of this moment, because its bounds may be offsets.
@@ -172,6 +174,8 @@ class ResumingReplay(ABC, Generic[_Request]):
                 raise connection.history.error(f"the replay of {self._name} cannot continue: {error}")
             if not error.retriable and not self._lags(error):
                 raise error
+            if "archived_offset" in error.metadata and self._archive_warnings.allows(loop.time()):
+                logger.warning("the replay of %s waits for the archive: %s", self._name, error)
             if type(error) is not UnavailableError:
                 said = error
             if await _wait_for_busy_caller() or answered:

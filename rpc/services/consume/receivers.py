@@ -99,9 +99,16 @@ class Receivers:
                     raise OverloadedError(
                         f"{most} calls have records of group {self._name!r}: settle some first"
                     )
-                if now >= until and (self._ready or now >= until + self._settings.call_timeout):
+                is_sure = self._ready and not self._is_fetching
+                if now >= until and (is_sure or now >= until + self._settings.call_timeout):
                     return self._with_notice(bus_pb2.ReceiveResponse())
                 await self._wait(until if until > now else now + _PULSE_S)
+
+    @property
+    def _is_fetching(self) -> bool:
+        """Tell whether records are on their way from the archive, so that an empty answer would mislead."""
+        group = self._host.live.groups.get(self._name)
+        return group is not None and group.notifications.is_fetching
 
     def _with_notice(self, response: bus_pb2.ReceiveResponse) -> bus_pb2.ReceiveResponse:
         """Add the group's latest warning to a response, unless another call has taken it."""

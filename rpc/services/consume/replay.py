@@ -54,6 +54,8 @@ logger = logging.getLogger("holdfast.rpc.services.replay")
 _T = TypeVar("_T")
 
 _MIN_HEARTBEAT_MS = 1_000
+#: A replay that waits for the archive repeats its progress, because clients leave a silent broker after 5 s.
+_MAX_SILENCE_S = 2.0
 #: A merged replay looks up the start and the end of so many partitions before other calls get a turn.
 _PARTITIONS_PER_TURN = 64
 #: A replay that follows repeats those turns for every round, so it pauses between them.
@@ -160,6 +162,8 @@ class ReplayService(Service):
                         return
                     elif 0 < request.heartbeat_ms <= (self._clock.monotonic() - sent_at) * 1000:
                         await self._bridge.barrier(self._settings.leader_wait)
+                        reading.announce()
+                    elif not request.follow and self._clock.monotonic() - sent_at >= _MAX_SILENCE_S:
                         reading.announce()
                     else:
                         touched = await watch.wait(self._settings.idle_check)

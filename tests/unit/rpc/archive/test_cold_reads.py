@@ -7,6 +7,7 @@ from functools import wraps
 import pytest
 
 import holdfast
+from holdfast.client.transport.connection import Connection
 from holdfast.cluster.archive.planning import Sizes
 from holdfast.errors import StorageError, UnavailableError
 from holdfast.records import partition_for
@@ -138,7 +139,8 @@ async def test_an_outage_holds_up_no_warm_partition_and_costs_no_attempt(system,
 
 
 @virtual
-async def test_a_replay_serves_a_warm_partition_while_a_cold_one_waits(system):
+async def test_a_replay_serves_a_warm_partition_while_a_cold_one_waits(system, monkeypatch):
+    monkeypatch.setattr(Connection, "failed", lambda *_: pytest.fail("the client has left its broker"))
     await system.bus.create_topic("cold", partitions=2)
     await system.bus.publish("cold", "old", key_in(0, 2))
     await evict(system)
@@ -282,3 +284,24 @@ async def test_monitoring_downloads_nothing(system):
     await bus.topics()
     await asyncio.sleep(20)
     assert not system.bucket.requests
+
+
+@virtual
+async def test_receive_without_a_wait_does_not_call_an_archived_backlog_empty(system):
+    await fill(system)
+    await define(system, ordering="none")
+    system.bucket.latency = 0.5
+    assert await system.bus.receive("g", wait=0)
+
+
+@pytest.mark.parametrize("topic", ["cold", ["cold"]], ids=["plain", "merged"])
+@virtual
+async def test_a_replay_warns_of_an_outage_and_goes_on_after_it(system, topic):
+    places = await fill(system)
+    system.bucket.down = True
+    with logged() as warnings:
+        reading = asyncio.create_task(replayed(system, topic))
+        await asyncio.sleep(3)
+    assert sum("waits for the archive" in line and "is down" in line for line in warnings) == 1
+    system.bucket.down = False
+    assert await reading == places
