@@ -9,8 +9,6 @@ import math
 import secrets
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from functools import lru_cache
 from typing import Any
 
 from holdfast.cluster.commands import encode_entry, encode_op
@@ -35,7 +33,6 @@ from holdfast.rpc.node.bridge import unwrap
 from holdfast.storage import archive, chunks, journal, partitions, topics
 from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.storage.memory_store import MemoryStore
-from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.testing.clock import VirtualClock
 from holdfast.v1 import log_pb2, records_pb2, topics_pb2
@@ -113,7 +110,7 @@ class LocalBroker:
             UnknownTopicError: there is no such topic.
         """
         row = self._known(name)
-        with self._read_all() as reader:
+        with self.store.read() as reader:
             for number in range(row.partitions):
                 for item in read_all(reader, PartitionRef(name, row.id, number)):
                     yield records_pb2.StoredBatch(
@@ -131,7 +128,7 @@ class LocalBroker:
             UnknownTopicError: there is no such topic.
         """
         row = self._known(name)
-        with self._read_all() as reader:
+        with self.store.read() as reader:
             for number in range(row.partitions):
                 state = partitions.read_state(reader, row.id, number)
                 offset, end = 0, 0 if state is None else state.next_offset
@@ -143,17 +140,11 @@ class LocalBroker:
                     yield from page.found
                     offset = page.next_offset
 
-    @contextmanager
-    def _read_all(self) -> Iterator[Reader]:
-        """Open a snapshot that reads archived records straight from the bucket, without waiting."""
-
-        @lru_cache(maxsize=1)
-        def load(chunk: archive.ChunkRow) -> list[partitions.IndexRow]:
-            data = self.bucket.objects[archive.object_of(reader, chunk).name]
-            return chunks.unpack(chunk, data[chunk.position : chunk.position + chunk.length])
-
+    def read_chunk(self, chunk: archive.ChunkRow) -> list[partitions.IndexRow]:
+        """Read an archived chunk straight from the bucket, without waiting."""
         with self.store.read() as reader:
-            yield archive.with_chunks(reader, load)
+            data = self.bucket.objects.get(archive.object_of(reader, chunk).name, b"")
+        return chunks.unpack(chunk, data[chunk.position : chunk.position + chunk.length])
 
     def _known(self, name: str) -> TopicRow:
         row = self.topic(name)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Collection
+from functools import lru_cache
 from typing import NoReturn, cast
 
 from holdfast.cluster.delivery.group.claims import Claim
@@ -168,6 +169,8 @@ class LocalNode:
             delivery=broker.settings,
             open_bucket=lambda url: broker.bucket,
         )
+        # A test that has settled expects all deliveries, so no read may wait for a fetch.
+        broker.store.chunks = lru_cache(maxsize=64)(broker.read_chunk)
         node.groups = _LocalGroups(broker, engine.bridge, topology)
         # A publish that is held or refused waits in real time, and must then see the backlog anew.
         node.intake.backlogs.clock = _BothTimes(clock)

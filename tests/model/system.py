@@ -28,7 +28,6 @@ from holdfast.testing.broker import NODE_ID, LocalBroker
 from holdfast.testing.channel import LocalChannel
 from holdfast.testing.clock import VirtualClock
 from holdfast.testing.services import LocalEngine
-from holdfast.v1 import log_pb2
 from holdfast.web.app import create_app
 from holdfast.web.settings import Settings as WebSettings
 from holdfast.web.visitors import Bus
@@ -108,8 +107,7 @@ class System:
         await self.node.submit(await self.node.archive.prepare("/archive"), 5, None)
         await self.run_job(ArchiveChecking)
         for topic in topics:
-            op = log_pb2.Op(update_topic={"name": topic, "limits": {"archive_after_ms": 1}})
-            await self.node.submit(op, 5, None)
+            await self.bus.change_topic(topic, archive_after_ms=1)
         await asyncio.sleep(0.01)
         await self.run_job(Archiving)
 

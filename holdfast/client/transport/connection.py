@@ -660,4 +660,6 @@ def _loop_time() -> float:
 
 def _blames_broker(error: HoldfastError) -> bool:
     """Whether another broker may do better."""
+    if "archived_offset" in error.metadata:
+        return False  # An outage of the archive must not turn publishes away from the leader.
     return error.retriable and not isinstance(error, OverloadedError | StorageFullError)

@@ -99,7 +99,7 @@ class Receivers:
                     raise OverloadedError(
                         f"{most} calls have records of group {self._name!r}: settle some first"
                     )
-                is_sure = self._ready and not self._is_fetching
+                is_sure = self._ready and (now >= until + self._settings.repair_wait or not self._is_fetching)
                 if now >= until and (is_sure or now >= until + self._settings.call_timeout):
                     return self._with_notice(bus_pb2.ReceiveResponse())
                 await self._wait(until if until > now else now + _PULSE_S)

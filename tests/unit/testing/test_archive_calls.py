@@ -123,4 +123,12 @@ async def test_a_bus_without_a_client_shows_and_delivers_archived_records(tmp_pa
         await bus.advance("2d")
         assert (await bus.archive_status()).topics[0].records == 1
         assert [record.value for record in bus.records("t")] == [b"old"]
+        handled = []
+
+        @bus.subscriber("t", group="g")
+        async def handle(record: holdfast.Record):
+            handled.append(record.value)
+
+        await bus.settle()
+        assert handled == [b"old"]
     assert not list(tmp_path.iterdir())

@@ -7,6 +7,7 @@ from functools import wraps
 import pytest
 
 import holdfast
+from holdfast.client.transport.circuit_breaker import CircuitBreaker
 from holdfast.client.transport.connection import Connection
 from holdfast.cluster.archive.planning import Sizes
 from holdfast.errors import StorageError, UnavailableError
@@ -296,12 +297,15 @@ async def test_receive_without_a_wait_does_not_call_an_archived_backlog_empty(sy
 
 @pytest.mark.parametrize("topic", ["cold", ["cold"]], ids=["plain", "merged"])
 @virtual
-async def test_a_replay_warns_of_an_outage_and_goes_on_after_it(system, topic):
+async def test_a_replay_warns_of_an_outage_and_goes_on_after_it(system, topic, monkeypatch):
+    blamed = []
+    monkeypatch.setattr(CircuitBreaker, "failed", lambda _: blamed.append(True))
     places = await fill(system)
     system.bucket.down = True
     with logged() as warnings:
         reading = asyncio.create_task(replayed(system, topic))
         await asyncio.sleep(3)
     assert sum("waits for the archive" in line and "is down" in line for line in warnings) == 1
+    assert not blamed
     system.bucket.down = False
     assert await reading == places
