@@ -74,20 +74,14 @@ class RewriteDraft:
         """
         if row.is_hole:
             return
-        marked = bytearray((row.count + 7) // 8)
-        for offset in offsets:
-            if not row.base_offset <= offset < row.next_offset:
-                raise ValueError(f"offset {offset} is not in the batch at {row.base_offset}")
-            place = offset - row.base_offset
-            marked[place >> 3] |= 1 << (place & 7)
-        removed = row.removed | bits.unpack(bytes(marked))
+        removed = removed_bits(row, offsets)
         if removed == row.removed:
             return
         if removed.bit_count() == row.count:
             self._add_hole(reader, row)
         else:
             batch = batch or decode_batch(partitions.read_batch(reader, row, verify=True))
-            self._add(reader, _Change(row, removed, _blanked(batch, replace(row, removed=removed))))
+            self._add(reader, _Change(row, removed, blanked(batch, replace(row, removed=removed))))
         self.removed += removed.bit_count() - row.removed_count
 
     def move(self, reader: Reader, row: IndexRow) -> None:
@@ -141,7 +135,18 @@ def _place(row: IndexRow) -> tuple[int, int, int]:
     return row.topic_id, row.partition, row.base_offset
 
 
-def _blanked(batch: DecodedBatch, row: IndexRow) -> bytes:
+def removed_bits(row: IndexRow, offsets: Iterable[int]) -> int:
+    """Return a row's bits of removed records, with the bits of these offsets set too."""
+    marked = bytearray((row.count + 7) // 8)
+    for offset in offsets:
+        if not row.base_offset <= offset < row.next_offset:
+            raise ValueError(f"offset {offset} is not in the batch at {row.base_offset}")
+        place = offset - row.base_offset
+        marked[place >> 3] |= 1 << (place & 7)
+    return row.removed | bits.unpack(bytes(marked))
+
+
+def blanked(batch: DecodedBatch, row: IndexRow) -> bytes:
     """Encode a batch in which the row's removed records have no key, value, headers or time of their own."""
     kept = rewrites.kept_ranges(row, row.base_offset, row.next_offset)
     values, keys = [b""] * row.count, [b""] * row.count

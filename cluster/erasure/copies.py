@@ -11,7 +11,7 @@ from holdfast.cluster.group_definition import fits_pattern
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.route_view import scan_routes
 from holdfast.headers import route_origin
-from holdfast.storage import groups, lineage, partitions, topics
+from holdfast.storage import archive, groups, lineage, partitions, topics
 from holdfast.storage.port import Reader
 
 
@@ -19,7 +19,12 @@ def is_copy_of_removed(r: Reader, record: Plain) -> bool:
     """Tell whether a record's headers name an original that is not stored any more."""
     for name, partition, offset in _originals(record):
         topic = topics.find(r, name)
-        row = None if topic is None else partitions.index_at(r, topic.id, partition, offset)
+        if topic is None:
+            return True
+        chunk = archive.chunk_at(r, topic.id, partition, offset)
+        if chunk is not None and not chunk.removed:
+            continue  # The chunk's row answers the question without a download.
+        row = partitions.index_at(r, topic.id, partition, offset)
         if row is None or row.is_hole or row.is_removed(offset):
             return True
     return False

@@ -25,6 +25,8 @@ class Preview:
 
     def __init__(self, reader: Reader, erasure: erasures_pb2.Erasure, resume: bytes) -> None:
         self._erasure = erasure
+        #: The slice that an error has interrupted. It may span more chunks than the cache holds.
+        self._search: Search | None = None
         self.progress = first = first_progress(reader, erasure, journal.read_meta(reader).applied_index)
         if resume:
             try:
@@ -43,8 +45,9 @@ class Preview:
             DamagedRowError: a row is damaged on this node; call this method again after its repair.
         """
         progress = self.progress
-        search = Search(self._erasure, progress)
+        self._search = search = self._search or Search(self._erasure, progress)
         search.advance(reader)
+        self._search = None
         progress.records += search.records
         progress.delayed += len(search.step.delayed)
         progress.searched += search.step.searched

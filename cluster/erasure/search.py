@@ -8,12 +8,21 @@ from itertools import islice
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, append_op, column
+from holdfast.cluster.erasure.chunk_draft import ChunkDraft
 from holdfast.cluster.erasure.copies import is_copy_of_removed
-from holdfast.cluster.state.erase import DELAYED_PASS, MAIN_PASS, definition_of_erasure, progress_of_erasure
+from holdfast.cluster.state.archive_ops import store_op
+from holdfast.cluster.state.erase import (
+    DELAYED_PASS,
+    MAIN_PASS,
+    definition_of_erasure,
+    is_last_pass,
+    progress_of_erasure,
+)
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.common.deletions import ERASE_HEADERS, is_deletion
 from holdfast.records import DecodedBatch, decode_batch
-from holdfast.storage import delayed, partitions, topics
+from holdfast.storage import archive, delayed, partitions, topics
+from holdfast.storage.archive import ChunkRow
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -23,6 +32,8 @@ from holdfast.v1 import erasures_pb2, log_pb2, records_pb2
 SLICE_RECORDS = 4_000
 #: A batch or a partition costs as much as so many records, and so many bytes cost as much as one record.
 _ROW_COST, _BYTES_PER_RECORD = 20, 512
+#: A chunk costs a download, so that a search of many small chunks still reports its progress often.
+_CHUNK_COST = 2_000
 #: A step that has found nothing is proposed after so many slices, to store the progress.
 _SLICES_PER_STEP = 50
 
@@ -38,6 +49,7 @@ class Search:
     Attributes:
         step: the operation so far.
         topic: the name of the topic in which the step has found something; empty: it has found nothing.
+        chunks: the archived chunks that the step changes. Upload them and call ``swap`` before ``encode``.
     """
 
     def __init__(
@@ -47,11 +59,13 @@ class Search:
         self._progress = progress
         self.step = log_pb2.EraseStepOp(number=number, revision=progress.revision, next=progress.cursor)
         self.topic = ""
+        self.chunks = ChunkDraft()
         self._draft = RewriteDraft()
         #: The partition and the key of each tombstone. A dictionary keeps their order.
         self._tombstones: dict[tuple[int, bytes], None] = {}
         self._slices = 0
-        self._budget = 0
+        #: The work that is left of the slice. A slice continues after an error.
+        self._budget = SLICE_RECORDS
 
     @classmethod
     def of_stored(cls, reader: Reader, number: int) -> Search:
@@ -62,31 +76,49 @@ class Search:
     @property
     def records(self) -> int:
         """Return the number of records that the step removes from partitions."""
-        return self._draft.removed
+        return self._draft.removed + self.chunks.removed
+
+    @property
+    def finished_topics(self) -> frozenset[int]:
+        """Return the ids of the covered topics if this ready step may finish the erasure, and else none."""
+        is_last = not self.step.HasField("next") and is_last_pass(self._progress)
+        return frozenset(self._progress.topic_ids if is_last else ())
 
     def advance(self, reader: Reader) -> bool:
-        """Search one slice, and tell whether the step is ready. A step's findings are from one snapshot.
+        """Search one slice, and tell whether the step is ready. Local findings are from one snapshot.
 
         Raises:
             DamagedRowError: a row is damaged on this node; call this method again after its repair.
+            NotLoadedError: call this method again when the chunk is in the cache.
         """
-        cursor, self._budget = self.step.next, SLICE_RECORDS
-        if self.topic:
+        cursor = self.step.next
+        if self.topic and not self.chunks:
             return True
+        # An archive is purged after the last removal and before the last step, so these must be two steps.
+        ends_with = self._progress.topic_ids[-1:] if archive.read_location(reader) is None else []
         for topic_id in (each for each in self._progress.topic_ids if each >= cursor.topic_id):
             if topic_id != cursor.topic_id:
                 cursor.CopyFrom(log_pb2.EraseCursor(topic_id=topic_id))
             topic = topics.read(reader, topic_id)
             if topic is None:
+                if self.chunks:
+                    return True
                 continue
             search = (
                 self._search_delayed if self._progress.pass_number == DELAYED_PASS else self._search_topic
             )
-            if not search(reader, topic) or (self.topic and topic_id != self._progress.topic_ids[-1]):
-                self._slices += 1
-                return bool(self.topic) or self._slices >= _SLICES_PER_STEP
+            if not search(reader, topic) or (self.topic and topic_id not in ends_with):
+                # Chunks are collected over several slices, because each step uploads an object.
+                collects = bool(self.chunks) and self._budget <= 0
+                self._slices, self._budget = self._slices + 1, SLICE_RECORDS
+                return (bool(self.topic) and not collects) or self._slices >= _SLICES_PER_STEP
         self.step.ClearField("next")
         return True
+
+    def swap(self, uploaded: list[ChunkRow]) -> None:
+        """Make the step replace the changed chunks by these, which fill one object."""
+        size = sum(chunk.length for chunk in uploaded)
+        self.step.swap.CopyFrom(store_op(uploaded, size, self.chunks.replaced))
 
     def encode(self, now_us: int) -> bytes:
         """Return the framed operation of a step that is ready."""
@@ -130,10 +162,15 @@ class Search:
                 row = partitions.index_at(reader, topic.id, number, cursor.offset)
                 if row is None:
                     raise partitions.missing_batch(reader, topic.id, number, cursor.offset)
+                if not self.chunks.accepts(row) or (self._draft and row.chunk is not None):
+                    return False
                 if not row.is_hole:
                     if row.appended_at > progress.until_index:
                         break
                     self._search_batch(reader, topic, row)
+                    self._budget -= _ROW_COST + row.count + row.length // _BYTES_PER_RECORD
+                if row.chunk is not None and row.next_offset == row.chunk.next_offset:
+                    self._budget -= _CHUNK_COST
                 self.step.searched += row.next_offset - cursor.offset
                 cursor.offset = row.next_offset
             cursor.partition, cursor.offset = number + 1, 0
@@ -144,7 +181,6 @@ class Search:
 
     def _search_batch(self, reader: Reader, topic: TopicRow, row: IndexRow) -> None:
         batch = decode_batch(partitions.read_batch(reader, row, verify=True))
-        self._budget -= _ROW_COST + row.count + row.length // _BYTES_PER_RECORD
         keys = {key for key in set(batch.keys) if self._is_erased(key)}
         if not keys:
             return
@@ -152,7 +188,8 @@ class Search:
             at for at, key in enumerate(batch.keys) if key in keys and self._goes(reader, topic, batch, at)
         ]
         if found:
-            self._draft.remove(reader, row, [row.base_offset + at for at in found], batch)
+            draft = self._draft if row.chunk is None else self.chunks
+            draft.remove(reader, row, [row.base_offset + at for at in found], batch)
             self.topic, self.step.topic_id = topic.name, topic.id
             if topic.compact_after_ms:
                 self._tombstones.update(dict.fromkeys((row.partition, batch.keys[at]) for at in found))

@@ -10,6 +10,7 @@ from itertools import islice
 
 from holdfast.cluster.group_definition import check_sources, fits_pattern
 from holdfast.cluster.state.append import check_append, store_append
+from holdfast.cluster.state.archive_ops import store_chunks
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.fire import due_place
 from holdfast.cluster.state.names import AUDIT_TOPIC
@@ -87,6 +88,10 @@ def erase_step(
     tombstones = (op.tombstones, blob_start + blob_length - length, length)
     if op.tombstones.batches:
         check_append(context, *tombstones)
+    if op.swap.chunks:
+        if op.rewrite.partitions:
+            raise _invalid("swap", "a step changes either local batches or archived chunks, not both")
+        store_chunks(context, op.swap)
     if op.rewrite.partitions:
         rewrite(context, op.rewrite, blob_start, blob_length - length)
     if op.tombstones.batches:
@@ -117,7 +122,7 @@ def _end_pass(context: EntryContext, number: int, progress: log_pb2.ErasureProgr
         # the range that the next pass searches.
         erasures.note_erased(context.w, context.index)
         _fence_routes(context, progress)
-    if progress.pass_number != DELAYED_PASS and not may_have_copies(progress):
+    if is_last_pass(progress):
         progress.finished_at = context.index
         erasures.finish(context.w, number, context.index)
         return
@@ -128,6 +133,11 @@ def _end_pass(context: EntryContext, number: int, progress: log_pb2.ErasureProgr
     progress.until_index = context.index
     progress.pass_number += 1
     progress.found_in_pass = False
+
+
+def is_last_pass(progress: log_pb2.ErasureProgress) -> bool:
+    """Tell whether the erasure finishes if its present pass ends without finding more."""
+    return progress.pass_number != DELAYED_PASS and not may_have_copies(progress)
 
 
 def may_have_copies(progress: log_pb2.ErasureProgress) -> bool:

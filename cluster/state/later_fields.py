@@ -63,6 +63,7 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.SettleOp.by_operator": OPERATOR_ACTIONS,
     "holdfast.v1.RetryItem.traceback": TRACEBACKS,
     "holdfast.v1.SettleOp.erased_at": ERASE,
+    "holdfast.v1.EraseStepOp.swap": ARCHIVE,
     "holdfast.v1.TransactOp.delays": DELAYS,
     "holdfast.v1.TransactOp.routed": Feature(5, "counts of redrives through routes need"),
     "holdfast.v1.RouteDefinition.exclude": Feature(5, "exclusions of routes need", "exclude"),

@@ -23,7 +23,7 @@ class EraseRequest(_message.Message):
     def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., keys: _Optional[_Iterable[bytes]] = ..., erase_id: _Optional[bytes] = ..., wait_ms: _Optional[int] = ..., resume: _Optional[bytes] = ...) -> None: ...
 
 class EraseResponse(_message.Message):
-    __slots__ = ("erase_id", "finished", "records", "delayed", "searched", "total", "topics", "other_topics", "unconfirmed_brokers", "hidden_topics", "resume")
+    __slots__ = ("erase_id", "finished", "records", "delayed", "searched", "total", "topics", "other_topics", "unconfirmed_brokers", "hidden_topics", "resume", "problem", "purged_objects")
     ERASE_ID_FIELD_NUMBER: _ClassVar[int]
     FINISHED_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -35,6 +35,8 @@ class EraseResponse(_message.Message):
     UNCONFIRMED_BROKERS_FIELD_NUMBER: _ClassVar[int]
     HIDDEN_TOPICS_FIELD_NUMBER: _ClassVar[int]
     RESUME_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    PURGED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     erase_id: bytes
     finished: bool
     records: int
@@ -46,7 +48,9 @@ class EraseResponse(_message.Message):
     unconfirmed_brokers: _containers.RepeatedScalarFieldContainer[str]
     hidden_topics: int
     resume: bytes
-    def __init__(self, erase_id: _Optional[bytes] = ..., finished: bool = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ..., hidden_topics: _Optional[int] = ..., resume: _Optional[bytes] = ...) -> None: ...
+    problem: str
+    purged_objects: int
+    def __init__(self, erase_id: _Optional[bytes] = ..., finished: bool = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ..., hidden_topics: _Optional[int] = ..., resume: _Optional[bytes] = ..., problem: _Optional[str] = ..., purged_objects: _Optional[int] = ...) -> None: ...
 
 class Erasure(_message.Message):
     __slots__ = ("erase_id", "topics", "patterns", "key_hashes")

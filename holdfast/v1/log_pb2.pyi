@@ -969,7 +969,7 @@ class ReplayRow(_message.Message):
     def __init__(self, definition: _Optional[_Union[_replays_pb2.ReplayDefinition, _Mapping]] = ..., id: _Optional[int] = ..., windows: _Optional[_Iterable[_Union[ReplayWindow, _Mapping]]] = ..., paused: bool = ..., rate: _Optional[float] = ..., started_by: _Optional[str] = ..., started_at_us: _Optional[int] = ..., counted: bool = ...) -> None: ...
 
 class EraseStepOp(_message.Message):
-    __slots__ = ("number", "revision", "next", "searched", "records", "topic_id", "delayed", "tombstones", "rewrite")
+    __slots__ = ("number", "revision", "next", "searched", "records", "topic_id", "delayed", "tombstones", "rewrite", "swap")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     NEXT_FIELD_NUMBER: _ClassVar[int]
@@ -979,6 +979,7 @@ class EraseStepOp(_message.Message):
     DELAYED_FIELD_NUMBER: _ClassVar[int]
     TOMBSTONES_FIELD_NUMBER: _ClassVar[int]
     REWRITE_FIELD_NUMBER: _ClassVar[int]
+    SWAP_FIELD_NUMBER: _ClassVar[int]
     number: int
     revision: int
     next: EraseCursor
@@ -988,7 +989,8 @@ class EraseStepOp(_message.Message):
     delayed: _containers.RepeatedCompositeFieldContainer[DueRecord]
     tombstones: AppendOp
     rewrite: RewriteOp
-    def __init__(self, number: _Optional[int] = ..., revision: _Optional[int] = ..., next: _Optional[_Union[EraseCursor, _Mapping]] = ..., searched: _Optional[int] = ..., records: _Optional[int] = ..., topic_id: _Optional[int] = ..., delayed: _Optional[_Iterable[_Union[DueRecord, _Mapping]]] = ..., tombstones: _Optional[_Union[AppendOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ...) -> None: ...
+    swap: StoreChunksOp
+    def __init__(self, number: _Optional[int] = ..., revision: _Optional[int] = ..., next: _Optional[_Union[EraseCursor, _Mapping]] = ..., searched: _Optional[int] = ..., records: _Optional[int] = ..., topic_id: _Optional[int] = ..., delayed: _Optional[_Iterable[_Union[DueRecord, _Mapping]]] = ..., tombstones: _Optional[_Union[AppendOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., swap: _Optional[_Union[StoreChunksOp, _Mapping]] = ...) -> None: ...
 
 class EraseCursor(_message.Message):
     __slots__ = ("topic_id", "partition", "offset", "due_us", "delayed_number")

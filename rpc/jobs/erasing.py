@@ -9,9 +9,10 @@ from holdfast.cluster.erasure.events import RecordsErased
 from holdfast.cluster.erasure.search import Search
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.erase import progress_of_erasure
-from holdfast.errors import HoldfastError
+from holdfast.errors import HoldfastError, UnavailableError
 from holdfast.rpc.jobs.leader_jobs import Job
-from holdfast.rpc.services.common.steps import Pace
+from holdfast.rpc.jobs.purging import purge, uses_archive
+from holdfast.rpc.services.common.steps import CONFLICTS, Pace, Refusals
 from holdfast.storage import erasures
 from holdfast.storage.port import Reader
 
@@ -22,12 +23,16 @@ _PACE = Pace(1)
 
 
 class _NextStep:
-    """Presents the next step of an erasure as ``Work``. A refused step is searched for again."""
+    """Presents the next step of an erasure as ``Work``. A refused step is searched for again.
+
+    Attributes:
+        needs_archive: the step is ready but not proposed, because the archive has to be changed first.
+    """
 
     def __init__(self, number: int, clock: Clock) -> None:
         self._number, self._clock = number, clock
         self.search: Search | None = None
-        self.done = False
+        self.done = self.needs_archive = False
 
     def step(self, reader: Reader) -> bytes | None:
         if self.search is None:
@@ -36,7 +41,12 @@ class _NextStep:
                 self.done = True
                 return None
             self.search = Search.of_stored(reader, self._number)
-        return self.search.encode(self._clock.wall_us()) if self.search.advance(reader) else None
+        if not self.search.advance(reader):
+            return None
+        if self.search.chunks or uses_archive(reader, self.search.finished_topics):
+            self.done = self.needs_archive = True
+            return None
+        return self.search.encode(self._clock.wall_us())
 
     def stored(self) -> None:
         self.done = True
@@ -59,9 +69,15 @@ class Erasing(Job):
                     await self._step(number)
                 except HoldfastError as error:
                     failed[number] = error
+                    self.node.waiting_erasures[number] = error.message
+                else:
+                    self.node.waiting_erasures.pop(number, None)
         if failed:
             raise next(iter(failed.values()))
         return math.inf
+
+    def follow(self) -> None:
+        self.node.waiting_erasures.clear()
 
     def _running(self) -> list[int]:
         if not self.node.leader.leads:
@@ -70,10 +86,32 @@ class Erasing(Job):
             return erasures.running(reader)
 
     async def _step(self, number: int) -> None:
-        work = _NextStep(number, self.node.clock)
-        await self.node.steps.drive(work, _PACE)
-        if work.search is not None:
-            self._report(work.search)
+        refusals, term = Refusals(), self.node.bridge.progress.term
+        while True:
+            work = _NextStep(number, self.node.clock)
+            await self.node.steps.drive(work, _PACE)
+            if work.search is None:
+                return
+            try:
+                if work.needs_archive:
+                    await self._commit_with_archive(work.search, term)
+            except CONFLICTS as error:
+                if problem := refusals.add(number, error):
+                    raise UnavailableError(problem) from error
+            else:
+                self._report(work.search)
+                return
+
+    async def _commit_with_archive(self, search: Search, term: int) -> None:
+        """Upload a step's new chunks, or purge the archive before the last step, and commit the step."""
+        node = self.node
+        if search.chunks:
+            async with node.archive.new_object(search.step.topic_id) as target:
+                search.swap(await node.archive.upload(target, search.chunks.pack()))
+                await node.steps.commit(search.encode(node.clock.wall_us()), term)
+        else:
+            await purge(node, search.finished_topics)
+            await node.steps.commit(search.encode(node.clock.wall_us()), term)
 
     def _report(self, search: Search) -> None:
         step, emit = search.step, self.node.events

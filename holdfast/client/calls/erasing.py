@@ -54,7 +54,7 @@ class EraseCalls(Calls):
         """
         request = erase_request(topics, keys, self._effects.transaction_id())
         now, patience = asyncio.get_running_loop().time, to_seconds(timeout, self.options.timeout)
-        deadline, searched = now() + patience, 0
+        deadline, reached = now() + patience, (0, 0)
         method = _PREVIEW if dry_run else _ERASE
         answer = await self._connected.call(method, request, patience)
         while True:
@@ -62,8 +62,8 @@ class EraseCalls(Calls):
                 on_progress(answer.searched, answer.total)
             if answer.finished:
                 return from_response(answer)
-            if timeout is None and answer.searched > searched:
-                deadline, searched = now() + patience, answer.searched
+            if timeout is None and (answer.searched, answer.purged_objects) != reached:
+                deadline, reached = now() + patience, (answer.searched, answer.purged_objects)
             if now() >= deadline and dry_run:
                 raise DeadlineExceededError(
                     f"the dry run has searched {answer.searched:,} of {answer.total:,} records; "
@@ -73,6 +73,7 @@ class EraseCalls(Calls):
                 raise DeadlineExceededError(
                     f"the erase has searched {answer.searched:,} of {answer.total:,} records, and the "
                     "brokers continue it; erase the same keys again to wait for the end"
+                    + (f". It waits because {answer.problem}" if answer.problem else "")
                 )
             request.resume = answer.resume
             request.wait_ms = min(request.wait_ms * 8, _LONGEST_WAIT_MS)

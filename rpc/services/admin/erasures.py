@@ -65,14 +65,19 @@ class ErasureService(Service):
         until = now() + min(request.wait_ms / 1000 or math.inf, left())
         while (progress := self._progress(wanted)) and not progress.finished_at and now() < until:
             await asyncio.sleep(min(_POLL_S, until - now()))
+        with self._store.read() as reader:
+            problem = self._node.waiting_erasures.get(find_erasure(reader, wanted) or 0, "")
         if progress is None or not (progress.finished_at or request.wait_ms):
             raise DeadlineExceededError(
-                "the erase has not finished yet, and continues; repeat the call with its erase_id",
+                "the erase has not finished yet, and continues; repeat the call with its erase_id"
+                + (f". It waits because {problem}" if problem else ""),
                 metadata={"erase_id": wanted.erase_id.hex()},
             )
         answer = self._describe(wanted, progress)
         if progress.finished_at:
             answer.unconfirmed_brokers.extend(await self._confirm(progress.finished_at, left() / 2))
+        else:
+            answer.problem, answer.purged_objects = problem, self._node.purged_objects
         return answer
 
     @call("Erasures/PreviewErase", _needs, leader=True)

@@ -103,6 +103,10 @@ class Node:
         )
         #: The reason for each route that waits. It is replaced as a whole, so any thread may read it.
         self.waiting_routes: dict[str, str] = {}
+        #: The reason for each erasure that waits, by its number.
+        self.waiting_erasures: dict[int, str] = {}
+        #: The number of archive objects that this node has rewritten for erasures.
+        self.purged_objects = 0
         #: The one budget for the conditions of all filters, named replays and routes.
         self.pacer = Pacer()
         self.state_limits = StateLimits()

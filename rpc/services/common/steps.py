@@ -33,7 +33,7 @@ STEP_TIMEOUT_S = 10.0
 #: After this many refusals in a row, a job warns and pauses the work.
 MAX_REFUSALS = 16
 #: These refusals mean that the data has changed since the step was planned.
-_CONFLICTS = (AlreadySettledError, FailedPreconditionError, FencedError, UnknownTopicError)
+CONFLICTS = (AlreadySettledError, FailedPreconditionError, FencedError, UnknownTopicError)
 #: Others count as writing for this long after their last entry.
 _BUSY_S = 0.5
 
@@ -127,7 +127,7 @@ class StepDriver:
         bridge, refusals = self._bridge, Refusals()
         term = bridge.progress.term
         expected: tuple[type[HoldfastError], ...] = (
-            (*_CONFLICTS, StorageFullError) if frees_space else _CONFLICTS
+            (*CONFLICTS, StorageFullError) if frees_space else CONFLICTS
         )
         while not work.done:
             if bridge.progress.role is not Role.LEADER or bridge.progress.term != term:

@@ -40,7 +40,7 @@ async def test_only_refusals_in_a_row_count(node):
 
 
 async def test_an_erase_that_is_always_refused_warns_and_pauses(node, monkeypatch, caplog):
-    searches = Mock(side_effect=[Mock(encode=lambda now: REFUSED)] * MAX_REFUSALS)
+    searches = Mock(side_effect=[Mock(encode=lambda now: REFUSED, chunks=None)] * MAX_REFUSALS)
     monkeypatch.setattr(erasures, "running", lambda reader: [1])
     monkeypatch.setattr(Search, "of_stored", searches)
     assert await Erasing(node).run() > 0

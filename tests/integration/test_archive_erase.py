@@ -1,0 +1,164 @@
+"""An erase removes the bytes from the archive, and deletes no object that another history may need."""
+
+import asyncio
+
+import pytest
+
+from holdfast.chaos.processes import free_ports
+from holdfast.cli.commands.recover import recover
+from holdfast.cluster.erasure import chunk_draft, search
+from holdfast.errors import DeadlineExceededError, InvalidArgumentError
+from holdfast.rpc.broker import Broker
+from holdfast.rpc.jobs.retention import Retention
+from holdfast.rpc.settings import make
+from tests.waiting import eventually
+
+from .archived import KEY, SECRET, archiving, files, holds_key, running
+
+
+async def waiting_erase(site):
+    """Begin an erase that cannot finish, and return the error that its caller gets."""
+
+    async def attempt():
+        with pytest.raises(DeadlineExceededError) as caught:
+            await site.bus.erase("t", KEY, timeout=next(timeouts))
+        return str(caught.value)
+
+    timeouts = iter((0.3, 1, 3, 10, 30))
+    return await eventually(attempt, lambda text: "It waits because" in text)
+
+
+@pytest.mark.parametrize(
+    ("partitions", "slice_records", "step_chunks"), [(1, 4000, 64), (3, 1, 64), (2, 50, 1)]
+)
+async def test_an_erase_leaves_no_byte_in_the_archive(
+    tmp_path, monkeypatch, partitions, slice_records, step_chunks
+):
+    monkeypatch.setattr(search, "SLICE_RECORDS", slice_records)
+    monkeypatch.setattr(chunk_draft, "_MAX_CHUNKS", step_chunks)
+    async with archiving(tmp_path, partitions) as site:
+        for _ in range(2):
+            await site.archive()
+            await site.publish()
+        assert (await site.bus.erase("t", KEY, dry_run=True)).records == 9
+        others = await site.records(without=KEY)
+        assert holds_key(tmp_path)
+        assert (await site.bus.erase("t", KEY)).records == 9
+        assert not holds_key(tmp_path)
+        assert await site.records() == others
+        assert set(files(tmp_path / "archive")) == {each.name for each in site.objects()}
+        # The second erase changes batches that the first erase has changed.
+        await site.archive()
+        assert (await site.bus.erase("t", [KEY, "bob"])).records == 6
+        assert await site.records() == [each for each in others if each[2] != b"bob"]
+        assert not (await site.bus.verify_archive()).damage
+
+
+async def test_bytes_that_retention_has_left_in_an_object_are_erased(tmp_path):
+    async with archiving(tmp_path) as site:
+        for _ in range(4):
+            await site.bus.publish("t", bytes(range(256)), "bob")
+        await site.archive()
+        await site.bus.update_topic("t", retention_bytes=700)
+        await Retention(site.node).run_once()
+        left = await site.records()
+        assert left
+        assert holds_key(tmp_path)
+        assert (await site.bus.erase("t", KEY)).records == 0
+        assert not holds_key(tmp_path)
+        assert await site.records() == left
+
+
+async def test_an_erase_waits_for_an_upload_that_has_read_the_key(tmp_path, monkeypatch):
+    async with archiving(tmp_path) as site:
+        others, write = await site.records(without=KEY), site.node.archive._write_checked
+        packed, go_on = asyncio.Event(), asyncio.Event()
+
+        async def slow(name, data):
+            packed.set()
+            await go_on.wait()
+            await write(name, data)
+
+        monkeypatch.setattr(site.node.archive, "_write_checked", slow)
+        upload = asyncio.create_task(site.archive())
+        await packed.wait()
+        erase = asyncio.create_task(site.bus.erase("t", KEY))
+        await eventually(site.records, others.__eq__)
+        assert not erase.done()
+        go_on.set()
+        await asyncio.gather(erase, upload)
+        assert not holds_key(tmp_path)
+        assert await site.records() == others
+
+
+@pytest.mark.slow
+async def test_an_erase_waits_for_the_archive_and_survives_a_restart(tmp_path):
+    async with archiving(tmp_path) as site:
+        await site.archive()
+        (tmp_path / "archive").rename(tmp_path / "unmounted")
+        assert "all brokers must share this location" in await waiting_erase(site)
+        await site.bus.create_topic("local")
+        await site.publish("local")
+        assert (await site.bus.erase("local", KEY)).records == 3
+    (tmp_path / "unmounted").rename(tmp_path / "archive")
+    async with running(tmp_path / "data") as site:
+        await site.bus.erase("t", "nobody")
+        await eventually(lambda: site.objects()[0].number > 1)
+        assert len(await site.records()) == 6
+    assert not holds_key(tmp_path)
+
+
+async def test_archived_copies_of_a_route_are_erased(tmp_path):
+    async with archiving(tmp_path) as site:
+        await site.bus.create_topic("copies", partitions=1, archive_after_ms=1)
+        await site.bus.set_route("copy", "t", to="copies", start="earliest")
+        await eventually(lambda: site.records("copies"), lambda found: len(found) == 9)
+        await site.archive("copies")
+        assert (await site.bus.erase("*", KEY)).records == 6
+        assert not holds_key(tmp_path)
+
+
+@pytest.mark.slow
+async def test_a_promoted_standby_reads_the_archive_and_spares_the_old_site(tmp_path):
+    first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
+    west = {"node_id": "n2", "site": "west", "peer_listen": second}
+    async with (
+        archiving(tmp_path, site="east", peer_listen=first) as site,
+        Broker(make(listen="127.0.0.1:0", data_dir=tmp_path / "west", join=True, **west)) as standby,
+    ):
+        await site.archive()
+        await site.bus.add_broker("n2", client=standby.client_address, peer=second)
+        records = await site.records()
+        await standby.bridge.wait_applied(site.broker.bridge.progress.applied_index, 60)
+    before = files(tmp_path / "archive")
+    await asyncio.to_thread(recover, tmp_path / "west", promote=True, yes=True)
+    async with running(tmp_path / "west", **west) as site:
+        assert await site.records() == records
+        assert "--take-over" in await waiting_erase(site)
+        assert files(tmp_path / "archive").items() > before.items()
+        await site.set_archive(tmp_path / "archive", take_over=True)
+        await site.bus.erase("t", KEY)
+        assert await site.records() == [each for each in records if each[3] != SECRET]
+    assert not holds_key(tmp_path)
+
+
+async def test_a_topic_is_archived_only_after_its_compaction_is_turned_off(tmp_path):
+    """Covers KAFKA-15301: a topic that was once compacted."""
+    async with archiving(tmp_path) as site:
+        await site.bus.create_topic("table", partitions=1, compact_after_ms=1)
+        await site.publish("table")
+
+        async def compacted():
+            await site.bus.compact_topic("table")
+            return await site.records("table")
+
+        records = await eventually(compacted, lambda found: len(found) == 4)
+        with pytest.raises(InvalidArgumentError, match="both compacted and archived"):
+            await site.bus.update_topic("table", archive_after_ms=1)
+        await site.bus.update_topic("table", compact_after_ms=0, archive_after_ms=1)
+        await site.archive("table")
+        assert await site.records("table") == records
+        with pytest.raises(InvalidArgumentError, match="has archived records"):
+            await site.bus.update_topic("table", compact_after_ms=1, archive_after_ms=0)
+        assert (await site.bus.erase("table", KEY)).records == 1
+        assert await site.records("table") == records[:-1]
