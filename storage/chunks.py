@@ -62,7 +62,7 @@ def pack(rows: Sequence[IndexRow]) -> Packed:
         history = row.appended_at, row.digest_before, row.changed_at
         fixed.append(_ROW.pack(row.count, row.length, *times, row.check, *history, len(removed)))
         contents += row.data, removed
-    data = zstandard.compress(b"".join(fixed + contents), _ZSTD_LEVEL)
+    data = zstandard.ZstdCompressor(_ZSTD_LEVEL, write_checksum=True).compress(b"".join(fixed + contents))
     chunk = ChunkRow(
         topic_id=first.topic_id,
         partition=first.partition,
@@ -105,6 +105,22 @@ def check(chunk: ChunkRow, data: bytes | memoryview) -> None:
     """
     if xxhash.xxh3_128_digest(data) != chunk.check:
         raise damaged_chunk(chunk, f"object {chunk.object_number} has changed since its upload")
+
+
+def is_intact(data: bytes) -> bool:
+    """Tell whether an object consists of whole chunks that match their own checksums. It needs no rows."""
+    decompressor, at = zstandard.ZstdDecompressor(), 0
+    try:
+        while at < len(data):
+            frame = decompressor.decompressobj()
+            while not frame.eof:
+                if not (piece := data[at : at + zstandard.DECOMPRESSION_RECOMMENDED_INPUT_SIZE]):
+                    return False
+                frame.decompress(piece)
+                at += len(piece) - len(frame.unused_data)
+    except zstandard.ZstdError:
+        return False
+    return True
 
 
 def unpack(chunk: ChunkRow, data: bytes | memoryview) -> list[IndexRow]:

@@ -88,6 +88,7 @@ def restore(
     node_id: str = "n1",
     cluster_id: str | None = None,
     keep_tokens: bool = True,
+    archive: Place | None = None,
 ) -> Restored:
     """Fill a new data directory for one broker, the first of a new cluster.
 
@@ -99,11 +100,15 @@ def restore(
         node_id: the id of the broker that will use the directory.
         cluster_id: the id of the new cluster. The default is that of the backup.
         keep_tokens: whether the backup's tokens work again, even those that were revoked since.
+        archive: an empty directory or folder of an object store, which becomes the new cluster's archive.
+            It is required if a topic uses the archive.
 
     Raises:
         StorageError: the backup is damaged or incomplete, or lacks the index or the time.
         StorageFullError: the disk has no space for the data.
         DataDirectoryError: the directory holds something else.
+        ConfigurationError: ``archive`` is required.
+        FailedPreconditionError: ``archive`` is not empty.
     """
     require_broker_system("a restore")
     from holdfast.backup import restoring  # noqa: PLC0415
@@ -117,4 +122,5 @@ def restore(
         node_id=node_id,
         cluster_id=cluster_id,
         keep_tokens=keep_tokens,
+        archive=archive,
     )

@@ -14,7 +14,7 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from holdfast.backup.layout import MARKER, holds_other_files, is_backup_file
+from holdfast.backup.layout import MARKER, OBJECT_NAME, holds_other_files, is_backup_file
 from holdfast.backup.targets import Target
 from holdfast.errors import FailedPreconditionError, StorageError
 from holdfast.v1 import cluster_pb2
@@ -98,6 +98,8 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
         tables: pieces of the tables, in order; empty: the log leads here from the point before.
         log: the files of log entries that were added.
         erasures: the first and the last number of the erasures that the broker kept.
+        objects: the first and the last number of each run of archive objects that hold its records.
+        next_object: later states need no other archive object with a lower number.
     """
 
     index: int
@@ -111,10 +113,12 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     log: tuple[Segment, ...]
     partitions: tuple[Digest, ...]
     erasures: tuple[int, int] = (1, 0)
+    objects: tuple[tuple[int, int], ...] = ()
+    next_object: int = 0
 
     @property
     def bytes(self) -> int:
-        """What it added to the target."""
+        """Return the size of the tables and log entries that the point added to the target."""
         return sum(file.bytes for file in (*self.tables, *self.log))
 
 
@@ -175,6 +179,8 @@ class Catalog:
         present = target.names()
         #: The names of the backup's files. Files that others have put beside them are ignored.
         self.names = set(filter(is_backup_file, present))
+        #: The file of each archive object, by the object's number.
+        self.objects = {int(match[1]): name for name in present if (match := OBJECT_NAME.fullmatch(name))}
         if MARKER in self.names:
             with suppress(DamagedFileError):
                 self.marker = _read(target, MARKER, Marker)
@@ -332,6 +338,11 @@ class Catalog:
         files = (file for point in self.points for file in (*point.tables, *point.log))
         return [file for file in files if file.name not in self.names]
 
+    def missing_object(self, point: Point) -> str:
+        """Describe the first archive object that a point needs and the target lacks; empty: there is none."""
+        missing = min(objects_of(point) - self.objects.keys(), default=None)
+        return "" if missing is None else f"backup point {point.index} lacks archive object {missing}"
+
     def add_erasure(self, number: int, definition: bytes) -> None:
         """Keep an erasure, which applies to every point."""
         _write(self.target, _erasure_name(number), _Erasure(definition))
@@ -406,6 +417,11 @@ class Catalog:
         """What can be restored, in words."""
         spans = [str(r.first) if r.first == r.last else f"{r.first} to {r.last}" for r in self.ranges()[-5:]]
         return f"it holds {', '.join(spans)}"
+
+
+def objects_of(point: Point) -> set[int]:
+    """Return the numbers of the archive objects that hold a point's records."""
+    return {number for first, last in point.objects for number in range(first, last + 1)}
 
 
 def _name(point: Point) -> str:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from holdfast.backup.catalog import Catalog, File, Point, Segment
 from holdfast.backup.layout import MARKER
+from holdfast.backup.objects import read_object
 from holdfast.backup.segments import check_entry, read_file, read_log, read_tables
 from holdfast.backup.targets import Target
 from holdfast.errors import CorruptBatchError, StorageError
@@ -33,7 +34,7 @@ class Checked:
 
 
 def verify(target: Target, report: Report | None = None) -> Checked:
-    """Read every file, and see that each backup point has the log entries that its tables refer to.
+    """Read every file, and see that each backup point has the log entries and objects that it refers to.
 
     Raises:
         StorageError: there is no backup, or it cannot be read.
@@ -72,7 +73,21 @@ def verify(target: Target, report: Report | None = None) -> Checked:
             problems += _check_references(target, point, present)
         if report is not None:
             report(size)
-    return Checked(len(catalog.points), files, size, tuple(problems))
+    size = _check_objects(catalog, problems, size, report)
+    return Checked(len(catalog.points), files + len(catalog.objects), size, tuple(problems))
+
+
+def _check_objects(catalog: Catalog, problems: list[str], size: int, report: Report | None) -> int:
+    """Read the objects of the archive, and return ``size`` plus their bytes."""
+    problems += filter(None, map(catalog.missing_object, catalog.points))
+    for number in catalog.objects:
+        try:
+            size += len(read_object(catalog, number))
+        except StorageError as error:
+            problems.append(str(error))
+        if report is not None:
+            report(size)
+    return size
 
 
 def _check(target: Target, file: File | Segment, problems: list[str], broken: set[str]) -> None:

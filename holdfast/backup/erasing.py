@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from holdfast.backup.archived_chunks import ArchivedChunks
 from holdfast.cluster.commands import encode_entry, encode_op
 from holdfast.cluster.configuration import Configuration, Member, applied_level
 from holdfast.cluster.erasure.search import Search
@@ -12,22 +13,25 @@ from holdfast.cluster.state.erase import covered_topics
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.cluster.state.operations import ERASE
 from holdfast.errors import StorageError
-from holdfast.storage import configuration, erasures, journal
+from holdfast.storage import archive, chunks, configuration, erasures, journal
 from holdfast.storage.port import Store
 from holdfast.v1 import erasures_pb2, log_pb2
 
 
-def erase_again(store: Store, copied: Iterable[tuple[int, bytes]], node_id: str, time_us: int) -> int:
+def erase_again(
+    store: Store, copied: Iterable[tuple[int, bytes]], node_id: str, time_us: int, archived: ArchivedChunks
+) -> int:
     """Finish the running erasures, and carry out those that began after the restored state.
 
     Args:
         copied: the number and the definition of each erasure that the backup has, by number.
         time_us: the time of the last restored entry.
+        archived: has the archived records, and gets the chunks from which records were removed.
 
     Returns:
         The number of records that were removed, delayed ones included.
     """
-    log = _OfflineLog(store, time_us)
+    log = _OfflineLog(store, time_us, archived)
     known = erasures.summary(store.writer()).last_number
     removed = log.finish_erasures()
     for number, definition in copied:
@@ -56,22 +60,31 @@ def _raise_level(store: Store, node_id: str) -> None:
 class _OfflineLog:
     """Appends entries to the log of a store that no broker uses, and applies them at once."""
 
-    def __init__(self, store: Store, time_us: int) -> None:
-        self._store, self._time_us = store, time_us
+    def __init__(self, store: Store, time_us: int, archived: ArchivedChunks) -> None:
+        self._store, self._time_us, self._archived = store, time_us, archived
 
     def finish_erasures(self) -> int:
         """Run all erasures to their end, and return the number of records that were removed."""
         removed = 0
         while running := erasures.running(self._store.writer()):
             search = Search.of_stored(self._store.writer(), running[0])
-            while not search.advance(self._store.writer()):
+            while not search.advance(archive.with_chunks(self._store.writer(), self._archived.rows)):
                 pass
+            if search.chunks:
+                self._keep_chunks(search)
             self.apply(search.encode(self._time_us))
             removed += search.step.records + len(search.step.delayed)
         return removed
 
-    def apply(self, framed: bytes) -> None:
-        """Append and apply one operation.
+    def _keep_chunks(self, search: Search) -> None:
+        opening = log_pb2.Op(open_object=log_pb2.OpenObjectOp(topic_id=search.step.topic_id))
+        packed = search.chunks.pack()
+        for each in packed:
+            self._archived.add(each)
+        search.swap(chunks.place(self.apply(encode_op(opening)).object_number, packed))
+
+    def apply(self, framed: bytes) -> log_pb2.OpResult:
+        """Append and apply one operation, and return its result.
 
         Raises:
             StorageError: the state machine refused it.
@@ -86,3 +99,4 @@ class _OfflineLog:
         journal.set_commit(w, index)
         journal.set_applied(w, index)
         self._store.commit()
+        return result

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 
 import msgspec
 
-from holdfast.backup.catalog import Catalog, Point, Segment
-from holdfast.backup.layout import LOG_NAME
+from holdfast.backup.catalog import Catalog, Point, Segment, objects_of
+from holdfast.backup.layout import LOG_NAME, OBJECT_NAME
 from holdfast.backup.segments import read_tables
 from holdfast.backup.targets import Target
 from holdfast.errors import StorageError
@@ -26,7 +26,7 @@ class Pruned:
     """Holds what pruning has removed, or would remove.
 
     Attributes:
-        points, files, bytes: the backup points, the files of log entries and tables, and those files' size.
+        points, files, bytes: the backup points, the files that only they need, and those files' size.
         from_us: the earliest time that can still be restored, in microseconds since the Unix epoch.
         wants_tables: the newest tables are older than half of the kept time. Pruning cannot pass them, so
             the next backup should be a full one.
@@ -65,8 +65,9 @@ def prune(target: Target, keep_us: int, *, dry_run: bool = False) -> Pruned:
 
         tables = {file.name for point in old for file in point.tables}
         tables -= {file.name for point in kept for file in point.tables}
-        unneeded = tables | _unneeded_log(catalog, base, kept)
+        unneeded = tables | _unneeded_log(catalog, base, kept) | _unneeded_objects(catalog, base)
         sizes = {file.name: file.bytes for point in catalog.points for file in (*point.tables, *point.log)}
+        sizes |= {name: int(found[2]) for name in unneeded if (found := OBJECT_NAME.match(name))}
         if not dry_run:
             _remove(catalog, old, base, unneeded)
         return Pruned(
@@ -98,6 +99,14 @@ def _unneeded_log(catalog: Catalog, base: Point, kept: list[Point]) -> set[str]:
             raise _not_whole(catalog.target, f"backup point {base.index} lacks log entry {absent}")
         unneeded = {name for name in unneeded if not _holds_any(indexes, *spans[name])}
     return unneeded
+
+
+def _unneeded_objects(catalog: Catalog, base: Point) -> set[str]:
+    """Return the files of the archive objects that had lost their last chunk at the base."""
+    if problem := catalog.missing_object(base):
+        raise _not_whole(catalog.target, problem)
+    unused = catalog.objects.keys() - objects_of(base)
+    return {catalog.objects[number] for number in unused if number < base.next_object}
 
 
 def _holds_any(indexes: list[int], first: int, last: int) -> bool:

@@ -10,14 +10,18 @@ it did in the cluster that was copied.
 
 from __future__ import annotations
 
+import os
 import secrets
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from tempfile import TemporaryFile
 from time import time_ns
 
+from holdfast.backup.archived_chunks import ArchivedChunks
 from holdfast.backup.catalog import Catalog, Digest, Point
 from holdfast.backup.erasing import erase_again
+from holdfast.backup.new_archive import NewArchive, check_needs_no_archive, forget_archive
 from holdfast.backup.segments import Entry, read_log, read_tables
 from holdfast.backup.targets import Target
 from holdfast.backup.times import index_at
@@ -62,6 +66,7 @@ class Restored:
         overdue: the delayed records that are due by now, which the broker delivers when it starts.
         erased: the records that were removed, because their keys were erased after that log entry.
         needs_vacuum: the directory may hold bytes of erased records.
+        archive: the location of the new cluster's archive; empty: it has none.
     """
 
     index: int
@@ -75,6 +80,7 @@ class Restored:
     overdue: int = 0
     erased: int = 0
     needs_vacuum: bool = False
+    archive: str = ""
 
 
 def restore(
@@ -87,6 +93,7 @@ def restore(
     cluster_id: str | None = None,
     report: Report | None = None,
     keep_tokens: bool = True,
+    archive: str | os.PathLike[str] | None = None,
 ) -> Restored:
     """Fill a new data directory, for the one broker of a new cluster.
 
@@ -98,11 +105,15 @@ def restore(
         node_id: of the broker that will use the directory.
         cluster_id: of its cluster; None: that of the backup.
         keep_tokens: False: none of the tokens of that time works again.
+        archive: an empty directory or folder of an object store, which becomes the new cluster's archive.
+            It is required if a topic uses the archive.
 
     Raises:
         StorageError: the backup is incomplete or damaged, or lacks the index or the time.
         StorageFullError: no room for the data.
         DataDirectoryError: the directory holds something else.
+        ConfigurationError: ``archive`` is required.
+        FailedPreconditionError: ``archive`` is not empty.
     """
     if index is not None and time is not None:
         raise ConfigurationError("a restore goes to an index or to a time, not to both")
@@ -114,6 +125,7 @@ def restore(
     base = catalog.base_of(index)
     copied_erasures = list(catalog.erasures())
     _check_empty(data_dir)
+    new_archive = None if archive is None else NewArchive(archive)
     size = sum(file.bytes for point in catalog.points for file in (*point.tables, *point.log))
     map_size = max(DEFAULT_MAP_SIZE, _EXPANSION * size)
     store = identity.open_store(
@@ -121,8 +133,19 @@ def restore(
     )
     try:
         cluster = cluster_id or base.cluster
-        restored = _Restoring(store, catalog, base, index, report).run(cluster)
-        erased = erase_again(store, copied_erasures, node_id, restored.time_us)
+        history = secrets.token_bytes(16)
+        with TemporaryFile(dir=data_dir) as spool:
+            archived = ArchivedChunks(catalog, spool)
+            restored = _Restoring(store, catalog, base, index, report, archived).run(cluster)
+            if new_archive is None:
+                check_needs_no_archive(store.writer())
+            erased = erase_again(store, copied_erasures, node_id, restored.time_us, archived)
+            if new_archive is None:
+                forget_archive(store.writer(), restored.time_us)
+            else:
+                restored = replace(
+                    restored, archive=new_archive.fill(store, archived, history, restored.time_us)
+                )
         w = store.writer()
         if not keep_tokens:
             for token_id, _ in list(access.scan_tokens(w)):
@@ -142,10 +165,12 @@ def restore(
         journal.set_stamp(w, journal.Stamp(last, restored.time_us))
         # Released clients ignore lower terms than they have seen, also those of an earlier restore, of which
         # the backup knows nothing. The time in seconds grows faster than terms do.
-        begin_history(w, own, secrets.token_bytes(16), last, min_term=time_ns() // 1_000_000_000)
+        begin_history(w, own, history, last, min_term=time_ns() // 1_000_000_000)
         store.commit()
     finally:
         store.close()
+    if new_archive is not None and restored.archive:
+        new_archive.finish()
     finish_restore(data_dir)
     return restored
 
@@ -171,8 +196,15 @@ def _check_empty(data_dir: Path) -> None:
 
 class _Restoring:
     def __init__(
-        self, store: LmdbStore, catalog: Catalog, base: Point, index: int, report: Report | None
+        self,
+        store: LmdbStore,
+        catalog: Catalog,
+        base: Point,
+        index: int,
+        report: Report | None,
+        archived: ArchivedChunks,
     ) -> None:
+        self._archived = archived
         self._store = store
         self._target = catalog.target
         self._segments = catalog.log()
@@ -192,6 +224,7 @@ class _Restoring:
         if self._index > self._base.index:
             self._apply()
         with self._store.read() as r:
+            self._archived.check_complete(r, self._index)
             states = [state for _, _, state in partitions.scan_states(r)]
         return Restored(
             self._index,
@@ -243,6 +276,7 @@ class _Restoring:
             w = store.writer()
             journal.append(w, row.index, row.term, row.kind, row.command)
             if row.kind == journal.EntryKind.COMMAND:
+                self._archived.before_applying(w, row.command)
                 self._machine.apply(w, row.index, row.command)
             elif row.kind != journal.EntryKind.NO_OP:
                 configuration.write_applied(w, StoredConfiguration(row.index, row.command))
@@ -275,7 +309,7 @@ class _Restoring:
 
 
 def _check_batches(r: Reader) -> None:
-    """Read every batch and compare it with its hash.
+    """Read every local batch and compare it with its hash.
 
     Raises:
         StorageError: one is not what was backed up.
@@ -283,7 +317,8 @@ def _check_batches(r: Reader) -> None:
     for topic_id, partition, state in partitions.scan_states(r):
         expected = state.start_offset
         for row in partitions.index_scan(r, topic_id, partition, expected):
-            partitions.read_batch(r, row, verify=True)
+            if row.chunk is None:
+                partitions.read_batch(r, row, verify=True)
             if row.base_offset != expected:
                 break
             expected = row.next_offset

@@ -13,10 +13,12 @@ from contextlib import ExitStack
 import grpc
 
 from holdfast.backup.catalog import Catalog, Digest, Point, Segment, ordered, unbroken_from
+from holdfast.backup.objects import ObjectWriter
 from holdfast.backup.segments import Entry, LogWriter, TableWriter, check_entry, find_segment, first_of
 from holdfast.backup.targets import Target
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
+from holdfast.common.runs import runs_of
 from holdfast.errors import ClosedError, CorruptBatchError, DeadlineExceededError, InternalError
 from holdfast.v1 import cluster_pb2
 
@@ -118,7 +120,9 @@ class Taking:
             # What brokers still have of it is copied anew, with all that follows.
             after = min(after, min(lost) - 1)
             marks = [mark for mark in marks if mark.index <= after]
+        runs = [cluster_pb2.ObjectNumbers.Run(first=low, last=high) for low, high in runs_of(catalog.objects)]
         return cluster_pb2.BackupRequest(
+            objects=cluster_pb2.ObjectNumbers(runs=runs),
             erasures_after=catalog.erasures_copied(),
             after_index=after,
             copied=marks,
@@ -145,7 +149,7 @@ class Taking:
         endpoint = await self._choose()
         deadline = loop.time() + _PATIENCE_S
         while True:
-            before = self._received
+            before, objects = self._received, len(catalog.objects)
             try:
                 return await self._copy_from(endpoint, catalog)
             except grpc.aio.AioRpcError as failure:
@@ -154,7 +158,9 @@ class Taking:
                 raise ClosedError("the client has been closed") from None
             except (DeadlineExceededError, CorruptBatchError) as failed:
                 error = failed
-            if self._received > before:
+            # While the archive is down, each try still brings log entries and tables. That is no progress.
+            archive_failed = "object" in error.metadata
+            if len(catalog.objects) > objects or (self._received > before and not archive_failed):
                 deadline = loop.time() + _PATIENCE_S
                 backoff = self._connection.backoff()
             delay = backoff.delay(error)
@@ -191,6 +197,7 @@ class Taking:
         request = self._request(catalog)
         log = LogWriter(self._target)
         tables = TableWriter(self._target)
+        objects = ObjectWriter(catalog)
         begin = cluster_pb2.BackupBegin()
         call = endpoint.stream(BACKUP, request)
         try:
@@ -212,6 +219,9 @@ class Taking:
                 elif kind == "erasure":
                     await asyncio.to_thread(catalog.add_erasure, part.erasure.number, part.erasure.definition)
                     self._note(len(part.erasure.definition))
+                elif kind == "object":
+                    await asyncio.to_thread(objects.add, part.object)
+                    self._note(len(part.object.data))
                 elif kind == "end":
                     await asyncio.to_thread(log.flush)
                     await asyncio.to_thread(tables.flush)
@@ -280,6 +290,8 @@ class Taking:
             log=tuple(ordered(self._added)),
             partitions=tuple(map(Digest.of, end.partitions)),
             erasures=(end.first_erasure or 1, end.last_erasure),
+            objects=tuple((run.first, run.last) for run in end.objects.runs),
+            next_object=end.next_object,
         )
 
     def _finish(self, catalog: Catalog, point: Point) -> Point:

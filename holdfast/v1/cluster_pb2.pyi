@@ -245,16 +245,31 @@ class PartitionDigest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., digest: _Optional[bytes] = ..., digest_before: _Optional[bytes] = ..., rewrite_digest: _Optional[bytes] = ..., rewritten_at: _Optional[int] = ...) -> None: ...
 
 class BackupRequest(_message.Message):
-    __slots__ = ("after_index", "copied", "tables", "erasures_after")
+    __slots__ = ("after_index", "copied", "tables", "erasures_after", "objects")
     AFTER_INDEX_FIELD_NUMBER: _ClassVar[int]
     COPIED_FIELD_NUMBER: _ClassVar[int]
     TABLES_FIELD_NUMBER: _ClassVar[int]
     ERASURES_AFTER_FIELD_NUMBER: _ClassVar[int]
+    OBJECTS_FIELD_NUMBER: _ClassVar[int]
     after_index: int
     copied: _containers.RepeatedCompositeFieldContainer[LogMark]
     tables: bool
     erasures_after: int
-    def __init__(self, after_index: _Optional[int] = ..., copied: _Optional[_Iterable[_Union[LogMark, _Mapping]]] = ..., tables: bool = ..., erasures_after: _Optional[int] = ...) -> None: ...
+    objects: ObjectNumbers
+    def __init__(self, after_index: _Optional[int] = ..., copied: _Optional[_Iterable[_Union[LogMark, _Mapping]]] = ..., tables: bool = ..., erasures_after: _Optional[int] = ..., objects: _Optional[_Union[ObjectNumbers, _Mapping]] = ...) -> None: ...
+
+class ObjectNumbers(_message.Message):
+    __slots__ = ("runs",)
+    class Run(_message.Message):
+        __slots__ = ("first", "last")
+        FIRST_FIELD_NUMBER: _ClassVar[int]
+        LAST_FIELD_NUMBER: _ClassVar[int]
+        first: int
+        last: int
+        def __init__(self, first: _Optional[int] = ..., last: _Optional[int] = ...) -> None: ...
+    RUNS_FIELD_NUMBER: _ClassVar[int]
+    runs: _containers.RepeatedCompositeFieldContainer[ObjectNumbers.Run]
+    def __init__(self, runs: _Optional[_Iterable[_Union[ObjectNumbers.Run, _Mapping]]] = ...) -> None: ...
 
 class LogMark(_message.Message):
     __slots__ = ("index", "crc32c")
@@ -265,18 +280,30 @@ class LogMark(_message.Message):
     def __init__(self, index: _Optional[int] = ..., crc32c: _Optional[int] = ...) -> None: ...
 
 class BackupPart(_message.Message):
-    __slots__ = ("begin", "log", "tables", "end", "erasure")
+    __slots__ = ("begin", "log", "tables", "end", "erasure", "object")
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     LOG_FIELD_NUMBER: _ClassVar[int]
     TABLES_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     ERASURE_FIELD_NUMBER: _ClassVar[int]
+    OBJECT_FIELD_NUMBER: _ClassVar[int]
     begin: BackupBegin
     log: LogRows
     tables: bytes
     end: BackupEnd
     erasure: BackupErasure
-    def __init__(self, begin: _Optional[_Union[BackupBegin, _Mapping]] = ..., log: _Optional[_Union[LogRows, _Mapping]] = ..., tables: _Optional[bytes] = ..., end: _Optional[_Union[BackupEnd, _Mapping]] = ..., erasure: _Optional[_Union[BackupErasure, _Mapping]] = ...) -> None: ...
+    object: BackupObject
+    def __init__(self, begin: _Optional[_Union[BackupBegin, _Mapping]] = ..., log: _Optional[_Union[LogRows, _Mapping]] = ..., tables: _Optional[bytes] = ..., end: _Optional[_Union[BackupEnd, _Mapping]] = ..., erasure: _Optional[_Union[BackupErasure, _Mapping]] = ..., object: _Optional[_Union[BackupObject, _Mapping]] = ...) -> None: ...
+
+class BackupObject(_message.Message):
+    __slots__ = ("number", "data", "sha256")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    SHA256_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    data: bytes
+    sha256: bytes
+    def __init__(self, number: _Optional[int] = ..., data: _Optional[bytes] = ..., sha256: _Optional[bytes] = ...) -> None: ...
 
 class BackupErasure(_message.Message):
     __slots__ = ("number", "definition")
@@ -317,7 +344,7 @@ class LogRow(_message.Message):
     def __init__(self, index: _Optional[int] = ..., row: _Optional[bytes] = ..., time_us: _Optional[int] = ...) -> None: ...
 
 class BackupEnd(_message.Message):
-    __slots__ = ("index", "term", "time_us", "tables", "follows", "partitions", "first_erasure", "last_erasure")
+    __slots__ = ("index", "term", "time_us", "tables", "follows", "partitions", "first_erasure", "last_erasure", "objects", "next_object")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     TIME_US_FIELD_NUMBER: _ClassVar[int]
@@ -326,6 +353,8 @@ class BackupEnd(_message.Message):
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     FIRST_ERASURE_FIELD_NUMBER: _ClassVar[int]
     LAST_ERASURE_FIELD_NUMBER: _ClassVar[int]
+    OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_OBJECT_FIELD_NUMBER: _ClassVar[int]
     index: int
     term: int
     time_us: int
@@ -334,4 +363,6 @@ class BackupEnd(_message.Message):
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionDigest]
     first_erasure: int
     last_erasure: int
-    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., time_us: _Optional[int] = ..., tables: bool = ..., follows: bool = ..., partitions: _Optional[_Iterable[_Union[PartitionDigest, _Mapping]]] = ..., first_erasure: _Optional[int] = ..., last_erasure: _Optional[int] = ...) -> None: ...
+    objects: ObjectNumbers
+    next_object: int
+    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., time_us: _Optional[int] = ..., tables: bool = ..., follows: bool = ..., partitions: _Optional[_Iterable[_Union[PartitionDigest, _Mapping]]] = ..., first_erasure: _Optional[int] = ..., last_erasure: _Optional[int] = ..., objects: _Optional[_Union[ObjectNumbers, _Mapping]] = ..., next_object: _Optional[int] = ...) -> None: ...

@@ -302,6 +302,15 @@ def restore(
             "--cluster-id", metavar="ID", help="The ID of the new cluster. Default: the ID in the backup."
         ),
     ] = None,
+    archive: Annotated[
+        str | None,
+        typer.Option(
+            "--archive",
+            metavar="LOCATION",
+            help="An empty directory or s3://bucket/folder for the archive of the new cluster. Required if a "
+            "topic uses the archive.",
+        ),
+    ] = None,
     without_tokens: Annotated[
         bool,
         typer.Option(
@@ -336,6 +345,7 @@ def restore(
             cluster_id=cluster_id,
             report=shown.show,
             keep_tokens=not without_tokens,
+            archive=archive,
         )
     finally:
         shown.clear()
@@ -353,6 +363,7 @@ def restore(
                 "partitions": done.partitions,
                 "records": done.records,
                 "data_dir": str(data_dir),
+                "archive": done.archive,
                 "node_id": node_id,
                 "cluster_id": done.cluster,
             }
@@ -363,6 +374,10 @@ def restore(
         f"{counted(done.records, 'record')} in {counted(done.partitions, 'partition')}"
     )
     say(f"the data up to log index {done.checked} matches the checksums that the cluster reported")
+    if done.archive:
+        say(f"the archive of the new cluster is {done.archive}")
+    elif archive is not None:
+        say(f"{archive} was not used, because the cluster had no archive at that log index")
     if done.delayed:
         say(
             f"{done.delayed:,} delayed records wait; {done.overdue:,} are overdue and will be delivered at "

@@ -3,7 +3,7 @@
 Log entries never change and are most of it, so they go first, each piece from a short read. Only then is the
 state read, from one transaction that stays open until its tables are sent: these refer to entries that were
 there before, or that are sent from the same transaction. Retention may drop entries meanwhile; what the state
-still wants at the end cannot be among them.
+still wants at the end cannot be among them. The archive's objects follow when that transaction has ended.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import os
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, aclosing, contextmanager
 from typing import TypeVar
 
 from holdfast.cluster import commands
@@ -24,9 +24,11 @@ from holdfast.errors import FailedPreconditionError, OverloadedError, StorageErr
 from holdfast.rpc.access.rules import administer
 from holdfast.rpc.node.events import BackupSent
 from holdfast.rpc.node.handlers import Context
+from holdfast.rpc.services.admin.backup_objects import list_objects, object_parts
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.storage import configuration, erasures, journal, snapshot
+from holdfast.storage.archive import ObjectRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Store, Table
 from holdfast.v1 import cluster_pb2
@@ -116,6 +118,13 @@ class BackupService(Service):
                     sent += size
             finally:
                 state.close()
+            async with aclosing(object_parts(self._node, request, state.objects)) as parts:
+                async for part in parts:
+                    await stream.turn()
+                    size = part.ByteSize()
+                    with stream.sending(size):
+                        yield part
+                    sent += size
             yield cluster_pb2.BackupPart(end=state.end)
             if self._emit is not None:
                 self._emit(BackupSent(sent, self._clock.monotonic() - started))
@@ -255,6 +264,7 @@ class _State:
         self._context: AbstractContextManager[Reader] | None = None
         self._parts: Iterator[cluster_pb2.BackupPart] | None = None
         self.end = cluster_pb2.BackupEnd()
+        self.objects: list[ObjectRow] = []
 
     def next(self) -> cluster_pb2.BackupPart | None:
         """The next part; None after the last one.
@@ -327,6 +337,7 @@ class _State:
             first_erasure=next(erasures.scan_definitions(r), (0, b""))[0],
             last_erasure=erasures.summary(r).last_number,
         )
+        self.objects = list_objects(r, self.end)
 
 
 def _time_us(value: bytes) -> int:

@@ -1,5 +1,7 @@
 """The steps of an erasure, as leaders plan them and the state machine applies them."""
 
+from unittest.mock import Mock
+
 from holdfast.backup.erasing import erase_again
 from holdfast.cluster.commands import carries_batches, encode_op
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_all
@@ -139,5 +141,5 @@ def test_restored_data_from_before_an_upgrade_is_erased_too():
     bus.publish("t", record(b"gone", b"ada"), record(b"v", b"bob"))
     journal.set_term_and_vote(bus.w, 1, None)
     erasure = erasures_pb2.Erasure(erase_id=b"id", patterns=["*"], key_hashes=[hash_key(b"ada")])
-    assert erase_again(bus.store, [(7, erasure.SerializeToString())], "n1", bus.time_us) == 1
+    assert erase_again(bus.store, [(7, erasure.SerializeToString())], "n1", bus.time_us, Mock()) == 1
     assert held(bus, "t") == [(b"bob", b"v")]

@@ -1,0 +1,106 @@
+"""Gives a restore the chunks of archived records. It reads the backup, and never the old archive."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import IO
+
+from msgspec.structs import replace
+
+from holdfast.backup.catalog import Catalog
+from holdfast.backup.objects import read_object
+from holdfast.cluster.commands import decode_entry
+from holdfast.errors import StorageError
+from holdfast.storage import archive, chunks, partitions, rewrites, topics
+from holdfast.storage.archive import ChunkRow
+from holdfast.storage.chunks import Packed
+from holdfast.storage.partitions import IndexRow
+from holdfast.storage.port import Reader
+
+#: A search for copies reads the chunks of their originals too.
+_CACHED_CHUNKS = 16
+
+
+class ArchivedChunks:
+    """Finds the bytes of chunks, in the backup's objects or among those that the restore has packed.
+
+    Args:
+        spool: a temporary file for the chunks that the restore packs.
+
+    Attributes:
+        rows: the ``ChunkSource`` of the restored store.
+    """
+
+    def __init__(self, catalog: Catalog, spool: IO[bytes]) -> None:
+        self._catalog, self._spool = catalog, spool
+        #: The position of each chunk in the spool, by the chunk's hash.
+        self._spooled: dict[bytes, int] = {}
+        self.rows = lru_cache(_CACHED_CHUNKS)(self._unpack)
+
+    def add(self, packed: Packed) -> None:
+        """Keep a chunk that is in none of the backup's objects."""
+        self._spooled[packed.chunk.check] = self._spool.seek(0, os.SEEK_END)
+        self._spool.write(packed.data)
+
+    def before_applying(self, r: Reader, entry: bytes) -> None:
+        """Keep the chunks that a log entry stores in an object that came and went between two backups."""
+        if archive.read_location(r) is None:
+            return
+        for each in decode_entry(entry)[1]:
+            for stored in each.op.store_chunks.chunks:
+                chunk = archive.decode_chunk(stored.row)
+                if self._has(chunk):
+                    continue
+                if not stored.replaces:
+                    self._pack_local(r, chunk)
+                elif self._has(old := archive.decode_chunk(stored.replaces)):
+                    self.add(Packed(old, self._read(old)))
+
+    def check_complete(self, r: Reader, index: int) -> None:
+        """Check that every chunk of the state at a log index is at hand.
+
+        Raises:
+            StorageError: one is not; the message names its offsets.
+        """
+        for chunk in archive.scan_chunks(r):
+            if not self._has(chunk) and (topic := topics.read(r, chunk.topic_id)) is not None:
+                raise StorageError(
+                    f"the backup at {self._catalog.target} lacks archive object {chunk.object_number}, which "
+                    f"holds offsets {chunk.base_offset} to {chunk.next_offset - 1} of topic {topic.name!r} "
+                    f"partition {chunk.partition} at log index {index}; run `holdfast backup verify`, and "
+                    "restore one of the points that `holdfast backup list` shows"
+                )
+
+    def of_object(self, wanted: Sequence[ChunkRow]) -> list[Packed]:
+        """Return checked chunks that lie in one object, with at most one request to the backup."""
+        in_backup = any(chunk.check not in self._spooled for chunk in wanted)
+        whole = read_object(self._catalog, wanted[0].object_number) if in_backup else b""
+        found = [Packed(chunk, self._read(chunk, whole)) for chunk in wanted]
+        for chunk, data in found:
+            chunks.check(chunk, data)
+        return found
+
+    def _has(self, chunk: ChunkRow) -> bool:
+        return chunk.check in self._spooled or chunk.object_number in self._catalog.objects
+
+    def _unpack(self, chunk: ChunkRow) -> list[IndexRow]:
+        return chunks.unpack(chunk, self._read(chunk))
+
+    def _read(self, chunk: ChunkRow, whole: bytes = b"") -> bytes:
+        if chunk.check in self._spooled:
+            self._spool.seek(self._spooled[chunk.check])
+            return self._spool.read(chunk.length)
+        if whole:
+            return whole[chunk.position : chunk.position + chunk.length]
+        name = self._catalog.objects[chunk.object_number]
+        return self._catalog.target.read_range(name, chunk.position, chunk.length)
+
+    def _pack_local(self, r: Reader, chunk: ChunkRow) -> None:
+        place = chunk.topic_id, chunk.partition
+        first = partitions.index_at(r, *place, chunk.base_offset)
+        # Without these local batches, the state machine is about to refuse the operation.
+        if first is not None and first.chunk is None and topics.read(r, chunk.topic_id) is not None:
+            rows = rewrites.rows_between(r, *place, chunk.base_offset, chunk.next_offset)
+            self.add(chunks.pack([replace(row, data=partitions.read_batch(r, row)) for row in rows]))

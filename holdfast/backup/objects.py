@@ -1,0 +1,50 @@
+"""Keeps the objects of a cluster's archive in its backup. An object never changes, so it is copied once."""
+
+from __future__ import annotations
+
+import hashlib
+
+from holdfast.backup.catalog import Catalog, DamagedFileError
+from holdfast.backup.layout import object_name
+from holdfast.errors import CorruptBatchError
+from holdfast.v1 import cluster_pb2
+
+
+class ObjectWriter:
+    """Joins the pieces that a broker sends, and writes each complete object."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
+        self._pieces: list[bytes] = []
+
+    def add(self, piece: cluster_pb2.BackupObject) -> None:
+        """Take the next piece.
+
+        Raises:
+            CorruptBatchError: the object is not what the broker has read.
+        """
+        self._pieces.append(piece.data)
+        if not piece.sha256:
+            return
+        data, self._pieces = b"".join(self._pieces), []
+        if hashlib.sha256(data).digest() != piece.sha256:
+            raise CorruptBatchError(f"archive object {piece.number} was damaged in transit; retry the backup")
+        name = object_name(piece.number, data)
+        self._catalog.target.write(name, data)
+        self._catalog.objects[piece.number] = name
+
+
+def read_object(catalog: Catalog, number: int) -> bytes:
+    """Return an object that the catalog lists.
+
+    Raises:
+        StorageError: its file is damaged, or cannot be read.
+    """
+    name = catalog.objects[number]
+    data = catalog.target.read(name)
+    if object_name(number, data) != name:
+        raise DamagedFileError(
+            f"{name} of the backup at {catalog.target} is damaged; delete that file, and the next backup "
+            "copies it again if the archive still has it"
+        )
+    return data
