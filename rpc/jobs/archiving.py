@@ -20,6 +20,7 @@ from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Pace, Refusals
 from holdfast.rpc.settings import MIB
 from holdfast.storage import chunks, topics
 from holdfast.storage.archive import ChunkRow
+from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
@@ -141,12 +142,11 @@ class Archiving(_ArchiveJob):
             except HoldfastError as error:
                 failed[topic.id] = error
                 self.node.archive.problems[self.name] = error.message
-            await asyncio.sleep(0)
         return uploaded
 
     async def _is_due(self, topic: TopicRow) -> bool:
         node, now_us = self.node, self.node.bridge.stamp_us()
-        found = await self._read(lambda r: waiting(r, topic, now_us))
+        found = await self._search(lambda r: waiting(r, topic, now_us))
         return bool(found.records) and (
             is_worth_an_object(found, topic, now_us, node.archive.sizes) or not node.engine.status().has_room
         )
@@ -176,7 +176,7 @@ class Archiving(_ArchiveJob):
 
     async def _pack(self, topic: TopicRow) -> list[chunks.Packed]:
         now_us, packed = self.node.bridge.stamp_us(), []
-        draft = await self._read(lambda r: ObjectDraft(r, topic, now_us, self.node.archive.sizes))
+        draft = await self._search(lambda r: ObjectDraft(r, topic, now_us, self.node.archive.sizes))
         while rows := await self._read(draft.next_chunk):
             packed.append(await asyncio.to_thread(chunks.pack, rows))
         # A reader can fetch adjacent chunks of its partition with one request.
@@ -192,11 +192,18 @@ class Archiving(_ArchiveJob):
             await asyncio.sleep(_PACE.rest_after(node.clock.monotonic() - began))
 
     async def _read(self, read: Callable[[Reader], _T]) -> _T:
-        def attempt() -> _T:
-            with self.node.store.read() as reader:
-                return read(reader)
+        return await self.node.bridge.read_repaired(lambda: self._attempt(read), STEP_TIMEOUT_S)
 
-        return await self.node.bridge.read_repaired(attempt, STEP_TIMEOUT_S)
+    async def _search(self, read: Callable[[Reader], _T]) -> _T:
+        """Read like ``_read``, but in a thread, because a search of many partitions would delay clients."""
+        try:
+            return await asyncio.to_thread(self._attempt, read)
+        except DamagedRowError:
+            return await self._read(read)
+
+    def _attempt(self, read: Callable[[Reader], _T]) -> _T:
+        with self.node.store.read() as reader:
+            return read(reader)
 
 
 def _steps(uploaded: Sequence[ChunkRow]) -> Iterator[Sequence[ChunkRow]]:

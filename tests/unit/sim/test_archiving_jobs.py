@@ -10,7 +10,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.records import decode_batch
 from holdfast.rpc.archive.bucket import MemoryBucket
-from holdfast.storage import archive, partitions
+from holdfast.storage import archive, journal, partitions
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2
 from tests.unit.state.archive_kit import source
@@ -181,6 +181,36 @@ def test_a_new_leader_goes_on_and_deletes_only_the_late_upload(cluster):
     cluster.bucket.objects |= late | foreign
     cluster.at_leader(cluster.leader.archive.sweep())
     assert cluster.bucket.objects == kept
+
+
+@pytest.mark.parametrize("table", [Table.INDEX, Table.JOURNAL])
+def test_the_leader_repairs_its_damage_before_the_upload(cluster, table):
+    cluster.publish()
+    cluster.sim.run_for(1)
+    store = cluster.leader.store
+    row = partitions.index_at(store.writer(), 1, 0, 0)
+    if table is Table.INDEX:
+        assert store.damage(table, partitions.row_key(row), 3)
+    else:
+        assert store.damage(table, journal.row_key(row.log_index), 8 * (row.position + row.length - 1))
+    cluster.set()
+    cluster.limit(archive_after_ms=1)
+    assert cluster.archived() == VALUES
+
+
+def test_a_broker_with_an_empty_disk_copies_only_local_data(cluster):
+    cluster.begin()
+    cluster.archived()
+    name, chunks = (
+        cluster.sim.followers()[0].node_id,
+        list(archive.scan_chunks(cluster.leader.store.writer())),
+    )
+    cluster.bucket.down = True
+    cluster.sim.crash(name)
+    cluster.sim.wipe(name)
+    cluster.sim.start(name)
+    cluster.wait(lambda: list(archive.scan_chunks(cluster.sim.nodes[name].store.writer())) == chunks)
+    assert not cluster.sim.nodes[name].store.writer().count(Table.REFS)
 
 
 def test_a_second_cluster_is_refused_the_location_litestream_454(cluster):

@@ -3,11 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
+from holdfast.cluster.archive.planning import ObjectDraft, Sizes, waiting
 from holdfast.cluster.erasure.vacuum import vacuum
 from holdfast.cluster.state.archive_ops import store_op
 from holdfast.cluster.state.digest import read_digests
 from holdfast.cluster.state.retention import plan_trims
-from holdfast.storage import archive, chunks, journal, partitions, rewrites, snapshot, topics
+from holdfast.storage import archive, chunks, journal, lineage, partitions, rewrites, snapshot, topics
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.digests import recompute_digest
 from holdfast.storage.memory_store import MemoryStore
@@ -182,6 +183,26 @@ def test_a_missing_row_of_a_chunk_is_damage_and_no_gap():
     archive.drop_chunk(replica.w, archive_topic(replica, 1, objects)[1], 0)
     with pytest.raises(DamagedRowError, match="table chunks"):
         list(rewrites.rows_between(loaded(replica, objects), 1, 0, 0, 20))
+
+
+def test_a_draft_takes_the_oldest_due_chunks_and_no_chunk_spans_hours():
+    replica = Replica()
+    replica.topic(partitions=2)
+    enable(replica, 1)
+    for partition, pause_us in (1, 0), (1, 0), (0, 0), (1, 2 * 3_600_000_000), (0, 0):
+        replica.time_us += pause_us
+        replica.do(append(1, [(partition, 1)]))
+    topic = topics.read(replica.w, 1)
+
+    def drafted(sizes):
+        draft = ObjectDraft(replica.w, topic, replica.time_us, sizes)
+        return [(rows[0].partition, len(rows)) for rows in iter(lambda: draft.next_chunk(replica.w), [])]
+
+    assert waiting(replica.w, topic, replica.time_us).records == 4
+    assert drafted(Sizes()) == [(1, 2), (1, 1), (0, 1)]
+    assert drafted(Sizes(chunk_bytes=1, object_bytes=1)) == [(1, 1)]
+    lineage.note_dead_letters(replica.w, 1)
+    assert drafted(Sizes()) == []
 
 
 def test_the_rules_of_the_topic_setting():
