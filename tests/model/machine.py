@@ -170,6 +170,14 @@ class Shop(RuleBasedStateMachine):
     async def compact(self):
         await self._compact()
 
+    @step(records=records)
+    async def archive(self, records=()):
+        """Publish some records, and move them to the archive with all earlier ones."""
+        if records:
+            await self._publish(ORDERS, records)
+        await self.system.archive(ORDERS, "ledger", "archive")
+        self.model.archive(ORDERS)
+
     @step(topics=one_of(TOPICS, SOURCES, (PRICES,), (GROUP_LETTERS,)), key=keys)
     async def erase(self, topics, key):
         listed = self.model.listed(*topics)
@@ -195,7 +203,7 @@ class Shop(RuleBasedStateMachine):
         await self.system.run_job(Retention)
         await self.bus.change_topic(topic, retention_ms=0)
         self.model.expire(topic, index)
-        if any(record.index < index for record in self.model.log(topic)):
+        if any(record.trimmed for record in self.model.log(topic)):
             self._expired.add(topic)
 
     @step(topic=sources, records=records)

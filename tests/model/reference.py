@@ -39,6 +39,7 @@ class Record:
     trimmed: bool = False  # Retention has passed the offset, whatever removed the record.
     original: "Record | None" = None  # A dead letter or a copy was made of this record.
     addressee: str = ""  # A redriven copy is for this group.
+    chunk_end: int = 0  # If the record is archived, this is the index behind the last record of its chunk.
 
     @property
     def is_deletion(self):
@@ -188,10 +189,16 @@ class Model:
                 ours.add(record)
         return {record.topic for record in ours if not record.removed} - set(topics)
 
+    def archive(self, topic):
+        """Put a topic's local records into one chunk. The only effect is that they expire together."""
+        for record in self.topics[topic]:
+            if not (record.chunk_end or record.trimmed):
+                record.chunk_end = self.topics[topic][-1].index + 1
+
     def expire(self, topic, before):
         replays = [group.replay for group in self.groups.values() if group.replay]
         for record in self.log(topic):
-            if record.index < before:
+            if record.index < before and record.chunk_end <= before:
                 for reader in (*self.groups.values(), *self.routes.values(), *replays):
                     if reader.states.get(record) in WAITING:
                         # The brokers count offsets, so they may count a record that nobody needed.

@@ -144,3 +144,24 @@ def test_a_schema_stops_new_records_and_copies_but_no_deletion_or_redrive():
         shop.set_schema(["ledger"], None)
         shop.check_status()
         shop.redrive()
+
+
+def test_every_reader_begins_with_archived_records_that_are_not_cached():
+    with started(ordering="key", orders=[("a", LARGE, 1), ("b", SMALL, 2)]) as shop:
+        shop.archive([("c", LARGE, 3), ("a", SMALL, 1)])
+        for read in (
+            lambda: shop.read(ORDERS, ("day", 2, 3)),
+            lambda: shop.consume("http", {"a": "reject", "b": "park"}),
+            lambda: shop.resolve("dead_letter", key="b"),
+            lambda: shop.start_replay("audit", ("day", 1, 3)),
+            lambda: shop.seek("audit", ORDERS, ("cut", 1, None)),
+            shop.run_routes,
+            shop.read_tables,
+            shop.check_status,
+        ):
+            shop.restart()
+            shop.system.bucket.requests.clear()
+            read()
+            assert shop.system.bucket.requests["read"]
+        shop.redrive()
+        shop.expire(ORDERS, 1)
