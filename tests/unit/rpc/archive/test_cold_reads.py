@@ -12,7 +12,8 @@ from holdfast.client.transport.connection import Connection
 from holdfast.cluster.archive.planning import Sizes
 from holdfast.errors import StorageError, UnavailableError
 from holdfast.records import partition_for
-from holdfast.rpc.archive.cache import MIN_CHUNKS, SWEEP_S
+from holdfast.rpc.archive.cache import MIN_CHUNKS, SWEEP_S, ChunkCache
+from holdfast.rpc.jobs.erasing import Erasing
 from holdfast.rpc.jobs.routing import Routing
 from holdfast.storage import archive, partitions
 from tests.model.readers import event_time
@@ -309,3 +310,46 @@ async def test_a_replay_warns_of_an_outage_and_goes_on_after_it(system, topic, m
     assert not blamed
     system.bucket.down = False
     assert await reading == places
+
+
+async def erase(system, key):
+    erasing = asyncio.create_task(system.bus.erase(["cold"], [key]))
+    while not erasing.done():
+        await asyncio.sleep(0.1)
+        await system.run_job(Erasing)
+    assert erasing.result().records
+
+
+@virtual
+async def test_an_object_is_replaced_under_a_reader_redpanda_15422(system):
+    places = await fill(system)
+    node, topic_id = system.node, chunks(system)[0].topic_id
+    # This cache stands for that of a follower, whose fetches the erase does not share.
+    cache = ChunkCache(node.bridge.loop, node.store, node.archive.load, lambda: node.catch_up(1), 1 << 20)
+
+    def is_removed():
+        with node.store.read() as reader:
+            return partitions.index_at(archive.with_chunks(reader, cache.rows), topic_id, 0, 1).is_removed(1)
+
+    system.bucket.latency = 20
+    reading = asyncio.create_task(cache.read(is_removed))
+    await asyncio.sleep(1)
+    system.bucket.latency = 0
+    await erase(system, "k1")
+    assert not reading.done()
+    assert await reading
+    assert await replayed(system) == [place for place in places if place[1] % CHUNK != 1]
+
+
+@virtual
+async def test_waiting_records_that_are_erased_in_many_chunks_are_not_delivered(system):
+    await fill(system, each=2 * MIN_CHUNKS * CHUNK)
+    await define(system, ordering="key")
+    system.node.chunks.max_bytes = 0
+    async with system.bus.join("g") as member:
+        held = await take(member, ack=False)
+        await erase(system, "k1")
+        for record in held:
+            record.ack()
+        found = await take(member)
+    assert sorted(each.offset for each in found) == [n for n in range(CHUNK, 32) if n % CHUNK != 1]
