@@ -22,6 +22,7 @@ PAGES = (
     "operate/brokers.md",
     "operate/security.md",
     "operate/standby.md",
+    "operate/archive.md",
 )
 
 #: A block after `<!-- walk -->` is typed into the one shell of its page; the block after `<!-- prints -->` is

@@ -224,3 +224,18 @@ async def test_a_replay_that_waits_until_retention_overtakes_it(watched: Watched
         await watched.stays(1, some("holdfast_named_replay_missed", 1))
         await bus.cancel_replay("fix")
     watched.expect("HoldfastReplayMissed", tmp_path)
+
+
+@pytest.mark.slow
+async def test_an_archive_that_is_not_mounted(watched: Watched, tmp_path: Path) -> None:
+    async with holdfast.connect(watched.cluster.endpoints) as bus:
+        await bus.create_topic("history", partitions=1)
+        await bus.publish("history", b"1")
+        await bus.set_archive(tmp_path / "archive")
+        await watched.stays(10)
+        (tmp_path / "archive").rename(tmp_path / "away")
+        await bus.change_topic("history", archive_after_ms=1)
+        await watched.stays(6, some("holdfast_archive_failing", 1))
+        (tmp_path / "away").rename(tmp_path / "archive")
+        await watched.stays(0, some("holdfast_archive_lag_seconds", 0, "history"))
+    watched.expect("HoldfastArchiveFails", tmp_path)

@@ -5,6 +5,8 @@ import pytest
 import holdfast
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, UnknownTopicError
 from holdfast.operations.checkup import check_up
+from holdfast.rpc.telemetry import gauges
+from holdfast.rpc.telemetry.source import GaugeSource
 from holdfast.testing import TestBus
 
 
@@ -33,6 +35,26 @@ async def test_the_status_follows_records_into_the_archive_without_a_request(tes
         assert await titles(client) == []
         assert bucket.requests.total() == requests
     assert topic.stored_bytes == sum(len(data) for name, data in bucket.objects.items() if "/" in name)
+
+
+async def test_the_metrics_move_bytes_from_the_topic_to_the_archive(test, client, bucket):
+    node = test._node.services.node
+
+    def scrape():
+        source = GaugeSource(
+            node.store, node.engine.status, node.admission, gauges.GroupsMoment, stamp_us=test.clock.wall_us
+        )
+        pairs = [
+            line.split('{topic="t"} ') for line in gauges.text(source()).splitlines() if '{topic="t"}' in line
+        ]
+        return {name.removeprefix("holdfast_"): round(float(value)) for name, value in pairs}
+
+    await test.advance("15m")
+    before = scrape()
+    assert before["topic_bytes"] == before["archive_waiting_bytes"] > 0
+    assert (before["archive_lag_seconds"], before["archive_stored_bytes"]) == (300, 0)
+    await test.advance("15m")
+    assert [name for name, value in scrape().items() if value] == ["archive_stored_bytes"]
 
 
 async def test_nothing_is_reported_as_archived_without_an_upload(test, client, bucket):
