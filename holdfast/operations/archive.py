@@ -21,6 +21,8 @@ def of_archive(status: ArchiveStatus) -> Iterator[Finding]:
         yield _warning(f"Broker {node_id} cannot read the archive", advice)
     if status.problem:
         yield _warning("Archiving fails", f"Records stay on the brokers' disks. The cause: {status.problem}")
+    if status.read_problem:
+        yield _warning("Readers cannot get archived records", f"The cause: {status.read_problem}")
     latest = max(status.topics, key=lambda topic: topic.waiting_seconds, default=None)
     if latest is not None and latest.waiting_seconds > _BEHIND_SECONDS:
         title = f"The archive of {latest.name} is {duration(latest.waiting_seconds)} behind"

@@ -23,7 +23,7 @@ class GetArchiveStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ArchiveStatus(_message.Message):
-    __slots__ = ("location", "unconfirmed", "problem", "topics", "expired_objects", "inherited_objects")
+    __slots__ = ("location", "unconfirmed", "problem", "topics", "expired_objects", "inherited_objects", "read_problem")
     class UnconfirmedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -37,13 +37,15 @@ class ArchiveStatus(_message.Message):
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     INHERITED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    READ_PROBLEM_FIELD_NUMBER: _ClassVar[int]
     location: str
     unconfirmed: _containers.ScalarMap[str, str]
     problem: str
     topics: _containers.RepeatedCompositeFieldContainer[ArchivedTopic]
     expired_objects: int
     inherited_objects: int
-    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ...) -> None: ...
+    read_problem: str
+    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ..., read_problem: _Optional[str] = ...) -> None: ...
 
 class ArchivedTopic(_message.Message):
     __slots__ = ("name", "archive_after_ms", "records", "stored_bytes", "waiting_records", "waiting_bytes", "waiting_ms", "stays_local")

@@ -45,6 +45,8 @@ _CLIENT_RETRY_MS = 200
 _UNREAD_S = 5.0
 #: Chunks that were not used between two sweeps are dropped. So erased records leave the memory too.
 SWEEP_S = 30.0
+#: A failed fetch is reported for this long, unless its chunk arrives after all.
+_PROBLEM_S = 60.0
 
 
 @dataclass(slots=True)
@@ -55,7 +57,7 @@ class _Entry:
 
 
 class ChunkCache:
-    """Keeps the most recently used chunks up to a size. Only ``rows`` may be called from another thread.
+    """Keeps the most recently used chunks up to a size. Other threads may use ``rows`` and ``problem``.
 
     Args:
         load: downloads and checks a chunk.
@@ -91,6 +93,13 @@ class ChunkCache:
         self._refetched = 0
         self._sweeper: asyncio.TimerHandle | None = None
         self._failure_lines = LogLimit(3)
+        self._last_failure: tuple[ChunkRow | None, str, float] = None, "", 0.0
+
+    @property
+    def problem(self) -> str:
+        """Return why a recent fetch has failed, or else an empty text."""
+        _, message, until = self._last_failure
+        return message if message and self._loop.time() < until else ""
 
     def rows(self, chunk: ChunkRow) -> Rows:
         """Return a chunk's rows, as the store's ``ChunkSource``. A miss begins a fetch if there is room.
@@ -200,6 +209,8 @@ class ChunkCache:
             return UnavailableError("the broker is stopping; use another one")
         finally:
             del self._fetches[chunk]
+        if self._last_failure[0] == chunk:
+            self._last_failure = None, "", 0.0
         if rows:
             self._add(chunk, rows)
         self._wake(chunk)
@@ -222,6 +233,7 @@ class ChunkCache:
             del self._failures[chunk]
             self._wake(chunk)
 
+        self._last_failure = chunk, cause.message, self._loop.time() + _PROBLEM_S
         if self._failure_lines.allows(self._loop.time()):
             logger.warning("archived records cannot be read: %s", cause)
         metadata = {**cause.metadata, "archived_offset": str(chunk.base_offset)}

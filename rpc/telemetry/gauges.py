@@ -147,6 +147,7 @@ class BrokerGauges:
     named_replays: tuple[replays_pb2.NamedReplay, ...] = ()
     clock_ahead_s: float = 0.0
     archive_fails: bool = False
+    archive_cache: int = 0
 
 
 #: The values of a series' labels, and its own.
@@ -537,6 +538,12 @@ GAUGES = (
         "s",
         "Time for which the oldest local record of a topic has been old enough for the archive",
         lambda t: t.waiting_ms / 1000,
+    ),
+    _one(
+        "holdfast.archive.cache",
+        "By",
+        "Memory of the archived records that this broker has cached for its readers",
+        lambda g: g.archive_cache,
     ),
     _one(
         "holdfast.archive.failing",

@@ -70,7 +70,9 @@ class GaugeSource:
         spent_turns: Callable[[], int] = int,
         stalls: Callable[[], int] = int,
         archive_problem: Callable[[], str] = str,
+        archive_cache: Callable[[], int] = int,
     ) -> None:
+        self._archive_cache = archive_cache
         self._archive_problem = archive_problem
         self._spent_turns = spent_turns
         self._stalls = stalls
@@ -102,6 +104,7 @@ class GaugeSource:
                     status_waiting=self._status_waiting(),
                     spent_turns=self._spent_turns(),
                     stalls=self._stalls(),
+                    archive_cache=self._archive_cache(),
                     archive_fails=bool(self._archive_problem())
                     or _check_failed(self._store, self._status().node_id),
                     routes=_routes(self._store) if gauges.is_leader else (),

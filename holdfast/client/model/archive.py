@@ -39,7 +39,8 @@ class ArchiveStatus:
         location: the URL or the directory. It is empty if the cluster has no archive.
         unconfirmed: the reason for each broker that is not known to read the location. No record moves
             until each voting broker has read it once.
-        problem: why the leader's work on the archive fails now, or empty.
+        problem: why the leader's uploads or deletions fail now, or empty.
+        read_problem: why the leader could not fetch records for a reader within the last minute, or empty.
         topics: the topics that have ``archive_after_ms`` or archived records.
         expired_objects: the number of objects that are no longer needed, and that the leader will delete.
         inherited_objects: the number of unneeded objects from before a recovery, which stay until
@@ -49,6 +50,7 @@ class ArchiveStatus:
     location: str
     unconfirmed: Mapping[str, str]
     problem: str
+    read_problem: str
     topics: tuple[ArchivedTopic, ...]
     expired_objects: int
     inherited_objects: int
@@ -109,5 +111,11 @@ def from_status(status: pb.ArchiveStatus) -> ArchiveStatus:
     )
     unconfirmed = dict(sorted(status.unconfirmed.items()))
     return ArchiveStatus(
-        status.location, unconfirmed, status.problem, topics, status.expired_objects, status.inherited_objects
+        status.location,
+        unconfirmed,
+        status.problem,
+        status.read_problem,
+        topics,
+        status.expired_objects,
+        status.inherited_objects,
     )

@@ -69,9 +69,10 @@ class ArchiveService(Service):
             if found := await self._bridge.read_repaired(partial(self._describe, row), timeout):
                 status.topics.append(found)
                 await asyncio.sleep(0)
-        status.problem = self._node.archive.problem
+        status.problem, status.read_problem = self._node.archive.problem, self._node.chunks.problem
         if not self._policy.shows(ADMINISTER):
             status.location, status.problem = _HIDDEN, status.problem and _HIDDEN
+            status.read_problem = status.read_problem and _HIDDEN
             status.unconfirmed.update(dict.fromkeys(status.unconfirmed, _HIDDEN))
         return status
 

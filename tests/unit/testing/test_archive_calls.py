@@ -3,7 +3,7 @@
 import pytest
 
 import holdfast
-from holdfast.errors import FailedPreconditionError, InvalidArgumentError, UnknownTopicError
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError, StorageError, UnknownTopicError
 from holdfast.operations.checkup import check_up
 from holdfast.rpc.telemetry import gauges
 from holdfast.rpc.telemetry.source import GaugeSource
@@ -107,6 +107,18 @@ async def test_verify_takes_neither_an_outage_nor_retention_for_damage(test, cli
 
     monkeypatch.setattr(bucket, "before", expire)
     assert await client.verify_archive() == holdfast.ArchiveReport()
+
+
+async def test_damage_that_a_reader_meets_needs_a_person(test, client, bucket):
+    await test.advance("30m")
+    (name,) = (name for name in bucket.objects if "/" in name)
+    bucket.objects[name] = b"rot"
+    node = test._node.services.node
+    node.store.chunks = node.chunks.rows  # Read through the cache, as a real broker does.
+    with pytest.raises(StorageError):
+        await anext(client.replay("t"))
+    assert "offsets 0 to 0" in (await client.archive_status()).read_problem
+    assert await titles(client) == ["Readers cannot get archived records"]
 
 
 async def test_only_naming_the_setting_changes_it(test, client, bucket):
