@@ -10,7 +10,9 @@ from holdfast.cluster.state.retention import plan_trims
 from holdfast.storage import cursors, groups, partitions
 from holdfast.v1 import bus_pb2, log_pb2
 
+from .archive_kit import archive_topic
 from .replica_kit import Replica
+from .rewrite_kit import framed, put, removal
 from .settle_kit import flow, grow, settle, sweep
 
 
@@ -68,3 +70,15 @@ def test_a_trim_for_many_groups_counts_in_steps_and_drops_last():
         replica.do(encode_op(op))
         seen.append((counts(replica), partitions.read_state(replica.w, 1, 0).start_offset))
     assert seen == [([8, 8, 8, 0, 0], 0), ([8, 8, 8, 8, 8], 10)]
+
+
+def test_a_trim_counts_archived_records_but_not_the_erased_ones():
+    replica = Replica()
+    replica.topic("t")
+    for n in range(6):
+        replica.do(put(1, f"a={n}", f"b={n}"))
+    define(replica, "a")
+    replica.do(framed(removal(replica.w, 1, 1, 2)))
+    archive_topic(replica, 1, {}, below=8)
+    replica.do(encode_op(log_pb2.Op(trim=log_pb2.TrimOp(topic_id=1, before_offset=10, groups_behind=["a"]))))
+    assert counts(replica) == [8]
