@@ -151,7 +151,9 @@ class ChunkCache:
             # A chunk that was missed twice is held to the end, so a read ends however small the cache is.
             held = {each: rows for each, rows in held.items() if misses[each] > 1}
             misses[chunk] = misses.get(chunk, 0) + 1
-            fetched = self._failures.get(chunk) or await asyncio.shield(self._begin(chunk))
+            if chunk in self._failures:
+                raise self._failures[chunk].copy()
+            fetched = await asyncio.shield(self._begin(chunk))
             if isinstance(fetched, HoldfastError):
                 raise fetched.copy()
             if fetched:
