@@ -69,7 +69,9 @@ class ObjectStore(Target):
 
     def write(self, name: str, data: bytes) -> None:
         try:
-            self._obstore.put(self._store, name, data)
+            # The parts of an interrupted multipart upload stay in the store, where no listing shows them,
+            # so neither retention nor an erase could delete their records.
+            self._obstore.put(self._store, name, data, use_multipart=False)
         except self._errors as error:
             raise self._failure("write", name, error) from error
 

@@ -18,6 +18,7 @@ import pytest
 import holdfast
 from holdfast.backup import prune, restore, verify
 from holdfast.backup.targets import open_target
+from holdfast.chaos.s3.servers import FileServer
 from holdfast.errors import ConfigurationError, FailedPreconditionError, StorageError
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.settings import make
@@ -129,3 +130,14 @@ def test_a_connection_that_breaks_in_the_middle_of_an_object_is_retriable(
         with pytest.raises(StorageError) as broken:
             open_target(f"{bucket}/bus").read("holdfast-backup.json")
     assert broken.value.retriable, broken.value
+
+
+def test_a_large_object_takes_one_request_so_that_a_crash_leaves_no_hidden_parts(tmp_path, monkeypatch):
+    data = bytes(16 << 20)
+    with FileServer(tmp_path / "s3") as server:
+        for name, value in server.environment.items():
+            monkeypatch.setenv(name, value)
+        before, target = server.requests(), open_target(server.url)
+        target.write("large", data)
+        assert server.requests() == before + 1
+        assert target.read("large") == data
