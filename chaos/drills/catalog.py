@@ -46,6 +46,7 @@ ORDER = (
     "delays",
     "compaction",
     "replay",
+    "archive",
     "power-loss-one",
     "power-loss-all",
     "bit-flip",

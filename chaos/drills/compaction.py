@@ -46,9 +46,9 @@ class Compaction(Drill):
             for lap in range(4):
                 await scene.settle(1.5)
                 if lap == 2:
-                    await _restart(scene, (await scene.target.followers())[0], wipe=True)
+                    await scene.restart((await scene.target.followers())[0], wipe=True)
                 else:
-                    await _restart(scene, await scene.target.leader(), wipe=False)
+                    await scene.restart(await scene.target.leader())
             stop.set()
         twin = [keyed(record) async for record in bus.replay(TWIN, linearizable=True)]
         scene.history.add(TwinAtRest(twin, 1_000 * COMPACT_AFTER_MS, 1_000 * TOMBSTONE_TTL_MS, _SKEW_US))
@@ -62,20 +62,6 @@ class Compaction(Drill):
 
 def _now_us() -> int:
     return time.time_ns() // 1_000
-
-
-async def _restart(scene: Scene, node: str, *, wipe: bool) -> None:
-    with scene.fault("wipe" if wipe else "kill", node, "kill -9, and an empty disk" if wipe else "kill -9"):
-        await scene.target.kill(node)
-        if wipe:
-            await scene.target.wipe(node)
-        await scene.until_acked()
-        await scene.target.start(node)
-        await scene.target.until_serving(node)
-        while wipe and (
-            (status := await asyncio.to_thread(scene.target.status, node)) is None or status.joining
-        ):
-            await scene.settle(0.1)
 
 
 async def _compare_replicas(scene: Scene, bus: holdfast.Client) -> None:

@@ -232,6 +232,20 @@ class Scene:
             self.say(f"{name} {target}: over after {fault.ended - fault.at:.2f} s")
             self.note_logs()
 
+    async def restart(self, node: str, *, wipe: bool = False) -> None:
+        """Kill a broker, and start it again once the others have acknowledged a record."""
+        with self.fault(
+            "wipe" if wipe else "kill", node, "kill -9, and an empty disk" if wipe else "kill -9"
+        ):
+            await self.target.kill(node)
+            if wipe:
+                await self.target.wipe(node)
+            await self.until_acked()
+            await self.target.start(node)
+            await self.target.until_serving(node)
+            if wipe:
+                await self.until_voting(node)
+
     def require(self, holds: bool, promise: str, detail: str) -> None:
         """Record a violation unless ``holds``; the drill goes on."""
         if not holds:

@@ -18,7 +18,7 @@ from functools import partial
 from multiprocessing.pool import Pool
 from pathlib import Path
 
-from holdfast.chaos.sim.plan import SCENARIOS, Plan, make_plan
+from holdfast.chaos.sim.plan import GUESTS, ON_REQUEST, SCENARIOS, Plan, make_plan, with_guests
 from holdfast.chaos.sim.planfile import read_plans, to_line
 from holdfast.chaos.sim.run import Outcome, run
 from holdfast.chaos.sim.sabotage import NONE, SABOTAGES, Sabotage
@@ -51,8 +51,11 @@ def main(arguments: list[str] | None = None) -> int:
     quiet()
     first = options.seed
     seeds = options.seeds if options.seeds is not None else (1 if options.seed_given else 100)
-    if options.scenario and plans is None:
-        plans = [make_plan(seed, scenario=options.scenario) for seed in range(first, first + seeds)]
+    if (options.scenario or options.guest) and plans is None:
+        plans = [
+            with_guests(make_plan(seed, scenario=options.scenario or ""), options.guest)
+            for seed in range(first, first + seeds)
+        ]
     total = seeds if plans is None else len(plans)
     outcomes = (
         _run_seeds(range(first, first + seeds), sabotage.name, options.jobs)
@@ -94,6 +97,9 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--seed", type=int, help="the first; alone: this one only, with its trace hash")
     parser.add_argument("--plan", metavar="FILE", help="run the plans of this file instead (- is stdin)")
     parser.add_argument("--scenario", choices=SCENARIOS, help="let every seed play this scenario")
+    parser.add_argument(
+        "--guest", action="append", default=[], choices=[*GUESTS, *ON_REQUEST], help="add it to every seed"
+    )
     parser.add_argument("--sabotage", default="", metavar="NAME", help="plant a bug; it must be found")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
     parser.add_argument("--keep-going", action="store_true", help="do not stop at the first failing seed")

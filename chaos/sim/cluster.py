@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Protocol
 
+from holdfast.chaos.sim.bucket import FaultyBucket
 from holdfast.chaos.sim.disk import PowerCut, SimStore
 from holdfast.chaos.sim.machine import LedgerMachine, record_op
 from holdfast.chaos.sim.network import SimNetwork, SimTransport, address_of, peer_address_of
@@ -21,9 +24,9 @@ from holdfast.cluster.raft.host import AppliedLike, MachineLike
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Completed, Progress, ResultSink, Role
 from holdfast.errors import HoldfastError, StorageError
-from holdfast.storage import configuration, incarnation
+from holdfast.storage import archive, configuration, incarnation
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.port import Writer
+from holdfast.storage.port import Reader, Writer
 
 
 class Divergence(AssertionError):
@@ -228,6 +231,7 @@ class SimCluster:
     ) -> None:
         self.seed = seed
         self.world = World(seed)
+        self.bucket = FaultyBucket(self.world)
         self.settings = settings or EngineSettings()
         self.cures = cures
         self.ids = [f"n{number}" for number in range(1, nodes + spares + 1)]
@@ -384,6 +388,12 @@ class SimCluster:
     def resume(self, node_id: str) -> None:
         self.nodes[node_id].paused = False
         self._changed()
+
+    @contextmanager
+    def read(self, node: SimNode) -> Iterator[Reader]:
+        """Read a node's store for a check. Archived records come straight from the bucket."""
+        with node.store.read() as reader:
+            yield archive.with_chunks(reader, partial(self.bucket.rows, reader))
 
     def leader(self) -> SimNode | None:
         """The leader of the highest term among the nodes that are up."""

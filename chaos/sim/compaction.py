@@ -46,7 +46,7 @@ def read_twin(cluster: SimCluster, skew_s: float | None) -> TwinAtRest:
     """
     skew_us = None if skew_s is None else int(skew_s * 1_000_000)
     twin = TwinAtRest([], 1_000 * COMPACT_AFTER_MS, 1_000 * TOMBSTONE_TTL_MS, skew_us)
-    with cluster.members[0].store.read() as reader:
+    with cluster.read(cluster.members[0]) as reader:
         topic = topics.find(reader, compacted_topic.TWIN)
         for item in [] if topic is None else read_all(reader, PartitionRef(topic.name, topic.id, 0)):
             batch = decode_batch(item.data)

@@ -7,6 +7,8 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 
+import zstandard
+
 from holdfast.chaos.checker.erasure_events import BytesFound, EraseAsked, ErasuresAtRest, Written
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.sim.actor import Actor
@@ -71,7 +73,10 @@ class Eraser(Actor):
             self.history.add(Written(PEOPLE, key, value))
         places = [(topic, each) for topic in (PEOPLE, _LATEST) for each in (key, f"{key}-other")]
         covered += [each.value for each in await self._write(bus, places) if each.key == key]
-        await self.pause(0.0, 0.2)
+        if self.front.cluster.bucket.objects and self.rng.random() < 0.7:
+            await self._until_uploaded(set(covered))
+        else:
+            await self.pause(0.0, 0.2)
         # The new route copies the key's records while the erase begins.
         routing = asyncio.create_task(self._route(bus))
         try:
@@ -81,6 +86,12 @@ class Eraser(Actor):
             await routing
         if self.rng.random() < 0.3:
             await self._write(bus, [(PEOPLE, key)])
+
+    async def _until_uploaded(self, values: set[str]) -> None:
+        """Wait until a value arrives in the archive, so that the erase races the upload's commit."""
+        bucket, deadline = self.front.cluster.bucket, self.now + 2.0
+        while self.now < deadline and values.isdisjoint(_values_in(next(reversed(bucket.objects.values())))):
+            await asyncio.sleep(0.01)
 
     async def _route(self, bus: Client) -> None:
         with suppress(HoldfastError):
@@ -102,11 +113,13 @@ class Eraser(Actor):
         self.history.add(note)
         done = await bus.erase([PEOPLE, f"{PEOPLE}.*"], key)
         note.returned = True
+        if archived := _archived_values(cluster):
+            note.readable["the archive"] = archived
         for node in cluster.members:
             # A broker that has restarted applies the end of its log again before it has a leader's word.
             is_same = node.engine is not None and node.engine is engines.get(node.node_id)
             if is_same and node.node_id not in done.unconfirmed_brokers:
-                with suppress(StorageError), node.store.read() as reader:
+                with suppress(StorageError), cluster.read(node) as reader:
                     note.readable[node.node_id] = [
                         value for _, each, value in _records(reader) if each == key
                     ]
@@ -124,13 +137,13 @@ class Vacuumer(Actor):
                 if node.node_id not in was_down and self.rng.random() < 0.7:
                     with suppress(HoldfastError):
                         vacuum(node.store)
-                        search_log(node, self.history)
+                        search_log(self.front.cluster, node, self.history)
             was_down = {node.node_id for node in down}
 
 
-def search_log(node: SimNode, history: History) -> None:
+def search_log(cluster: SimCluster, node: SimNode, history: History) -> None:
     """Note the removed values in the log of a broker, if it says that it needs no vacuum."""
-    with suppress(StorageError), node.store.read() as reader:
+    with suppress(StorageError), cluster.read(node) as reader:
         if erasures.needs_vacuum(reader) or erasures.running(reader):
             return
         end = journal.row_key(erasures.summary(reader).finished_at + 1)
@@ -151,10 +164,23 @@ def erasures_have_finished(cluster: SimCluster) -> bool:
 
 def read_erasures(cluster: SimCluster, history: History) -> None:
     """Note what the first member holds at rest, and the removed values in the logs of all members."""
-    with cluster.members[0].store.read() as reader:
+    with cluster.read(cluster.members[0]) as reader:
         history.add(ErasuresAtRest(list(_records(reader)), [_LATEST], len(erasures.running(reader))))
     for node in cluster.members:
-        search_log(node, history)
+        search_log(cluster, node, history)
+
+
+def _archived_values(cluster: SimCluster) -> list[str]:
+    """Search all bytes of the objects, except for late uploads, which only a later sweep can find."""
+    objects, late = cluster.bucket.objects, cluster.bucket.late
+    return [value for name, data in objects.items() if name not in late for value in _values_in(data)]
+
+
+def _values_in(data: bytes) -> list[str]:
+    if not data.startswith(zstandard.FRAME_HEADER):
+        return []
+    frames = zstandard.ZstdDecompressor().decompressobj(read_across_frames=True)
+    return [each.decode() for each in _VALUE.findall(frames.decompress(data))]
 
 
 def _records(reader: Reader) -> Iterator[tuple[str, str, str]]:

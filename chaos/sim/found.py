@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from holdfast.chaos.sim.plan import Plan, make_plan
+from holdfast.chaos.sim.plan import ON_REQUEST, Plan, make_plan, with_guests
 from holdfast.chaos.sim.planfile import from_line, to_line
 from holdfast.chaos.sim.run import run
 from holdfast.chaos.sim.sabotage import SABOTAGES, Sabotage
@@ -47,8 +47,10 @@ def search(sabotage: Sabotage) -> Iterator[tuple[Plan, str]]:
     # A bug that only one scenario has found is looked for in that scenario.
     scenarios = {plan.scenario for plan in found_by().get(sabotage.name, [])}
     scenario = scenarios.pop() if len(scenarios) == 1 else ""
+    guests = sorted({guest for plan in found_by().get(sabotage.name, []) for guest in plan.guests})
+    invited = guests if set(guests) & set(ON_REQUEST) else []
     for seed in range(1, _SEEDS + 1):
-        plan = make_plan(seed, scenario=scenario)
+        plan = with_guests(make_plan(seed, scenario=scenario), invited)
         violations = run(plan, sabotage).violations
         if not violations:
             continue

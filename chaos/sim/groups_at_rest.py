@@ -24,7 +24,7 @@ def read_group(cluster: SimCluster, work: Work) -> Iterator[FlowAtRest | LagRead
     group = work.group
     for number, node in enumerate(cluster.members):
         applied = node.engine.status().visible_index if node.engine is not None else 0
-        with node.store.read() as reader:
+        with cluster.read(node) as reader:
             digest = groups.digest(reader).hex()
             names = {topic.id: topic.name for topic in topics.scan(reader)}
             for at in list(groups.offsets(reader, group)):

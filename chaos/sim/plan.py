@@ -8,6 +8,7 @@ next about disks; a run of everything at once finds less.
 from __future__ import annotations
 
 import random
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from holdfast.chaos.sim.changes import draw_fault, with_changes
@@ -118,6 +119,8 @@ _LATER: dict[str, float] = {
     "refusals": 0.1,  # no client: brokers refuse publishes at random, and publishers reserve capacity
 }
 GUESTS |= _LATER
+#: No seed draws these guests; see ``with_guests``.
+ON_REQUEST = ("archive",)
 #: The feature level that a guest needs. In a run with an upgrade, the guest begins when the level has risen.
 GUEST_LEVELS: dict[str, int] = {
     "filtered": FILTERS.level,
@@ -346,6 +349,13 @@ def make_plan(
     return replace(
         plan, guests=tuple(name for name in guests if GUEST_LEVELS.get(name, FIRST) <= final_level)
     )
+
+
+def with_guests(plan: Plan, guests: Sequence[str]) -> Plan:
+    """Add guests to a plan, which then begins at the latest feature level. A scenario takes no guests."""
+    if plan.scenario or not guests:
+        return plan
+    return replace(plan, guests=tuple(dict.fromkeys((*plan.guests, *guests))), level=LATEST)
 
 
 def _scenario_plan(seed: int, settings: int, name: str) -> Plan | None:

@@ -43,6 +43,10 @@ PROMISES: dict[str, str] = {
     # Around a switch of sites.
     "switch-stuck": "An interrupted switch ends with all votes in the new site.",
     "switch-loses-records": "After a switch, every broker has every acknowledged record once.",
+    # With an archive.
+    "archive-unreadable": "The object of every committed chunk is in the store, and is intact.",
+    "archive-stuck": "Records that are due are archived once the faults have ended.",
+    "archive-leftover": "At rest, the store holds only the objects that a topic needs.",
     # Of the simulation itself.
     "simulation-diverged": "Virtual time advances, and all replicas apply the same entries.",
 }

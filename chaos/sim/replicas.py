@@ -28,7 +28,7 @@ def read_replicas(cluster: SimCluster) -> Iterator[Replica]:
         StorageError: a row is damaged.
     """
     for node in cluster.members:
-        with node.store.read() as reader:
+        with cluster.read(node) as reader:
             for topic in topics.scan(reader):
                 if topic.name in _JUDGED_APART or topic.name.startswith((ROUTED, MERGED, PEOPLE)):
                     continue  # written by brokers, and judged by what it tells

@@ -95,7 +95,7 @@ def routes_have_caught_up(cluster: SimCluster) -> bool:
 
 def read_routes(cluster: SimCluster) -> Iterator[RouteAtRest]:
     """Yield each route as the first member holds it. The members' rows are compared elsewhere."""
-    with cluster.members[0].store.read() as reader:
+    with cluster.read(cluster.members[0]) as reader:
         deaths = [record_format.read(record).death for _, _, record in _records(reader, _FAILED)]
         for name in [stored.name for stored in scan_routes(reader) if stored.name in _ROUTES]:
             route, counts = _ROUTES[name], progress_of(reader, name).counts

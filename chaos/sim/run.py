@@ -13,6 +13,7 @@ from holdfast.chaos.checker import Violation, judge
 from holdfast.chaos.checker.delivery_events import Conditions
 from holdfast.chaos.checker.history import Fault, History, Leader, Publish, Replica
 from holdfast.chaos.checker.history import Outcome as CallOutcome
+from holdfast.chaos.sim.archiving import ArchiveWatch
 from holdfast.chaos.sim.cluster import Divergence, SimCluster, SimNode
 from holdfast.chaos.sim.compaction import read_twin
 from holdfast.chaos.sim.erasers import erasures_have_finished, read_erasures
@@ -173,6 +174,11 @@ class Run:
         self.violations: list[Violation] = []
         self.front = Front(cluster, on_error=self._unhandled)
         self.front.audited = "gatekeepers" in plan.guests
+        self.archive: ArchiveWatch | None = None
+        if "archive" in plan.guests:
+            self.front.hasten_archive()
+            self.archive = ArchiveWatch(self.front, self._violate)
+            cluster.bucket.note = self.timeline.note
         if plan.order is not None:
             cluster.run_moment = Moments(self.front, plan.order, self.timeline.note).run
         self.workloads = Workloads(self.front, self.history, plan.guests, plan.clock_gain_s)
@@ -223,6 +229,8 @@ class Run:
     def applying(self, node: SimNode, index: int, entry: bytes) -> None:
         self.oracle.applying(node, index, entry)
         self.groups.applying(index, entry)
+        if self.archive is not None:
+            self.archive.applying(index)
 
     def event(self, node: SimNode, event: object) -> None:
         self.oracle.event(node, event)
@@ -254,6 +262,7 @@ class Run:
             self.violations += self._met()
             return
         self.nemesis.calm()
+        cluster.bucket.calm()
         self.workloads.ebb()
         self._come_to_rest()
         self.history.events.extend(read_replicas(cluster))
@@ -321,6 +330,8 @@ class Run:
         if "erasers" in self.plan.guests:
             cluster.run_until(lambda: erasures_have_finished(cluster), _PROGRESS_S)
         self._await_timers()
+        if self.archive is not None:
+            self.archive.finish(clocks_jumped=self._clocks_jumped)
         if not cluster.run_until(self._same, _SETTLE_S):
             self._violate("no-recovery", f"replicas do not come together: {self._statuses()}")
 
@@ -548,6 +559,7 @@ class Run:
             if not isinstance(event, Replica | Leader | Fault):
                 name = type(event).__name__.lower()
                 kinds[name] = kinds.get(name, 0) + 1
+        kinds |= {f"store_{method}": count for method, count in self.cluster.bucket.requests.items()}
         return " ".join(f"{name}={count}" for name, count in sorted(kinds.items()))
 
 

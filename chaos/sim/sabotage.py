@@ -23,6 +23,7 @@ from weakref import WeakKeyDictionary
 
 from holdfast.chaos.sim import (
     access_bugs,
+    archive_bugs,
     compaction,
     cut_bugs,
     delivery_bugs,
@@ -333,6 +334,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *load_bugs.PLANTED,
                 *restore_bugs.PLANTED,
                 *promotion_bugs.PLANTED,
+                *archive_bugs.PLANTED,
             )
         ),
     )

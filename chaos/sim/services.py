@@ -16,6 +16,7 @@ from holdfast.chaos.sim.rpc import ClientNetwork, SimServer
 from holdfast.client.client import Client
 from holdfast.client.options import CHANNEL_OPTIONS, ClientOptions
 from holdfast.client.transport.effects import Effects, Observer
+from holdfast.cluster.archive.planning import Sizes
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.engine import Engine
@@ -25,7 +26,7 @@ from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process.node_services import NodeServices
 from holdfast.rpc.services.common.node import Node
-from holdfast.rpc.settings import Limits, Maintenance, Member, Settings, Tls
+from holdfast.rpc.settings import Archive, Limits, Maintenance, Member, Settings, Tls
 from holdfast.storage.damage import DamagedRowError
 
 _START = Progress(0, 0, 0, Role.FOLLOWER, None)
@@ -145,7 +146,11 @@ class NodeProcess:
             "sim",
             connect=partial(front.clients.channel, node.node_id, loop),
             delivery=front.delivery,
+            open_bucket=lambda url: front.cluster.bucket,
         )
+        self.archive = shared.archive
+        self.archive.sizes = front.archive_sizes
+        shared.chunks.max_bytes = front.cache_bytes
         self.services = NodeServices(shared)
         self._front = front
         loop.call_soon(self.services.leader_jobs.start)
@@ -191,6 +196,9 @@ class Front:
         self.audited = False
         #: Bounds of readers and consumers, for nodes that start from now on; None: as settings have them.
         self.delivery: DeliverySettings | None = None
+        self.archive_sizes = Sizes()
+        self._archive = Archive()
+        self.cache_bytes = self._archive.cache_mib << 20
         self._limits = limits or Limits()
         self._maintenance = maintenance
         self._rng = cluster.world.stream("front")
@@ -216,9 +224,20 @@ class Front:
             peer_advertise=peer_address_of(node_id),
             limits=self._limits,
             maintenance=self._maintenance,
+            archive=self._archive,
             # No file is read: links are made up.
             tls=Tls(cert="made up" if self.audited else ""),
         )
+
+    def hasten_archive(self) -> None:
+        """Draw tiny sizes and short times, so that a run archives, fetches and deletes many objects."""
+        rng = self.cluster.world.stream("archive")
+        self.archive_sizes = Sizes(
+            rng.choice((200, 5_000)), rng.choice((1, 3, 20)), rng.choice((2_000, 50_000))
+        )
+        self.cache_bytes = rng.choice((1, 30_000, 1 << 20))
+        self._archive = Archive(delete_after_ms=rng.choice((0, 500)))
+        self._maintenance = Maintenance(interval_ms=rng.choice((100, 300)))
 
     # -- nodes -------------------------------------------------------------------------------
 

@@ -93,7 +93,7 @@ def read_timers(cluster: SimCluster, skew_s: float | None) -> TimersAtRest:
         StorageError: a row is damaged.
     """
     rest = TimersAtRest([], [], {}, None if skew_s is None else int(skew_s * SECOND_US))
-    with cluster.members[0].store.read() as reader:
+    with cluster.read(cluster.members[0]) as reader:
         topic = topics.find(reader, TOPIC)
         if topic is None:
             return rest

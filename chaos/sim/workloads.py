@@ -9,6 +9,7 @@ from typing import Any
 from holdfast.chaos.checker.cut_events import TakenCut
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.sim.actor import Actor
+from holdfast.chaos.sim.archiving import Archiver
 from holdfast.chaos.sim.callers import Caller, Calls
 from holdfast.chaos.sim.compaction import Rewriter
 from holdfast.chaos.sim.consumers import Consumer
@@ -81,6 +82,7 @@ _PROGRAMS: dict[str, Callable[[Front, History], list[Actor]]] = {
     "compaction": lambda front, history: [Rewriter(front, history, "rewriter")],
     "timers": lambda front, history: [Delayer(front, history, name) for name in ("l1", "l2")],
     "replays": replay_actors,
+    "archive": lambda front, history: [Archiver(front, history, "archiver")],
 }
 #: Guests begin in this order. Another order would change what the saved plans do.
 _ORDER = tuple(dict.fromkeys(("keyed", *_WORKS, *_PROGRAMS)))

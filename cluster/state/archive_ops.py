@@ -207,12 +207,12 @@ def _local_rows(r: Reader, topic: TopicRow, chunk: ChunkRow, start: int | None) 
     if not start == chunk.base_offset < chunk.next_offset <= state.next_offset:
         raise _outdated(chunk)
     rows = list(islice(rewrites.rows_between(r, topic.id, chunk.partition, *_offsets(chunk)), chunk.batches))
-    if rows[-1].next_offset != chunk.next_offset or not _same_records(rows, chunk):
+    if rows[-1].next_offset != chunk.next_offset or not same_records(rows, chunk):
         raise _outdated(chunk)
     return rows
 
 
-def _same_records(rows: Sequence[IndexRow], chunk: ChunkRow) -> bool:
+def same_records(rows: Sequence[IndexRow], chunk: ChunkRow) -> bool:
     """Tell whether the rows are as they were packed. A removed record never comes back, so counts suffice."""
     removed, size = sum(row.removed_count for row in rows), sum(row.length for row in rows)
     return (removed, size) == (chunk.removed, chunk.size)

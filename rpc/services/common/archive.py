@@ -207,10 +207,11 @@ class Archive:
             UnavailableError: the store fails, or does not return what it was given.
         """
         data = await asyncio.to_thread(b"".join, [each.data for each in packed])
-        await self._write_checked(row.name, data)
+        await self.write_checked(row.name, data)
         return chunks.place(row.number, packed)
 
-    async def _write_checked(self, name: str, data: bytes) -> None:
+    async def write_checked(self, name: str, data: bytes) -> None:
+        """Write an object, and fail unless the store returns the same bytes."""
         bucket = self.bucket()
         await bucket.write(name, data)
         try:

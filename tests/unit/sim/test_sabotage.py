@@ -102,6 +102,7 @@ WANTED: dict[str, set[str]] = {
         "erase_without_tombstone",
         "erase_dies_with_leader",
     },
+    "archive": {"evicts_before_upload", "upload_not_read_back", "upload_races_erase", "late_upload_stays"},
     "vacuum": {"vacuum_keeps_entries", "snapshot_keeps_vacuum"},
     "routes": {
         "route_ignores_position",

@@ -1,0 +1,122 @@
+"""Archives the topics of all other clients, and compares the objects with the brokers' rows."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+
+from holdfast.chaos import compacted_topic
+from holdfast.chaos.sim.actor import Actor
+from holdfast.chaos.sim.planting import replaced
+from holdfast.chaos.sim.services import Front
+from holdfast.client.client import Client
+from holdfast.cluster.archive.ownership import MARKER
+from holdfast.cluster.archive.planning import waiting
+from holdfast.errors import HoldfastError, StorageError
+from holdfast.rpc.services.common.archive import Archive
+from holdfast.storage import archive, topics
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.port import Reader
+
+_LOOK_EVERY_S = 0.2
+_FINISH_S = 30.0
+
+
+class Archiver(Actor):
+    """Sets the archive, and turns archiving on for every topic that it finds, and sometimes off."""
+
+    async def live(self) -> None:
+        async with self.client() as bus:
+            await bus.set_archive("/archive", wait=0)
+            while not self.stopping:
+                found = await bus.topics()
+                changing = [
+                    each.name for each in found if not each.archive_after_ms or self.rng.random() < 0.05
+                ]
+                await asyncio.gather(*(self._change(bus, name) for name in changing))
+                await self.pause(0.2, 0.8)
+
+    async def _change(self, bus: Client, topic: str) -> None:
+        # The owner of that topic turns compaction off and on, which archived records would prevent.
+        if topic != compacted_topic.TOPIC:
+            with suppress(HoldfastError):
+                await bus.change_topic(topic, archive_after_ms=self.rng.choice((0, 1, 1, 1, 20, 300)))
+
+
+class ArchiveWatch:
+    """Checks that every committed chunk has its object, and at rest that no other object is left."""
+
+    def __init__(self, front: Front, violate: Callable[[str, str], None]) -> None:
+        self._front, self._cluster, self._violate = front, front.cluster, violate
+        self._bucket = front.cluster.bucket
+        self._bucket.deleting = self._check_deletion
+        self._checked: set[archive.ChunkRow] = set()
+        self._applied = 0
+        self._look()
+
+    def applying(self, index: int) -> None:
+        """Note that some broker applies a log entry."""
+        self._applied = max(self._applied, index)
+
+    def finish(self, *, clocks_jumped: bool) -> None:
+        """Wait until the brokers have archived what is due, and have deleted what is unused."""
+        cluster = self._cluster
+        deadline = cluster.world.now + _FINISH_S
+        while (left := self._unfinished()) and cluster.world.now < deadline:
+            # A run is too short to wait for the sweep that finds late uploads.
+            with replaced(Archive, "sweep_at", 0.0):
+                cluster.run_for(_LOOK_EVERY_S)
+        # The cluster's time stands still after a clock was ahead, so nothing may become due.
+        for promise, detail in [] if clocks_jumped else left:
+            self._violate(promise, detail)
+        self._checked.clear()
+        self._inspect(self._check_chunks)
+
+    def _look(self) -> None:
+        self._inspect(self._check_chunks)
+        self._cluster.world.at(self._cluster.world.now + _LOOK_EVERY_S, self._look)
+
+    def _inspect(self, check: Callable[[Reader], None]) -> bool:
+        """Run a check on the newest state, and tell whether a broker holds that state intact."""
+        for node in self._cluster.nodes.values():
+            if node.engine is not None and node.engine.status().visible_index >= self._applied:
+                with suppress(DamagedRowError), node.store.read() as reader:
+                    check(reader)
+                    return True
+        return False
+
+    def _check_chunks(self, reader: Reader) -> None:
+        for chunk in [each for each in archive.scan_chunks(reader) if each not in self._checked]:
+            try:
+                self._bucket.rows(reader, chunk)
+            except DamagedRowError:
+                raise
+            except StorageError as error:
+                self._violate("archive-unreadable", error.message)
+            self._checked.add(chunk)
+
+    def _check_deletion(self, name: str) -> None:
+        def check(reader: Reader) -> None:
+            if any(row.name == name and not row.is_dead for row in archive.scan_objects(reader)):
+                self._violate("archive-unreadable", f"{name} is deleted while it is in use")
+
+        self._inspect(check)
+
+    def _unfinished(self) -> list[tuple[str, str]]:
+        left: list[tuple[str, str]] = []
+        if self._bucket.in_flight or not self._inspect(lambda reader: left.extend(self._work_left(reader))):
+            return [("archive-stuck", "the brokers do not come to rest")]
+        return left
+
+    def _work_left(self, reader: Reader) -> Iterator[tuple[str, str]]:
+        problem = " ".join(process.archive.problem for process in self._front.processes.values())
+        now_us = max(node.clock.wall_us() for node in self._cluster.members)
+        for topic in topics.scan(reader):
+            if records := waiting(reader, topic, now_us).records:
+                yield "archive-stuck", f"{records} due records of {topic.name} are still local {problem}"
+        alive = {topic.id for topic in topics.scan(reader)}
+        used = {chunk.object_number for chunk in archive.scan_chunks(reader) if chunk.topic_id in alive}
+        needed = {row.name for row in archive.scan_objects(reader) if row.number in used}
+        for name in sorted(self._bucket.objects.keys() - needed - {MARKER}):
+            yield "archive-leftover", f"no topic needs the object {name} {problem}"
