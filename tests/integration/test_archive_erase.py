@@ -1,7 +1,9 @@
 """An erase removes the bytes from the archive, and deletes no object that another history may need."""
 
 import asyncio
+import os
 
+import grpc
 import pytest
 
 from holdfast.chaos.processes import free_ports
@@ -14,6 +16,7 @@ from holdfast.rpc.settings import make
 from tests.waiting import eventually
 
 from .archived import KEY, SECRET, archiving, files, holds_key, running
+from .brokers import Client
 
 
 async def waiting_erase(site):
@@ -106,6 +109,26 @@ async def test_an_erase_waits_for_the_archive_and_survives_a_restart(tmp_path):
         await eventually(lambda: site.objects()[0].number > 1)
         assert len(await site.records()) == 6
     assert not holds_key(tmp_path)
+
+
+@pytest.mark.slow
+async def test_archived_records_are_erased_on_a_full_disk(tmp_path):
+    async with archiving(tmp_path, quota_bytes=64 << 20) as site:
+        await site.archive()
+        await site.bus.create_topic("filler", partitions=1)
+        # This client reports a full disk at once, instead of waiting for space.
+        client = Client(site.broker.client_address)
+
+        async def fill(size):
+            while True:
+                await client.publish(os.urandom(size), "filler")
+
+        for size in (500_000, 20_000):
+            with pytest.raises(grpc.aio.AioRpcError, match="space"):
+                await fill(size)
+        await client.close()
+        assert (await site.bus.erase("t", KEY)).records == 3
+        assert not holds_key(tmp_path)
 
 
 async def test_archived_copies_of_a_route_are_erased(tmp_path):
