@@ -253,9 +253,11 @@ def _archived_at(r: Reader, topic_id: int, partition: int, offset: int) -> Index
 
 
 def _rows_of(r: Reader, chunk: ChunkRow) -> Sequence[IndexRow]:
-    """Return a chunk's rows. Its outline is one row with the times of the last batch, like a merged hole."""
-    if r.chunks is not None:
-        return r.chunks(chunk)
+    return (r.chunks or outline_rows)(chunk)
+
+
+def outline_rows(chunk: ChunkRow) -> Sequence[IndexRow]:
+    """Return a chunk's outline: one row with the times of the last batch, like a merged hole."""
     whole = IndexRow(
         base_offset=chunk.base_offset,
         count=chunk.next_offset - chunk.base_offset,

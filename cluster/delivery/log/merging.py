@@ -19,7 +19,7 @@ from holdfast.cluster.delivery.log.reading import (
     size_with_blanks,
     topic_deleted,
 )
-from holdfast.cluster.delivery.log.slices import Slice, may_lie_in
+from holdfast.cluster.delivery.log.slices import Slice, fetching_within, may_lie_in
 from holdfast.cluster.delivery.log.windows import out_of_range
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import HoldfastError
@@ -99,6 +99,7 @@ class MergedLog:
         Raises:
             HoldfastError: as ``step``.
         """
+        reader = fetching_within(reader, self._window)
         heads = [(next(_rows(reader, span, span.offset), None), span) for span in spans]
         for row, span in heads:
             if row is not None:
@@ -114,6 +115,7 @@ class MergedLog:
             NotLoadedError: the next batch is archived and not cached.
         """
         heads, window = self._heads.copy(), self._window
+        reader = fetching_within(reader, window)
         scans: dict[Span, Iterator[IndexRow]] = {}
         stops: dict[Span, int] = {}
         # The index rows decide how far each span gets. Then each span is read in one go.

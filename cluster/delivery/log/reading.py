@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from holdfast.cluster.delivery.log.slices import Slice, join_following, may_lie_in
+from holdfast.cluster.delivery.log.slices import Slice, fetching_within, join_following, may_lie_in
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import UnknownTopicError
 from holdfast.records import BatchCutter, decode_batch, uncompressed_size
@@ -88,7 +88,7 @@ def read_step(
     limit = end if stop is None or stop > end else stop
     if offset >= limit or offset < state.start_offset:
         return step
-    expected = offset
+    expected, reader = offset, fetching_within(reader, window)
     rows = partitions.index_scan(reader, ref.topic_id, ref.partition, offset)
     while expected < limit and (row := _next_row(rows, step)) is not None:
         if row.base_offset > expected:

@@ -18,7 +18,7 @@ from holdfast.common.redrives import MARK
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import CorruptBatchError
 from holdfast.records import encode_records
-from holdfast.storage import bits, partitions
+from holdfast.storage import archive, bits, partitions
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import IndexRow
@@ -73,6 +73,23 @@ def may_lie_in(window: TimeWindow, row: IndexRow) -> bool:
     if window.basis == "append":
         return window.contains(row.append_time_us)
     return window.overlaps(row.min_timestamp_us, row.max_timestamp_us)
+
+
+def fetching_within(reader: Reader, window: TimeWindow | None) -> Reader:
+    """Return a reader that does not fetch the archived chunks whose event times lie outside a window.
+
+    A late event can be anywhere, so a read goes on to the partition's end. It sees each such chunk as one
+    row, for which ``may_lie_in`` is false.
+    """
+    fetch = reader.chunks
+    if window is None or window.basis == "append" or fetch is None or archive.read_location(reader) is None:
+        return reader
+
+    def rows(chunk: archive.ChunkRow) -> Sequence[IndexRow]:
+        outline = partitions.outline_rows(chunk)
+        return fetch(chunk) if may_lie_in(window, outline[0]) else outline
+
+    return archive.with_chunks(reader, rows)
 
 
 def read_slice(reader: Reader, row: IndexRow) -> Slice:

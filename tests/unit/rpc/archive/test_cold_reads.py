@@ -112,6 +112,19 @@ async def test_replays_read_ahead_and_share_their_fetches(system):
     assert system.bucket.requests == {"read": 30}
 
 
+@pytest.mark.parametrize("topic", ["cold", ["cold", "warm"]], ids=str)
+@virtual
+async def test_a_replay_between_two_times_fetches_only_the_chunks_with_such_events(system, topic):
+    await publish(system, "warm", 1, 1)
+    await publish(system, "cold", 2, 8 * CHUNK)
+    await system.bus.publish("cold", "late", key_in(0, 2), timestamp=event_time(5))
+    await evict(system)
+    found = await replayed(system, topic, start=event_time(5), end=event_time(6))
+    await asyncio.sleep(1)
+    assert sorted(found) == [(0, 5), (0, 8 * CHUNK), (1, 5)]
+    assert system.bucket.requests == {"read": 3}
+
+
 @virtual
 async def test_a_seek_by_time_fetches_one_chunk_of_each_partition(system):
     await fill(system, width=3, each=8 * CHUNK)
