@@ -16,6 +16,7 @@ BENCHMARKS = {
     "growth": ("growth.command", "a long log, 1,000 partitions, and a network that drops all packets"),
     "limits": ("limits.__main__", "the limits of the machine, and where Holdfast's time goes"),
     "timeline": ("limits.timeline", "the steps of one publish"),
+    "archive": ("archive", "a history of ten times the quota, and the speed of archiving and cold reads"),
     "arrow-scans": ("arrow_scans", "typed Arrow scans, and the memory of a Parquet export"),
     "backup": ("backup", "the memory of a backup, and its cost for publishers"),
     "celery-tasks": ("celery_tasks", "Celery's tasks a second, beside Redis and RabbitMQ"),
