@@ -157,7 +157,7 @@ OPTIONS = (
     Option("--latency-ms", 30, quick=1, help="of each request to the store"),
     Option("--history-mib", 10 * _QUOTA_MIB, quick=2, help=f"beside a quota of {_QUOTA_MIB} MiB"),
     Option("--replay-mib", 160, quick=1, help="in batches of 1 KiB records"),
-    Option("--singles", 20_000, quick=20, help="records of 100 bytes, each in its own batch"),
+    Option("--singles", 30_000, quick=20, help="records of 100 bytes, each in its own batch"),
     Option("--seconds", 3.0, quick=0.05, help="of each turn of publishing, and of idling"),
     Option("--rounds", 3, quick=1, help="of publishing, and of local replays"),
     Option("--only", choices=("bounds", "speeds"), help="run one half"),
