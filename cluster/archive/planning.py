@@ -29,7 +29,8 @@ class Sizes(NamedTuple):
 
     chunk_bytes: int = 1 << 20
     chunk_batches: int = MAX_BATCHES
-    object_bytes: int = 16 << 20
+    #: The broker reuses only buffers below 16 MiB, so larger objects cost more processor time per byte.
+    object_bytes: int = 8 << 20
 
 
 class Waiting(NamedTuple):

@@ -10,6 +10,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.records import decode_batch
 from holdfast.rpc.archive.bucket import MemoryBucket
+from holdfast.rpc.process.malloc import MMAP_BYTES
 from holdfast.storage import archive, journal, partitions
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2
@@ -251,3 +252,7 @@ def test_archiving_frees_a_full_disk_whose_log_entries_are_shared(cluster):
     cluster.publish([b"more"])
     cluster.client(lambda bus: bus.delete_topic("kept"))
     assert list(map(len, cluster.archived())) == [200_000] * count + [4]
+
+
+def test_a_full_object_fits_into_a_buffer_that_the_allocator_reuses():
+    assert Sizes().object_bytes + Sizes().chunk_bytes < MMAP_BYTES
