@@ -10,7 +10,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from holdfast.backup.archived_chunks import ArchivedChunks
-from holdfast.backup.targets import Directory, open_target
+from holdfast.backup.targets import Directory, check_outside, open_target
 from holdfast.cluster.archive.ownership import MARKER, encode_marker, new_token
 from holdfast.errors import ConfigurationError, FailedPreconditionError
 from holdfast.storage import archive, chunks, topics
@@ -19,6 +19,7 @@ from holdfast.v1 import log_pb2
 
 #: This file exists while a restore fills the location, so that the next attempt may empty the location.
 _UNFINISHED = "holdfast-restoring"
+_MISTYPED_URL = re.compile(r"[a-z][a-z0-9]+:(?!//)", re.IGNORECASE)
 _WRITTEN = re.compile(rf"([0-9a-f]+/\d+/\d+\.chunks|{re.escape(MARKER)})(\.part)?")
 
 
@@ -26,12 +27,18 @@ class NewArchive:
     """Fills an empty location with the archived records of a restored state.
 
     Raises:
+        ConfigurationError: the location is a mistyped URL, or is inside the data directory.
         FailedPreconditionError: the location holds other files than those of an interrupted restore.
     """
 
-    def __init__(self, place: str | os.PathLike[str]) -> None:
+    def __init__(self, place: str | os.PathLike[str], data_dir: Path) -> None:
+        if _MISTYPED_URL.match(os.fspath(place)):
+            raise ConfigurationError(
+                "the archive's location is a directory or a URL such as s3://bucket/folder"
+            )
         self._target = target = open_target(place)
         self._url = str(Path(str(target)).resolve() if isinstance(target, Directory) else target)
+        check_outside(self._url, data_dir)
         names = target.names()
         if names and _UNFINISHED not in names:
             raise FailedPreconditionError(

@@ -125,7 +125,7 @@ def restore(
     base = catalog.base_of(index)
     copied_erasures = list(catalog.erasures())
     _check_empty(data_dir)
-    new_archive = None if archive is None else NewArchive(archive)
+    new_archive = None if archive is None else NewArchive(archive, data_dir)
     size = sum(file.bytes for point in catalog.points for file in (*point.tables, *point.log))
     map_size = max(DEFAULT_MAP_SIZE, _EXPANSION * size)
     store = identity.open_store(

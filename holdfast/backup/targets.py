@@ -86,16 +86,37 @@ def open_target(place: str | os.PathLike[str]) -> Target:
     text = os.fspath(place)
     if not text:
         raise ConfigurationError("a backup needs a directory or a URL")
-    found = _URL.match(text)
-    if found is None:
-        return Directory(Path(text).expanduser())
-    if found[1].lower() == "file":
-        path = text[found.end() :]
-        # In file:///C:/backups the third slash is not part of the path.
-        return Directory(Path(re.sub(r"^/(?=[A-Za-z]:)", "", path) if sys.platform == "win32" else path))
+    if (path := _directory_of(text)) is not None:
+        return Directory(path)
     from holdfast.backup.object_store import ObjectStore  # noqa: PLC0415  (its library is an extra)
 
     return ObjectStore(text)
+
+
+def check_outside(archive: str, data_dir: Path) -> None:
+    """Check that deleting a broker's data directory, as its replacement does, would spare an archive.
+
+    Raises:
+        ConfigurationError: the archive is inside the data directory.
+    """
+    path = _directory_of(archive)
+    # The archive's path is not resolved, because a hanging mount would block the caller.
+    if path is not None and Path(os.path.normpath(path.absolute())).is_relative_to(data_dir.resolve()):
+        raise ConfigurationError(
+            f"{archive} is inside the data directory {data_dir}, so replacing this broker would delete the "
+            "only copy of the archived records; choose another folder"
+        )
+
+
+def _directory_of(text: str) -> Path | None:
+    found = _URL.match(text)
+    if found is None:
+        return Path(text).expanduser()
+    if found[1].lower() == "file":
+        path = text[found.end() :]
+        # In file:///C:/backups the third slash is not part of the path.
+        return Path(re.sub(r"^/(?=[A-Za-z]:)", "", path) if sys.platform == "win32" else path)
+    return None
 
 
 class Directory(Target):
