@@ -61,8 +61,12 @@ class ChunkRow(msgspec.Struct, frozen=True, gc=False):
         return self.next_offset - self.base_offset - self.removed
 
     def __str__(self) -> str:
+        return self.describe()
+
+    def describe(self, topic_name: str = "") -> str:
+        """Name the chunk's records. The topic's id stands in for a name that is not given."""
         offsets = f"offsets {self.base_offset} to {self.next_offset - 1}"
-        return f"topic {self.topic_id} partition {self.partition} {offsets}"
+        return f"topic {topic_name or self.topic_id!r} partition {self.partition} {offsets}"
 
 
 class ObjectRow(msgspec.Struct, frozen=True, gc=False):

@@ -37,10 +37,10 @@ class DamagedChunkError(StorageError):
     """Reports a chunk that is missing from the archive or has changed. No replica can repair it."""
 
 
-def damaged_chunk(chunk: ChunkRow, what: str) -> DamagedChunkError:
+def damaged_chunk(chunk: ChunkRow, what: str, topic_name: str = "") -> DamagedChunkError:
     """Build the error that names the offsets of an unreadable chunk."""
     return DamagedChunkError(
-        f"{chunk} cannot be read from the archive: {what}",
+        f"{chunk.describe(topic_name)} cannot be read from the archive: {what}",
         metadata={
             "topic_id": str(chunk.topic_id),
             "partition": str(chunk.partition),

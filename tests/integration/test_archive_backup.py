@@ -12,7 +12,13 @@ from holdfast import backup
 from holdfast.backup import taking
 from holdfast.backup.new_archive import NewArchive
 from holdfast.cli.commands import backup as commands
-from holdfast.errors import ConfigurationError, FailedPreconditionError, StorageError, UnavailableError
+from holdfast.errors import (
+    ConfigurationError,
+    FailedPreconditionError,
+    InvalidArgumentError,
+    StorageError,
+    UnavailableError,
+)
 from holdfast.rpc.services.admin import backup_objects
 from holdfast.v1 import cluster_pb2
 
@@ -53,6 +59,19 @@ async def test_a_backup_is_complete_without_the_archive(tmp_path):
     assert backup.verify(tmp_path / "backup").problems == ()
     assert await restored_records(tmp_path, "newest") == records
     assert await restored_records(tmp_path, "first", index=first.index) == at_first
+
+
+async def test_an_archive_is_neither_in_a_data_directory_nor_at_a_mistyped_url(tmp_path, monkeypatch):
+    async with archiving(tmp_path) as site:
+        for place in (tmp_path / "data", (tmp_path / "data" / "archive").as_uri()):
+            with pytest.raises(InvalidArgumentError, match="inside the data directory"):
+                await site.bus.set_archive(place)
+        await site.bus.backup(tmp_path / "backup")
+    monkeypatch.chdir(tmp_path)
+    for place, cause in (("new/archive", "inside the data directory"), ("s3:/bucket", "a URL such as")):
+        with pytest.raises(ConfigurationError, match=cause):
+            backup.restore("backup", "new", archive=place)
+        assert not (tmp_path / place).exists()
 
 
 async def test_a_restored_cluster_never_touches_the_old_archive(tmp_path, monkeypatch, capsys):

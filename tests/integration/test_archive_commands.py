@@ -70,6 +70,7 @@ async def test_the_commands_report_an_unshared_directory_and_a_missing_object(tm
             "0",
             str(stored.relative_to(tmp_path / "shared")),
         ]
+        assert stored.name in await archive("status", status=1)
 
 
 async def test_setting_is_audited_and_only_administrators_see_the_location(tmp_path):

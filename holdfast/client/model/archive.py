@@ -40,7 +40,7 @@ class ArchiveStatus:
         unconfirmed: the reason for each broker that is not known to read the location. No record moves
             until each voting broker has read it once.
         problem: why the leader's uploads or deletions fail now, or empty.
-        read_problem: why the leader could not fetch records for a reader within the last minute, or empty.
+        read_problem: a fetch that failed at the leader in the last minute, or damage that it knows; or empty.
         topics: the topics that have ``archive_after_ms`` or archived records.
         expired_objects: the number of objects that are no longer needed, and that the leader will delete.
         inherited_objects: the number of unneeded objects from before a recovery, which stay until

@@ -69,16 +69,18 @@ class ArchiveService(Service):
             if found := await self._bridge.read_repaired(partial(self._describe, row), timeout):
                 status.topics.append(found)
                 await asyncio.sleep(0)
-        status.problem, status.read_problem = self._node.archive.problem, self._node.chunks.problem
+        status.problem, status.read_problem = self._node.archive.problem, self._node.archive_read_problem
         if not self._policy.shows(ADMINISTER):
             status.location, status.problem = _HIDDEN, status.problem and _HIDDEN
             status.read_problem = status.read_problem and _HIDDEN
             status.unconfirmed.update(dict.fromkeys(status.unconfirmed, _HIDDEN))
         return status
 
-    @call("Archive/VerifyArchive", on_topic("manage"))
+    @call("Archive/VerifyArchive", on_topic("manage"), leader=True)
     async def verify(self, request: pb.VerifyArchiveRequest, timeout: float) -> pb.VerifyArchiveResponse:
         """Download a topic's next chunks past the cache, and compare them with their replicated hashes.
+
+        The leader serves this call, so that its status shows the damage that is found.
 
         Raises:
             UnavailableError: the store fails, or a chunk was replaced meanwhile.

@@ -32,9 +32,9 @@ from holdfast.errors import (
 from holdfast.rpc.archive.bucket import Bucket, MeteredBucket, MissingObjectError
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, StepDriver
-from holdfast.storage import archive, chunks
+from holdfast.storage import archive, chunks, topics
 from holdfast.storage.archive import ChunkRow, ObjectRow
-from holdfast.storage.chunks import Packed
+from holdfast.storage.chunks import DamagedChunkError, Packed
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader, Store
 from holdfast.v1 import log_pb2
@@ -48,6 +48,8 @@ _CREDENTIALS = re.compile(r"://([^/]*:.*@|.*\?)")
 _SWEEP_EVERY_S = 86_400.0
 #: An upload that was given up may still arrive, so a sweep follows after this many seconds.
 _LATE_UPLOAD_S = 600.0
+#: A broker remembers this many damaged chunks. The status names one of them, and a verify lists them.
+_MAX_DAMAGED = 100
 
 
 class Archive:
@@ -74,6 +76,7 @@ class Archive:
         self.sizes = Sizes()
         self.writing = asyncio.Lock()
         self.problems: dict[str, str] = {}
+        self._damaged: dict[ChunkRow, str] = {}
         self._swept_at = -math.inf
         #: An upload that was given up may arrive until this time.
         self._late_until = -math.inf
@@ -87,6 +90,18 @@ class Archive:
     def problem(self) -> str:
         """Return why the leader cannot upload or delete at present, or else an empty text."""
         return "; ".join(sorted(set(self.problems.values())))
+
+    @property
+    def damage(self) -> str:
+        """Describe a needed chunk whose last download was damaged, if any. Other threads may call this."""
+        return next(iter(self._read(self._current_damage).values()), "")
+
+    def _current_damage(self, r: Reader) -> dict[ChunkRow, str]:
+        return {
+            chunk: message
+            for chunk, message in self._damaged.copy().items()
+            if archive.chunk_at(r, chunk.topic_id, chunk.partition, chunk.base_offset) == chunk
+        }
 
     def location(self) -> log_pb2.ArchiveLocation | None:
         """Return the archive's location, or None if the cluster has no archive."""
@@ -141,6 +156,11 @@ class Archive:
         if self._read(has_objects) and (url, token) != (old.url, old.marker):
             needed = await self._scan(lambda r: {o.name for o in archive.scan_objects(r) if not o.is_dead})
             if not needed.issubset(await bucket.names()):
+                if url == old.url:
+                    raise FailedPreconditionError(
+                        f"{url} lacks its file {MARKER} and archived objects; check that it is mounted, "
+                        "or put the files back"
+                    )
                 raise incomplete_copy(old.url, url)
             token = old.marker
         token = token or ownership.new_token(history, self._clock.wall_us())
@@ -173,11 +193,26 @@ class Archive:
             raise UnavailableError(f"{chunk} have left their archive object meanwhile; read them again")
         try:
             data = await self.bucket().read(holder.name, chunk.position, chunk.length)
+            chunks.check(chunk, data)
         except MissingObjectError as error:
             await self.check_marker()
-            raise chunks.damaged_chunk(chunk, f"the object {holder.name} is missing") from error
-        chunks.check(chunk, data)
+            raise self._note_damage(chunk, f"the object {holder.name} is missing") from error
+        except DamagedChunkError as error:
+            raise self._note_damage(
+                chunk, f"the object {holder.name} has changed since its upload"
+            ) from error
+        self._damaged.pop(chunk, None)
         return data
+
+    def _note_damage(self, chunk: ChunkRow, what: str) -> DamagedChunkError:
+        """Remember a damaged chunk for the status, and return the error for its reader."""
+        with self._store.read() as reader:
+            topic = topics.read(reader, chunk.topic_id)
+            self._damaged = self._current_damage(reader)
+        error = chunks.damaged_chunk(chunk, what, topic.name if topic else "")
+        if len(self._damaged) < _MAX_DAMAGED:
+            self._damaged[chunk] = error.message
+        return error
 
     async def load(self, chunk: ChunkRow) -> list[IndexRow]:
         """Download a chunk, and return its rows. The errors are those of ``download``."""

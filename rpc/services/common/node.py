@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Collection, Sequence
 from typing import Protocol
 
+from holdfast.backup.targets import check_outside
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.ports import Clock, EventSink
@@ -144,8 +145,13 @@ class Node:
         )
         self.steps = StepDriver(store, bridge, self.intake, clock)
         self.compactor = Compactor(store, bridge, self.steps, clock, settings.maintenance, events)
+
+        def open_archive(url: str) -> Bucket:
+            check_outside(url, settings.data_path)
+            return open_bucket(url)
+
         self.archive = Archive(
-            store, bridge, self.steps, clock, open_bucket, settings.archive.delete_after_ms, events
+            store, bridge, self.steps, clock, open_archive, settings.archive.delete_after_ms, events
         )
         self.chunks = ChunkCache(
             bridge.loop,
@@ -155,6 +161,11 @@ class Node:
             settings.archive.cache_mib * MIB,
         )
         store.chunks, bridge.fetching = self.chunks.rows, self.chunks.read
+
+    @property
+    def archive_read_problem(self) -> str:
+        """Return why this broker cannot read some archived records, or else an empty text."""
+        return self.chunks.problem or self.archive.damage
 
     async def submit(
         self, op: log_pb2.Op, timeout: float, event: AuditEvent | None, batches: Sequence[bytes] = ()

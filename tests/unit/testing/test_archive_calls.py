@@ -121,6 +121,33 @@ async def test_damage_that_a_reader_meets_needs_a_person(test, client, bucket):
     assert await titles(client) == ["Readers cannot get archived records"]
 
 
+@pytest.mark.parametrize("remedy", ["put back", "expire"])
+async def test_damage_that_verify_finds_needs_a_person_until_it_is_gone(test, client, bucket, remedy):
+    await test.advance("30m")
+    (name,) = (name for name in bucket.objects if "/" in name)
+    intact, bucket.objects[name] = bucket.objects[name], b"rot"
+    await client.verify_archive()
+    await test.advance("10m")
+    assert await titles(client) == ["Readers cannot get archived records"]
+    problem = (await client.archive_status()).read_problem
+    assert problem.startswith("topic 't' partition 0 offsets 0 to 0")
+    assert name in problem
+    if remedy == "put back":
+        bucket.objects[name] = intact
+        await client.verify_archive()
+    else:
+        await client.change_topic("t", retention_ms=1)
+        await test.advance("1m")
+    assert await titles(client) == []
+
+
+async def test_setting_an_empty_mount_point_again_names_the_cause(test, client, bucket):
+    await test.advance("30m")
+    bucket.objects.clear()
+    with pytest.raises(FailedPreconditionError, match="check that it is mounted"):
+        await client.set_archive("/archive")
+
+
 async def test_only_naming_the_setting_changes_it(test, client, bucket):
     await test.advance("30m")
     assert (await client.update_topic("t", retention_ms="9d")).archive_after_ms == 600_000
