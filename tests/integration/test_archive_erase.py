@@ -74,7 +74,7 @@ async def test_bytes_that_retention_has_left_in_an_object_are_erased(tmp_path):
 
 async def test_an_erase_waits_for_an_upload_that_has_read_the_key(tmp_path, monkeypatch):
     async with archiving(tmp_path) as site:
-        others, write = await site.records(without=KEY), site.node.archive._write_checked
+        others, write = await site.records(without=KEY), site.node.archive.write_checked
         packed, go_on = asyncio.Event(), asyncio.Event()
 
         async def slow(name, data):
@@ -82,7 +82,7 @@ async def test_an_erase_waits_for_an_upload_that_has_read_the_key(tmp_path, monk
             await go_on.wait()
             await write(name, data)
 
-        monkeypatch.setattr(site.node.archive, "_write_checked", slow)
+        monkeypatch.setattr(site.node.archive, "write_checked", slow)
         upload = asyncio.create_task(site.archive())
         await packed.wait()
         erase = asyncio.create_task(site.bus.erase("t", KEY))
