@@ -45,18 +45,18 @@ async def purge(node: Node, topic_ids: Collection[int]) -> None:
     """Delete all bytes of these topics from the archive that no chunk's row refers to.
 
     Raises:
-        UnavailableError: the archive cannot be reached, or this cluster may not delete an object.
+        UnavailableError: the archive cannot be reached, or a member or another history may need an object.
         FailedPreconditionError: a chunk has changed meanwhile; call this function again.
         DamagedChunkError: a chunk that has to be moved is missing or damaged.
     """
     # This waits for a running upload, which may have read its batches before the erasure changed them.
-    await node.archive.collect(at_once=True)
+    await node.archive.collect(at_once=topic_ids)
     wasteful = await _objects_with_waste(node, topic_ids)
     for topic_id in sorted({each.topic_id for each in wasteful.values() if each.used}):
         for places in await _places_by_object(node, topic_id, wasteful):
             for at in range(0, len(places), MAX_BATCHES):
                 await _move(node, topic_id, places[at : at + MAX_BATCHES])
-    await node.archive.collect(at_once=True)
+    await node.archive.collect(at_once=topic_ids)
     with node.store.read() as reader:
         left = [row for number in wasteful if (row := archive.read_object(reader, number)) is not None]
     if any(each.used for each in left):

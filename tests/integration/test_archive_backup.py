@@ -100,7 +100,7 @@ async def test_a_restored_cluster_never_touches_the_old_archive(tmp_path, monkey
         await site.archive()
         assert (await site.bus.erase("t", KEY)).records == 6
         await site.bus.delete_topic("t")
-        await site.node.archive.collect(at_once=True)
+        await site.node.archive.collect(at_once={each.topic_id for each in site.objects()})
     assert files(tmp_path / "own") == {}
     assert files(tmp_path / "archive") == before
 

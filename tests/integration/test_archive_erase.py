@@ -165,6 +165,37 @@ async def test_a_promoted_standby_reads_the_archive_and_spares_the_old_site(tmp_
     assert not holds_key(tmp_path)
 
 
+@pytest.mark.slow
+async def test_a_standby_that_has_missed_an_erase_keeps_its_objects(tmp_path):
+    first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
+    west = {"node_id": "n2", "site": "west", "peer_listen": second}
+    async with archiving(tmp_path, site="east", peer_listen=first) as site:
+        async with Broker(
+            make(listen="127.0.0.1:0", data_dir=tmp_path / "west", join=True, **west)
+        ) as standby:
+            await site.archive()
+            await site.bus.add_broker("n2", client=standby.client_address, peer=second)
+            records = await site.records()
+            await standby.bridge.wait_applied(site.broker.bridge.progress.applied_index, 60)
+        assert "broker n2 is behind" in await waiting_erase(site)
+        assert await site.records() == [each for each in records if each[2] != KEY]
+    await asyncio.to_thread(recover, tmp_path / "west", promote=True, yes=True)
+    async with running(tmp_path / "west", **west) as site:
+        assert await site.records() == records
+
+
+async def test_an_erase_leaves_the_dead_objects_of_other_topics_to_backups(tmp_path):
+    async with archiving(tmp_path) as site:
+        await site.archive()
+        await site.bus.update_topic("t", retention_ms=1)
+        await Retention(site.node).run_once()
+        dead = {each.name for each in site.objects() if each.is_dead}
+        assert dead
+        await site.bus.create_topic("other", partitions=1, archive_after_ms=1)
+        await site.bus.erase("other", KEY)
+        assert dead <= set(files(tmp_path / "archive"))
+
+
 async def test_a_topic_is_archived_only_after_its_compaction_is_turned_off(tmp_path):
     """Covers KAFKA-15301: a topic that was once compacted."""
     async with archiving(tmp_path) as site:

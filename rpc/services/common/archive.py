@@ -6,7 +6,7 @@ import asyncio
 import logging
 import math
 import re
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
@@ -32,7 +32,7 @@ from holdfast.errors import (
 from holdfast.rpc.archive.bucket import Bucket, MeteredBucket, MissingObjectError
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, StepDriver
-from holdfast.storage import archive, chunks, topics
+from holdfast.storage import archive, chunks, journal, topics
 from holdfast.storage.archive import ChunkRow, ObjectRow
 from holdfast.storage.chunks import DamagedChunkError, Packed
 from holdfast.storage.partitions import IndexRow
@@ -50,6 +50,8 @@ _SWEEP_EVERY_S = 86_400.0
 _LATE_UPLOAD_S = 600.0
 #: A broker remembers this many damaged chunks. The status names one of them, and a verify lists them.
 _MAX_DAMAGED = 100
+#: A deletion waits this long for connected members to confirm the log, and looks at this interval.
+_CONFIRM_S, _CONFIRM_POLL_S = 2.0, 0.02
 
 
 class Archive:
@@ -80,6 +82,8 @@ class Archive:
         self._swept_at = -math.inf
         #: An upload that was given up may arrive until this time.
         self._late_until = -math.inf
+        #: The log index at which this node first saw each dead object. Even a lagging member reaches it.
+        self._dead_at: dict[int, int] = {}
 
     @property
     def sweep_at(self) -> float:
@@ -256,11 +260,14 @@ class Archive:
         if not intact:
             raise UnavailableError(f"the archive accepted the object {name}, but does not return it intact")
 
-    async def collect(self, at_once: bool = False) -> int:
-        """Close abandoned objects, delete dead ones, and return how many dead ones another history may need.
+    async def collect(self, at_once: Collection[int] = ()) -> None:
+        """Close abandoned objects, and delete the dead ones that no member and no other history can need.
 
         Args:
-            at_once: do not leave dead objects to lagging brokers and backups for ``archive.delete_after_ms``.
+            at_once: delete only the objects of these topics, and do not wait for ``archive.delete_after_ms``.
+
+        Raises:
+            UnavailableError: the store fails, or a member's log may still refer to an object that is due.
         """
         async with self.writing:
             abandoned = await self._scan(
@@ -268,15 +275,36 @@ class Archive:
             )
             for at in range(0, len(abandoned), MAX_SETTLED):
                 await self._settle(log_pb2.SettleObjectsOp(close=abandoned[at : at + MAX_SETTLED]))
-        dead = await self._scan(lambda r: [row for row in archive.unsettled_objects(r) if row.is_dead])
-        configuration, location = self._read(applied_configuration), self._read(expect_location)
-        owned = [row for row in dead if ownership.may_delete(configuration, location, row)]
+        index, dead = await self._scan(_dead_objects)
+        self._dead_at = dead_at = {o.number: self._dead_at.get(o.number, index) for o in dead}
         now_us = self._bridge.stamp_us()
-        # A time far ahead stems from a wrong clock, and must not keep the object.
-        due = [o for o in owned if at_once or not o.size or abs(now_us - o.since_us) >= self._delete_after_us]
-        for at in range(0, len(due), MAX_SETTLED):
-            await self._delete(due[at : at + MAX_SETTLED])
-        return len(dead) - len(owned)
+
+        def is_due(row: ObjectRow) -> bool:
+            # A time far ahead stems from a wrong clock, and must not keep the object.
+            return row.topic_id in at_once if at_once else abs(now_us - row.since_us) >= self._delete_after_us
+
+        # No backup needs a failed upload, so its object may go before it is due.
+        wanted = [row for row in dead if is_due(row) or not row.size]
+        if not wanted:
+            return
+        reached, node_id = await self._slowest_member(max(dead_at[row.number] for row in wanted))
+        free = [row for row in wanted if dead_at[row.number] <= reached]
+        for at in range(0, len(free), MAX_SETTLED):
+            await self._delete(free[at : at + MAX_SETTLED])
+        if any(is_due(row) and dead_at[row.number] > reached for row in wanted):
+            raise UnavailableError(
+                f"broker {node_id} is behind, and would need old objects of the archive after a promotion or "
+                f"recovery. They stay until it has caught up, or until `holdfast cluster remove {node_id}`"
+            )
+
+    async def _slowest_member(self, index: int) -> tuple[int, str]:
+        """Wait briefly for all logs to reach ``index``, and return the shortest one's end and member."""
+        deadline = self._clock.monotonic() + _CONFIRM_S
+        while True:
+            behind = [p for p in self._bridge.check_open().status().peers if (p.confirmed_index or 0) < index]
+            if not any(peer.connected for peer in behind) or self._clock.monotonic() >= deadline:
+                return min(((p.confirmed_index or 0, p.node_id) for p in behind), default=(index, ""))
+            await asyncio.sleep(_CONFIRM_POLL_S)
 
     async def _delete(self, rows: Sequence[ObjectRow]) -> None:
         await self.check_marker()
@@ -309,6 +337,14 @@ class Archive:
     async def _scan(self, read: Callable[[Reader], _T]) -> _T:
         """Read many rows without holding up the event loop."""
         return await asyncio.to_thread(self._read, read)
+
+
+def _dead_objects(r: Reader) -> tuple[int, list[ObjectRow]]:
+    """Return the applied index, and the dead objects that no other history can need."""
+    configuration, location = applied_configuration(r), expect_location(r)
+    dead = (row for row in archive.unsettled_objects(r) if row.is_dead)
+    owned = [row for row in dead if ownership.may_delete(configuration, location, row)]
+    return journal.read_meta(r).applied_index, owned
 
 
 async def _read_token(bucket: Bucket) -> str:

@@ -160,6 +160,18 @@ def test_removed_records_leave_no_objects_pulsar_9962_16687(cluster, by):
     assert list(cluster.bucket.objects) == [MARKER]
 
 
+def test_objects_stay_until_every_member_knows_that_they_are_dead(cluster):
+    cluster.begin()
+    cluster.archived()
+    name, before = cluster.sim.followers()[0].node_id, dict(cluster.bucket.objects)
+    cluster.sim.crash(name)
+    cluster.limit(retention_ms=1)
+    cluster.wait(lambda: f"broker {name} is behind" in cluster.leader.archive.problem)
+    assert cluster.bucket.objects == before
+    cluster.sim.start(name)
+    cluster.wait(lambda: list(cluster.bucket.objects) == [MARKER] and not cluster.leader.archive.problem)
+
+
 def test_a_new_leader_goes_on_and_deletes_only_the_late_upload(cluster):
     late = {}
 
@@ -173,8 +185,9 @@ def test_a_new_leader_goes_on_and_deletes_only_the_late_upload(cluster):
     cluster.limit(archive_after_ms=1)
     cluster.wait(lambda: late)
     del cluster.bucket.write
-    cluster.sim.crash(cluster.sim.leader().node_id)
+    cluster.sim.crash(deposed := cluster.sim.leader().node_id)
     assert cluster.archived() == VALUES
+    cluster.sim.start(deposed)
     cluster.sim.run_for(5)
     assert cluster.leader.archive.sweep_at <= cluster.leader.clock.monotonic() + 600
     foreign = {"ab/1/000000000009.chunks": b"", f"{min(late)}.txt": b""}
