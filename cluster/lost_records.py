@@ -10,14 +10,17 @@ from holdfast.cluster.promotion import read_successor, shared_index
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import FailedPreconditionError
 from holdfast.records import decode_batch
-from holdfast.storage import configuration, delayed, erasures, journal, partitions
-from holdfast.storage.port import Writer
+from holdfast.storage import archive, configuration, delayed, erasures, journal, partitions
+from holdfast.storage.port import ChunkSource, Writer
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import erasures_pb2, log_pb2, records_pb2
 
 
 class LostRecords:
     """Reads through a transaction that the caller must not commit.
+
+    Args:
+        chunks: loads the lost records that the old site has archived.
 
     Attributes:
         shared_index: the promoted history has the log up to here.
@@ -27,14 +30,14 @@ class LostRecords:
         FailedPreconditionError: the broker is not fenced.
     """
 
-    def __init__(self, w: Writer, node_id: str) -> None:
+    def __init__(self, w: Writer, node_id: str, chunks: ChunkSource | None = None) -> None:
         successor = read_successor(w)
         if not successor.fenced:
             raise FailedPreconditionError(
                 f"{node_id} is not fenced, so it does not know what a promoted standby lacks. After a "
                 "promotion, run it where it reaches the promoted site, until its log says `fenced`"
             )
-        self._w = w
+        self._w, self._reader = w, archive.with_chunks(w, chunks)
         self.parent = Parent.from_proto(successor.parents[0])
         self.shared_index = shared_index(w, self.parent)
         self.last_index = journal.read_meta(w).last_index
@@ -54,9 +57,9 @@ class LostRecords:
     def appended(self, topic: TopicRow) -> Iterator[records_pb2.Record]:
         """Yield a topic's lost records by partition and offset, without erased and compacted ones."""
         for _, number, state in list(partitions.scan_states(self._w, topic.id)):
-            offset = partitions.offset_after(self._w, topic.id, number, state, self.shared_index)
+            offset = partitions.offset_after(self._reader, topic.id, number, state, self.shared_index)
             while offset < state.next_offset:
-                row = partitions.index_at(self._w, topic.id, number, offset)
+                row = partitions.index_at(self._reader, topic.id, number, offset)
                 if row is None:
                     raise partitions.missing_batch(self._w, topic.id, number, offset)
                 if not row.is_hole:
@@ -64,7 +67,7 @@ class LostRecords:
                 offset = row.next_offset
 
     def _records_of(self, row: partitions.IndexRow) -> Iterator[records_pb2.Record]:
-        batch = decode_batch(partitions.read_batch(self._w, row, verify=True))
+        batch = decode_batch(partitions.read_batch(self._reader, row, verify=True))
         for at in range(row.count):
             if not row.removed >> at & 1:
                 record = column(batch, at)

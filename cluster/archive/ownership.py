@@ -57,7 +57,7 @@ def unconfirmed(
     return reasons
 
 
-def owned_histories(configuration: Configuration) -> list[bytes]:
+def _owned_histories(configuration: Configuration) -> list[bytes]:
     """List the present history, and its parents if none of their brokers can run any more."""
     fenced = (each.history for each in configuration.parents if configuration.has_fenced(each.history))
     return [configuration.history, *fenced]
@@ -65,7 +65,26 @@ def owned_histories(configuration: Configuration) -> list[bytes]:
 
 def may_delete(configuration: Configuration, location: log_pb2.ArchiveLocation, row: ObjectRow) -> bool:
     """Tell whether no other history can need an object."""
-    return row.number < location.owned_below or row.history in owned_histories(configuration)
+    owned = _owned_histories(configuration)
+    return row.history in owned or location.taken_over_by in owned
+
+
+def writers(configuration: Configuration, location: log_pb2.ArchiveLocation) -> list[bytes]:
+    """List the histories whose folders may hold this cluster's records."""
+    return sorted({configuration.history, *location.histories, *(p.history for p in configuration.parents)})
+
+
+def may_sweep(configuration: Configuration, location: log_pb2.ArchiveLocation, history: bytes) -> bool:
+    """Tell whether a history's objects without a row may be deleted.
+
+    A fence is not enough, because such objects may hold the only copy of records for ``export-lost``.
+    """
+    return configuration.history in (history, location.taken_over_by)
+
+
+def topic_of(name: str) -> int:
+    """Return the id of the topic in an object's name."""
+    return int(name.split("/")[1])
 
 
 def strays(r: Reader, names: Iterable[str]) -> list[str]:

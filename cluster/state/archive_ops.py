@@ -50,13 +50,15 @@ def set_archive(context: EntryContext, op: log_pb2.SetArchiveOp) -> log_pb2.OpRe
     if not (0 < len(op.url) <= MAX_TEXT and 0 < len(op.marker) <= MAX_TEXT):
         raise InvalidArgumentError(f"a location has 1 to {MAX_TEXT:,} characters", metadata={"field": "url"})
     old = archive.read_location(w) or log_pb2.ArchiveLocation()
-    new = log_pb2.ArchiveLocation(url=op.url, marker=op.marker, owned_below=old.owned_below)
+    new = log_pb2.ArchiveLocation(url=op.url, marker=op.marker, taken_over_by=old.taken_over_by)
+    history = applied_configuration(w).history
+    new.histories.extend(dict.fromkeys([*old.histories, history]))
     if (old.url, old.marker) == (op.url, op.marker):
         new.checks.extend(old.checks)
     elif has_objects(w) and (op.marker != old.marker or op.next_object != archive.next_number(w)):
         raise incomplete_copy(old.url, op.url)
     if op.take_over:
-        new.owned_below = archive.next_number(w)
+        new.taken_over_by = history
     if new != old:
         archive.write_location(w, new)
     return log_pb2.OpResult()
@@ -103,10 +105,13 @@ def open_object(context: EntryContext, op: log_pb2.OpenObjectOp) -> log_pb2.OpRe
         HoldfastError: refused, nothing was written.
     """
     w = context.w
-    expect_location(w)
+    location = expect_location(w)
     topic = context.catalog.topic(w, op.topic_id)
     row = ObjectRow(archive.take_number(w), topic.id, applied_configuration(w).history, context.time_us)
     archive.write_object(w, row)
+    if row.history not in location.histories:
+        location.histories.append(row.history)
+        archive.write_location(w, location)
     return log_pb2.OpResult(object_number=row.number)
 
 

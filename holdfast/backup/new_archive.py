@@ -74,7 +74,9 @@ class NewArchive:
             store.commit()
         token = new_token(history, now_us)
         self._target.write(MARKER, encode_marker(token))
-        archive.write_location(store.writer(), log_pb2.ArchiveLocation(url=self._url, marker=token))
+        archive.write_location(
+            store.writer(), log_pb2.ArchiveLocation(url=self._url, marker=token, histories=[history])
+        )
         return self._url
 
     def finish(self) -> None:

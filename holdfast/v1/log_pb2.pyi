@@ -361,16 +361,18 @@ class CompactedOp(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., clean_below: _Optional[int] = ..., has_tombstones: bool = ..., expired_below: _Optional[int] = ...) -> None: ...
 
 class ArchiveLocation(_message.Message):
-    __slots__ = ("url", "marker", "owned_below", "checks")
+    __slots__ = ("url", "marker", "taken_over_by", "checks", "histories")
     URL_FIELD_NUMBER: _ClassVar[int]
     MARKER_FIELD_NUMBER: _ClassVar[int]
-    OWNED_BELOW_FIELD_NUMBER: _ClassVar[int]
+    TAKEN_OVER_BY_FIELD_NUMBER: _ClassVar[int]
     CHECKS_FIELD_NUMBER: _ClassVar[int]
+    HISTORIES_FIELD_NUMBER: _ClassVar[int]
     url: str
     marker: str
-    owned_below: int
+    taken_over_by: bytes
     checks: _containers.RepeatedCompositeFieldContainer[ArchiveCheck]
-    def __init__(self, url: _Optional[str] = ..., marker: _Optional[str] = ..., owned_below: _Optional[int] = ..., checks: _Optional[_Iterable[_Union[ArchiveCheck, _Mapping]]] = ...) -> None: ...
+    histories: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, url: _Optional[str] = ..., marker: _Optional[str] = ..., taken_over_by: _Optional[bytes] = ..., checks: _Optional[_Iterable[_Union[ArchiveCheck, _Mapping]]] = ..., histories: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class ArchiveCheck(_message.Message):
     __slots__ = ("node_id", "marker", "url", "problem", "confirmed")

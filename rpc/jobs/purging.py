@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Collection
 from itertools import islice
 
+from holdfast.cluster.archive.ownership import topic_of
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.archive_ops import MAX_BATCHES, store_op
 from holdfast.errors import FailedPreconditionError, UnavailableError
@@ -61,13 +62,15 @@ async def purge(node: Node, topic_ids: Collection[int]) -> None:
         left = [row for number in wasteful if (row := archive.read_object(reader, number)) is not None]
     if any(each.used for each in left):
         raise FailedPreconditionError("a topic was deleted while its archived records were being moved")
-    if left:
+    kept = [each.name for each in left] or [
+        name for name in await node.archive.sweep() if topic_of(name) in topic_ids
+    ]
+    if kept:
         raise UnavailableError(
-            f"the archive's object {left[0].name} may hold erased records, but it belongs to the cluster "
-            "from before a promotion or recovery. If the brokers of that cluster are gone for good, run "
-            "`holdfast archive set LOCATION --take-over`"
+            f"the archive's object {kept[0]} may hold erased records, but it belongs to the cluster "
+            "from before a promotion or recovery. If the brokers of that cluster are gone for good, and you "
+            "have exported their lost records, run `holdfast archive set LOCATION --take-over`"
         )
-    await node.archive.sweep()
 
 
 async def _objects_with_waste(node: Node, topic_ids: Collection[int]) -> dict[int, ObjectRow]:

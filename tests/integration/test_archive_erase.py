@@ -1,12 +1,15 @@
 """An erase removes the bytes from the archive, and deletes no object that another history may need."""
 
 import asyncio
+import json
 import os
+import shutil
 
 import grpc
 import pytest
 
 from holdfast.chaos.processes import free_ports
+from holdfast.cli.commands.export_lost import export_lost
 from holdfast.cli.commands.recover import recover
 from holdfast.cluster.erasure import chunk_draft, search
 from holdfast.errors import DeadlineExceededError, InvalidArgumentError
@@ -182,6 +185,52 @@ async def test_a_standby_that_has_missed_an_erase_keeps_its_objects(tmp_path):
     await asyncio.to_thread(recover, tmp_path / "west", promote=True, yes=True)
     async with running(tmp_path / "west", **west) as site:
         assert await site.records() == records
+
+
+@pytest.mark.slow
+async def test_lost_records_in_the_archive_stay_for_the_export(tmp_path):
+    first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
+    east, west = (
+        {"site": "east", "peer_listen": first},
+        {"node_id": "n2", "site": "west", "peer_listen": second},
+    )
+    async with archiving(tmp_path, **east) as site:
+        async with Broker(
+            make(listen="127.0.0.1:0", data_dir=tmp_path / "west", join=True, **west)
+        ) as standby:
+            await site.bus.add_broker("n2", client=standby.client_address, peer=second)
+            await standby.bridge.wait_applied(site.broker.bridge.progress.applied_index, 60)
+        await site.bus.publish("t", b"lost")
+        await site.archive()
+    await asyncio.to_thread(recover, tmp_path / "west", promote=True, yes=True)
+    async with (
+        running(tmp_path / "west", **west) as site,
+        Broker(make(listen="127.0.0.1:0", data_dir=tmp_path / "data", **east)),
+    ):
+        await eventually(lambda: not site.node.topology.configuration.unfenced)
+        await site.node.archive.sweep()
+    await asyncio.to_thread(export_lost, tmp_path / "data", tmp_path / "lost")
+    assert json.loads((tmp_path / "lost/t.ndjson").read_text())["value"] == "lost"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("knows_objects", [True, False])
+async def test_a_recovered_copy_erases_old_objects_only_after_its_own_take_over(tmp_path, knows_objects):
+    async with archiving(tmp_path) as site:
+        if knows_objects:
+            await site.archive()
+        await site.set_archive(tmp_path / "archive", take_over=True)
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    async with running(tmp_path / "data") as site:
+        await site.archive()
+    before = files(tmp_path / "archive")
+    await asyncio.to_thread(recover, tmp_path / "copy", yes=True)
+    async with running(tmp_path / "copy") as site:
+        assert "--take-over" in await waiting_erase(site)
+        assert files(tmp_path / "archive").items() >= before.items()
+        await site.set_archive(tmp_path / "archive", take_over=True)
+        await site.bus.erase("t", KEY)
+    assert not holds_key(tmp_path)
 
 
 async def test_an_erase_leaves_the_dead_objects_of_other_topics_to_backups(tmp_path):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -16,6 +17,8 @@ from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
     from holdfast.cluster.lost_records import LostRecords
+    from holdfast.storage.partitions import IndexRow
+    from holdfast.storage.port import ChunkSource, Reader
     from holdfast.storage.topics import TopicRow
     from holdfast.v1 import records_pb2
 
@@ -42,7 +45,7 @@ def export_lost(
     files: dict[str, int] = {}
     compacted: set[str] = set()
     with open_existing(data_dir) as (store, _, node_id):
-        lost = LostRecords(store.writer(), node_id)
+        lost = LostRecords(store.writer(), node_id, _chunk_source(store.writer()))
         for topic in list(topics.scan_by_name(store.writer())):
             appended = (_row(topic, record) for record in lost.appended(topic))
             for place, rows in ((folder, appended), (folder / "delayed", _delayed_rows(lost, topic))):
@@ -71,6 +74,22 @@ def export_lost(
             f"warning: {lost.parent.node_id} missed erases in {', '.join(erased)}, so erased records may be "
             "readable again; repeat those erases after the import"
         )
+
+
+def _chunk_source(r: Reader) -> ChunkSource:
+    """Return a source that downloads from the broker's archive, and opens it only when a chunk is needed."""
+    from holdfast.backup.targets import open_target
+    from holdfast.cluster.state.archive_ops import expect_location
+    from holdfast.storage import archive, chunks
+
+    target_at = lru_cache(1)(open_target)
+
+    @lru_cache(2)
+    def load(chunk: archive.ChunkRow) -> list[IndexRow]:
+        target, name = target_at(expect_location(r).url), archive.object_of(r, chunk).name
+        return chunks.unpack(chunk, target.read_range(name, chunk.position, chunk.length))
+
+    return load
 
 
 def _row(topic: TopicRow, message: records_pb2.Record) -> dict[str, object]:

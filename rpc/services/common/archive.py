@@ -314,18 +314,27 @@ class Archive:
         if not all(row.size for row in rows):
             self._late_until = self._clock.monotonic() + _LATE_UPLOAD_S
 
-    async def sweep(self) -> None:
-        """Delete the objects that have no row: uploads that arrived after they were given up."""
-        bucket, names = self.bucket(), []
+    async def sweep(self) -> list[str]:
+        """Delete the objects that have no row, such as late uploads.
+
+        Returns:
+            The names of those that stay, because an earlier history may need them.
+        """
+        bucket = self.bucket()
+        configuration, location = self._read(applied_configuration), self._read(expect_location)
+        names: list[str] = []
+        foreign: list[str] = []
         await self.check_marker()
-        for history in ownership.owned_histories(self._read(applied_configuration)):
-            names += await bucket.names(archive.folder_of(history))
+        for history in ownership.writers(configuration, location):
+            found = names if ownership.may_sweep(configuration, location, history) else foreign
+            found.extend(await bucket.names(archive.folder_of(history)))
         # An object is opened before it is written. So after the barrier, a missing row is gone for good.
         await self._bridge.barrier(STEP_TIMEOUT_S)
         for name in await self._scan(lambda r: ownership.strays(r, names)):
             await bucket.delete(name)
-            logger.info("deleted the archive object %s, whose upload had been given up", name)
+            logger.info("deleted the archive object %s, to which the log does not refer", name)
         self._swept_at = self._clock.monotonic()
+        return await self._scan(lambda r: ownership.strays(r, foreign))
 
     async def _settle(self, op: log_pb2.SettleObjectsOp) -> None:
         await self._steps.commit(encode_op(log_pb2.Op(settle_objects=op)))
