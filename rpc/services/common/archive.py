@@ -16,6 +16,7 @@ from holdfast.cluster.archive.planning import Sizes
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.ports import Clock, EventSink
+from holdfast.cluster.results import PeerStatus
 from holdfast.cluster.state.archive_ops import (
     MAX_SETTLED,
     MAX_TEXT,
@@ -71,9 +72,11 @@ class Archive:
         open_bucket: Callable[[str], Bucket],
         delete_after_ms: int,
         emit: EventSink | None,
+        peers: Callable[[], Sequence[PeerStatus]],
     ) -> None:
         self._store, self._bridge, self._steps, self._clock = store, bridge, steps, clock
         self._open_bucket, self._delete_after_us, self._emit = open_bucket, 1_000 * delete_after_ms, emit
+        self._peers = peers
         self._opened: tuple[str, Bucket] | None = None
         self.sizes = Sizes()
         self.writing = asyncio.Lock()
@@ -264,7 +267,7 @@ class Archive:
         """Close abandoned objects, and delete the dead ones that no member and no other history can need.
 
         Args:
-            at_once: delete only the objects of these topics, and do not wait for ``archive.delete_after_ms``.
+            at_once: make only the objects of these topics due, regardless of ``archive.delete_after_ms``.
 
         Raises:
             UnavailableError: the store fails, or a member's log may still refer to an object that is due.
@@ -301,7 +304,7 @@ class Archive:
         """Wait briefly for all logs to reach ``index``, and return the shortest one's end and member."""
         deadline = self._clock.monotonic() + _CONFIRM_S
         while True:
-            behind = [p for p in self._bridge.check_open().status().peers if (p.confirmed_index or 0) < index]
+            behind = [p for p in self._peers() if (p.confirmed_index or 0) < index]
             if not any(peer.connected for peer in behind) or self._clock.monotonic() >= deadline:
                 return min(((p.confirmed_index or 0, p.node_id) for p in behind), default=(index, ""))
             await asyncio.sleep(_CONFIRM_POLL_S)

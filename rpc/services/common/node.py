@@ -151,7 +151,14 @@ class Node:
             return open_bucket(url)
 
         self.archive = Archive(
-            store, bridge, self.steps, clock, open_archive, settings.archive.delete_after_ms, events
+            store,
+            bridge,
+            self.steps,
+            clock,
+            open_archive,
+            settings.archive.delete_after_ms,
+            events,
+            lambda: self.engine.status().peers,
         )
         self.chunks = ChunkCache(
             bridge.loop,
