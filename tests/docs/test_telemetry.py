@@ -281,6 +281,7 @@ def test_panels_after_the_leader_was_killed(
     _promtool("test", tmp_path, {"evaluation_interval": "15s", "tests": [test]})
 
 
+@pytest.mark.slow
 @needs_promtool
 @pytest.mark.parametrize("trouble", TROUBLE)
 def test_alerts_fire_when_they_should(trouble: str, tmp_path: Path) -> None:

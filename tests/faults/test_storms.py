@@ -13,6 +13,7 @@ from holdfast.errors import HoldfastError
 from .storms import Storm
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(16))
 def test_three_nodes(seed: int) -> None:
     storm = Storm(seed, 3).blow()
@@ -20,6 +21,7 @@ def test_three_nodes(seed: int) -> None:
     assert any(call.ok for call in storm.sim.calls)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(100, 104))
 def test_five_nodes(seed: int) -> None:
     Storm(seed, 5).blow()

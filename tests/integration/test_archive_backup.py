@@ -166,6 +166,7 @@ async def test_a_backup_that_would_lack_records_fails(tmp_path, monkeypatch):
     assert not (tmp_path / "backup" / "points").exists()
 
 
+@pytest.mark.slow
 async def test_a_damaged_copy_is_reported_and_copied_again(tmp_path):
     place = tmp_path / "backup"
     async with archiving(tmp_path) as site:

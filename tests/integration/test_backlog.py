@@ -117,6 +117,7 @@ def test_the_command_line(holdfast: Holdfast) -> None:
     assert "two backlog limits for group 'ledger'" in refused
 
 
+@pytest.mark.slow
 async def test_limits_that_are_none(endpoint: str) -> None:
     async with holdfast.connect(endpoint) as bus:
         with pytest.raises(InvalidArgumentError, match="max_records"):

@@ -218,6 +218,7 @@ async def test_a_time_is_restored_to_the_entry(tmp_path: Path) -> None:
     assert not (tmp_path / "none").exists()
 
 
+@pytest.mark.slow
 async def test_a_log_that_does_not_reach_back_gives_a_point_of_its_own(tmp_path: Path) -> None:
     backup = tmp_path / "backup"
     async with running(tmp_path / "live", quota_bytes=64 * MIB) as (broker, bus):

@@ -78,6 +78,7 @@ def test_a_url_that_names_no_store_is_refused() -> None:
         verify("sftp://host/x")
 
 
+@pytest.mark.slow
 async def test_a_folder_of_a_web_console_is_empty_and_other_objects_are_refused(
     tmp_path: Path, bucket: str
 ) -> None:

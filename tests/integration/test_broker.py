@@ -191,6 +191,7 @@ run(load(env={}, overrides=dict(arg.split("=", 1) for arg in sys.argv[1:])))
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
 def test_process_says_when_it_is_ready_and_stops_on_a_signal(signum: int, tmp_path: Path) -> None:
     command = [sys.executable, "-c", SERVE, "listen=127.0.0.1:0", f"data_dir={tmp_path}", "log.format=json"]

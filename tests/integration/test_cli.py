@@ -309,6 +309,7 @@ def test_cluster_status_and_digest(holdfast: Holdfast) -> None:
 # -- errors ------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "status", "message"),
     [
@@ -353,6 +354,7 @@ def test_errors_as_json(holdfast: Holdfast) -> None:
     assert error["retriable"] is False
 
 
+@pytest.mark.slow
 def test_a_port_in_use_is_named(holdfast: Holdfast, endpoint: str) -> None:
     error = holdfast("serve", "--listen", endpoint, "--data-dir", "other", status=1).stderr
     assert endpoint.rpartition(":")[2] in error

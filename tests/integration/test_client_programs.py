@@ -110,6 +110,7 @@ def fork():
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["open", "closed"])
 def test_forks_of_a_process_with_a_client_have_clients(program: Program, endpoint: str, state: str) -> None:
     topic = f"forked-{state}"
@@ -174,6 +175,7 @@ asyncio.run(main())
 # -- a client for each call -------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["threaded", "asyncio.run"])
 def test_a_client_for_each_call_leaves_nothing_behind(program: Program, kind: str) -> None:
     """Not even garbage: gRPC would see the event loops of all clients so far, and keep them."""

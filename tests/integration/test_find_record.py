@@ -252,6 +252,7 @@ async def test_programs_find_records_by_key_and_trace(bus):
             await bus.find_records("t", **wrong)
 
 
+@pytest.mark.slow
 async def test_the_command_finds_an_idempotency_key(bus, tmp_path):
     await bus.create_topic("keyed", idempotency_ttl_ms=60_000)
     for key in ("order-16", "order-17"):

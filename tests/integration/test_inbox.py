@@ -209,6 +209,7 @@ COUNT = "SELECT count(*) FROM effects"
 # -- PostgreSQL --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_begun_once(clean: postgres.Postgres) -> None:
     inbox = PostgresInbox("ledger")
     with psycopg.connect(clean.dsn, row_factory=dict_row) as connection:
@@ -372,6 +373,7 @@ def test_sqlalchemy_sessions_and_connections(clean: postgres.Postgres) -> None:
     engine.dispose()
 
 
+@pytest.mark.slow
 async def test_sqlalchemy_asynchronous_sessions(clean: postgres.Postgres) -> None:
     engine = create_async_engine(clean.url)
     inbox = SqlAlchemyInbox("ledger")

@@ -98,6 +98,7 @@ async def test_many_groups_and_members_cost_next_to_nothing_when_nothing_happens
         assert len((await bus.group("g7")).members) == MEMBERS // 20
 
 
+@pytest.mark.slow
 async def test_a_hundred_members_come_and_go_and_nothing_moves_that_need_not(tmp_path: Path) -> None:
     async with single(tmp_path) as node, AsyncExitStack() as stack, asyncio.timeout(90):
         bus = await stack.enter_async_context(client(node))

@@ -86,6 +86,7 @@ async def stored(bus: holdfast.Client, topic: str) -> list[bytes]:
     return [record.value async for record in bus.replay(topic)]
 
 
+@pytest.mark.slow
 async def test_a_relay_killed_before_it_deletes_stores_nothing_twice(tmp_path: Path) -> None:
     path = str(tmp_path / "db")
 
@@ -173,6 +174,7 @@ async def test_postgres_and_its_one_relay(clean: postgres.Postgres, watch: psyco
         await task
 
 
+@pytest.mark.slow
 def test_the_lock_of_a_relay_whose_machine_is_gone_ends_soon(clean: postgres.Postgres) -> None:
     """By default PostgreSQL would ask after two hours, and another relay wait for so long."""
     with psycopg.connect(clean.tcp_dsn) as relay:
@@ -245,6 +247,7 @@ async def test_sqlalchemy(clean: postgres.Postgres) -> None:
     engine.dispose()
 
 
+@pytest.mark.slow
 def test_the_relay_needs_no_driver_but_its_own() -> None:
     code = (
         "import sys\n"

@@ -333,6 +333,7 @@ async def test_retention_moves_the_start_and_never_tears_a_silent_gap(tmp_path: 
         call.cancel()
 
 
+@pytest.mark.slow
 async def test_a_restart_hides_nothing(tmp_path: Path) -> None:
     for start in range(0, 9, 3):
         async with single(tmp_path) as node:

@@ -178,6 +178,7 @@ async def test_a_restore_keeps_a_route_at_its_position_and_gauges_show_it(tmp_pa
             assert f'holdfast_route_{name}{{route="r"}} {value}.0' in shown
 
 
+@pytest.mark.slow
 async def test_a_copy_continues_the_trace_with_a_span_of_its_route():
     exported, provider, events = InMemorySpanExporter(), TracerProvider(), []
     provider.add_span_processor(SimpleSpanProcessor(exported))

@@ -109,6 +109,7 @@ def test_a_context_with_a_token(cluster: LocalCluster, tmp_path: Path) -> None:
     assert token.read_text().strip() not in shown
 
 
+@pytest.mark.slow
 def test_a_program_that_forks_with_an_open_client(cluster: LocalCluster, tmp_path: Path) -> None:
     """gRPC must leave nothing behind, TLS or not; the fork reads the files anew."""
     files = cluster.security.client_files()
@@ -138,6 +139,7 @@ async def test_an_embedded_broker_takes_nothing_from_the_environment(monkeypatch
         assert (await bus.status()).role == "leader"
 
 
+@pytest.mark.slow
 async def test_a_token_finds_all_brokers_and_ends(cluster: LocalCluster) -> None:
     files = cluster.security.client_files()
     async with holdfast.connect(cluster.endpoints[0], **files) as admin:

@@ -96,6 +96,7 @@ async def test_through_followers(tmp_path: Path) -> None:
         assert await clients[here].replay("out") == [b"a", b"c"]
 
 
+@pytest.mark.slow
 async def test_a_session_is_asked_for_at_the_leader(tmp_path: Path) -> None:
     async with three(tmp_path) as (brokers, clients):
         leader, here, _ = await leader_first(clients)

@@ -102,6 +102,7 @@ def test_a_failing_plan_is_made_small_and_what_is_left_can_be_run(
     assert last_line(capsys.readouterr().out) == (1, 0)
 
 
+@pytest.mark.slow
 def test_what_cannot_be_run_is_said(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     assert main(["--sabotage", "no_such_bug"]) == 2
     assert "no planted bug 'no_such_bug'" in capsys.readouterr().err

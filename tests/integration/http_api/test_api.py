@@ -398,6 +398,7 @@ async def test_any_record_can_be_read_and_received_as_a_cloudevent(http, bus, to
     ]
 
 
+@pytest.mark.slow
 async def test_a_browser_cannot_run_a_value(http, bus, topic):
     headers = {"content-type": "text/javascript", "ce_subject": "a\r\nset-cookie: b"}
     ack = await bus.publish(topic, "alert(1)", headers=headers)

@@ -180,6 +180,7 @@ def test_a_wrong_setting_is_named_without_its_secret(endpoint, url, options, pro
     assert "secret" not in f"{raised.value} {connection.as_uri()}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["celery", "django"])
 def test_a_missing_extra_is_named(name):
     code = f"import sys; sys.modules['{name}'] = None; import holdfast.integrations.{name}"

@@ -63,6 +63,7 @@ def test_limits_are_kept_in_any_run(ordering: int, seed: int) -> None:
     model.finish()
 
 
+@pytest.mark.slow
 def test_the_model_sees_tenants_at_their_limit() -> None:
     """Runs in which nobody comes near a limit prove nothing."""
     at_limit = 0

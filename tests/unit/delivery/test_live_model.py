@@ -532,6 +532,7 @@ def test_any_run_in_which_the_group_changes(ordering: int, seed: int) -> None:
     model.finish()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=30, deadline=None)
 @given(seed=st.integers(0, 1 << 40))

@@ -575,6 +575,7 @@ def history(seed: int) -> tuple[Replica, list[list[log_pb2.OpResult]], random.Ra
     return first, results, rng
 
 
+@pytest.mark.slow
 def test_replicas_agree_whatever_their_turns() -> None:
     """The same entries: commits at other places, aborts and restarts in between."""
     done_something = 0

@@ -520,6 +520,7 @@ async def test_what_never_ends_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
             await bus.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize("ordering", ["partition", "key", "none"])
 async def test_whatever_happens_every_record_is_handled_or_a_dead_letter(

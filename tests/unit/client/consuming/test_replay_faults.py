@@ -32,6 +32,7 @@ async def fill(bus: holdfast.Client, count: int, **options: int) -> None:
         )
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(
     cuts=st.lists(st.one_of(st.none(), st.integers(0, 4)), max_size=5),

@@ -286,6 +286,7 @@ def play(world: World, actions: list[tuple[Any, ...]]) -> None:
         getattr(world, name)(*arguments)
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(
     actions=st.lists(ACTIONS, max_size=120),

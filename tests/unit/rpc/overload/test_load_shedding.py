@@ -265,6 +265,7 @@ def test_the_room_stays_small_while_refused_clients_are_away() -> None:
     assert max(rooms) < 0.5
 
 
+@pytest.mark.slow
 def test_bulk_is_refused_before_normal_records() -> None:
     load = Load()
     load.add(300, BULK)
@@ -354,6 +355,7 @@ def test_a_few_fast_producers_use_all_that_the_log_can_store(producers: int) -> 
     assert producers > 1 or not refused
 
 
+@pytest.mark.slow
 def test_a_broker_without_load_has_all_its_room_again() -> None:
     load = Load()
     load.add(600, NORMAL, seconds=5)
