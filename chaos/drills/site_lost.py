@@ -80,6 +80,8 @@ async def _promote(scene: Scene, cluster: LocalCluster, behind: BrokerProcess, a
         printed = await _holdfast("recover", promoted.data_dir, "--promote", "--yes")
         scene.require(wanted in printed, _LOSES, printed)
     ahead.start()
+    # If the promoted broker does not start, this fails with the end of its log.
+    await asyncio.to_thread(cluster.wait_answering, ahead)
 
 
 def _is_fenced(broker: BrokerProcess) -> bool:
