@@ -19,5 +19,6 @@ if [ "$status" -gt 1 ]; then
   echo "$found"
   exit "$status"
 fi
-# The skipped imports cause errors of their own, and mypy marks their types with "?". The full pass judges those.
-! echo "$found" | grep -F '[attr-defined]' | grep -vF '? has no attribute'
+# The skipped imports cause errors of their own, about types that mypy marks with "?" or narrows to None.
+# The full pass judges those.
+! echo "$found" | grep -F '[attr-defined]' | grep -vF -e '? has no attribute' -e '"None" has no attribute'
