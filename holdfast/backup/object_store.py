@@ -18,6 +18,8 @@ from holdfast.errors import ConfigurationError, StorageError
 #: or that a connection failed in the middle of an answer.
 _TRANSIENT = re.compile(r"after \d+ retries|HTTP error: (?!builder error)")
 _ERROR_CODE = re.compile(r"<Code>(\w+)</Code>")
+#: The library repeats an endpoint's password in its errors, and brokers pass these errors on to readers.
+_PASSWORD = re.compile(r"(://[^/:\s]*:)[^/\s]+@")
 
 
 class StoreUnavailableError(StorageError):
@@ -103,11 +105,15 @@ class ObjectStore(Target):
         if cause.endswith("builder error"):
             cause += "; an endpoint that begins with http:// needs AWS_ALLOW_HTTP=true"
         kind = StoreUnavailableError if _TRANSIENT.search(str(error)) else StorageError
-        return kind(f"cannot {what} {self._url.rstrip('/')}/{name}: {cause}")
+        return kind(f"cannot {what} {_hide_passwords(self._url).rstrip('/')}/{name}: {cause}")
+
+
+def _hide_passwords(text: str) -> str:
+    return _PASSWORD.sub(r"\1***@", text)
 
 
 def _brief(error: BaseException) -> str:
     """Return the first line of an error, and the code from the server's answer, which may follow it."""
-    line = str(error).strip().partition("\n")[0].partition("<?xml")[0].rstrip(": ")[:400]
+    line = _hide_passwords(str(error)).strip().partition("\n")[0].partition("<?xml")[0].rstrip(": ")[:400]
     code = _ERROR_CODE.search(str(error))
     return line if code is None else f"{line} ({code[1]})"
