@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable
 
 from holdfast.cluster.configuration import Configuration
+from holdfast.errors import InvalidArgumentError
 from holdfast.storage import archive
 from holdfast.storage.archive import ObjectRow
 from holdfast.storage.port import Reader
@@ -15,6 +16,17 @@ from holdfast.v1 import log_pb2
 MARKER = "holdfast-archive"
 #: In a directory, an interrupted write leaves a file with the suffix ``.part``.
 _OBJECT_NAME = re.compile(r"([0-9a-f]+/[0-9]+/([0-9]{12})\.chunks)(?:\.part)?")
+_CREDENTIALS = re.compile(r"://([^/]*:.*@|.*\?)")
+
+
+def check_no_credentials(url: str) -> None:
+    """Refuse a location with a secret in it, because the log stores the location and the status shows it."""
+    if _CREDENTIALS.search(url):
+        raise InvalidArgumentError(
+            "the archive's location must not hold credentials or a query; each broker takes those from its "
+            "environment",
+            metadata={"field": "url"},
+        )
 
 
 def new_token(history: bytes, now_us: int) -> str:

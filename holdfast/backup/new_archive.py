@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from holdfast.backup.archived_chunks import ArchivedChunks
 from holdfast.backup.targets import Directory, check_outside, open_target
-from holdfast.cluster.archive.ownership import MARKER, encode_marker, new_token
+from holdfast.cluster.archive.ownership import MARKER, check_no_credentials, encode_marker, new_token
 from holdfast.errors import ConfigurationError, FailedPreconditionError
 from holdfast.storage import archive, chunks, topics
 from holdfast.storage.port import Reader, Store, Writer
@@ -28,10 +28,12 @@ class NewArchive:
 
     Raises:
         ConfigurationError: the location is a mistyped URL, or is inside the data directory.
+        InvalidArgumentError: the location holds credentials.
         FailedPreconditionError: the location holds other files than those of an interrupted restore.
     """
 
     def __init__(self, place: str | os.PathLike[str], data_dir: Path) -> None:
+        check_no_credentials(os.fspath(place))
         if _MISTYPED_URL.match(os.fspath(place)):
             raise ConfigurationError(
                 "the archive's location is a directory or a URL such as s3://bucket/folder"

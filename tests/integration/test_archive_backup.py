@@ -201,3 +201,9 @@ async def test_pruning_removes_only_the_objects_that_no_kept_state_needs(tmp_pat
         assert len(site.objects()) == len(copies(tmp_path)) < len(before)
         assert backup.verify(place).problems == ()
         assert await restored_records(tmp_path, "new") == await site.records()
+
+
+def test_a_restored_archive_takes_no_location_with_credentials(tmp_path):
+    with pytest.raises(InvalidArgumentError, match="must not hold credentials") as caught:
+        NewArchive(f"file://{tmp_path}/new?signature=secret", tmp_path / "data")
+    assert "secret" not in str(caught.value)

@@ -45,7 +45,6 @@ logger = logging.getLogger(__name__)
 _T = TypeVar("_T")
 
 _LOCATION = re.compile(r"/|file:///|(?!file:)[a-z][a-z0-9+.-]+://", re.IGNORECASE)
-_CREDENTIALS = re.compile(r"://([^/]*:.*@|.*\?)")
 _SWEEP_EVERY_S = 86_400.0
 #: An upload that was given up may still arrive, so a sweep follows after this many seconds.
 _LATE_UPLOAD_S = 600.0
@@ -368,10 +367,8 @@ async def _read_token(bucket: Bucket) -> str:
 
 def _checked_url(given: str) -> str:
     url = given.strip().rstrip("/")
-    if _CREDENTIALS.search(url):
-        problem = "must not hold credentials or a query; each broker takes those from its environment"
-    elif not _LOCATION.match(url) or not url.isprintable() or len(url) > MAX_TEXT:
+    ownership.check_no_credentials(url)
+    if not _LOCATION.match(url) or not url.isprintable() or len(url) > MAX_TEXT:
         problem = f"is an absolute path or a URL such as s3://bucket/folder, of up to {MAX_TEXT:,} characters"
-    else:
-        return url
-    raise InvalidArgumentError(f"the archive's location {problem}", metadata={"field": "url"})
+        raise InvalidArgumentError(f"the archive's location {problem}", metadata={"field": "url"})
+    return url
