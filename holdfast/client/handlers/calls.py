@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
@@ -15,6 +16,26 @@ from holdfast.client.handlers.timers import Timers
 logger = logging.getLogger(__name__)
 
 _THREADS = 4
+#: A chain runs its functions through the ``Calls`` that called it, which has to know of their threads.
+_run_chained: ContextVar[Callable[[Callable[[Any], Any], object], Awaitable[None]]] = ContextVar("run")
+
+
+def chain(functions: Sequence[Callable[[Any], Any]]) -> Callable[[Any], Any] | None:
+    """Return one function for ``Calls.call`` that calls all of these in turn, even if some fail."""
+    if len(functions) <= 1:
+        return next(iter(functions), None)
+
+    async def call_all(argument: object) -> None:
+        errors: list[Exception] = []
+        for function in functions:
+            try:
+                await _run_chained.get()(function, argument)
+            except Exception as error:  # noqa: BLE001  (raised when the other functions have run)
+                errors.append(error)
+        if errors:
+            raise errors[0] if len(errors) == 1 else ExceptionGroup("several hooks failed", errors)
+
+    return call_all
 
 
 class SideCall:
@@ -97,6 +118,7 @@ class Calls:
         self._threads.close()
 
     async def _run(self, function: Callable[[Any], Any], argument: object) -> None:
+        _run_chained.set(self._run)
         plain = inspect.isroutine(function) or isinstance(function, partial)
         if inspect.iscoroutinefunction(function if plain else type(function).__call__):
             returned = function(argument)

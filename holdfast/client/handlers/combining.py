@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
-import inspect
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import combinations, product
 from typing import Any
 
+from holdfast.client.handlers.calls import chain
 from holdfast.client.handlers.dispatch import Dispatcher, tags_of
 from holdfast.client.handlers.subscriber import AnyHandler, Options
 from holdfast.errors import GroupConflictError
@@ -106,7 +105,7 @@ def _member(team: Sequence[AnyHandler]) -> Dispatcher:
 def _shared_options(team: Sequence[AnyHandler]) -> Options:
     options = [each.options for each in team]
     shared: dict[str, Any] = {name: next(iter(_values(team, name)), None) for name in (*_FIRST, *_EQUAL)}
-    shared |= {name: _call_all(_values(team, name)) for name in _HOOKS}
+    shared |= {name: chain(_values(team, name)) for name in _HOOKS}
     excluded = dict.fromkeys(name for each in options for name in each.exclude)
     return replace(
         options[0],
@@ -149,26 +148,6 @@ def _values(team: Sequence[AnyHandler], option: str) -> list[Any]:
     """Return the different values that handlers have set for an option."""
     values = [getattr(each.options, option) for each in team]
     return [value for at, value in enumerate(values) if value is not None and value not in values[:at]]
-
-
-def _call_all(hooks: Sequence[Callable[[Any], Any]]) -> Callable[[Any], Any] | None:
-    if len(hooks) <= 1:
-        return next(iter(hooks), None)
-
-    async def call_all(argument: Any) -> None:
-        errors: list[Exception] = []
-        for hook in hooks:
-            try:
-                is_async = inspect.iscoroutinefunction(hook)
-                returned = hook(argument) if is_async else await asyncio.to_thread(hook, argument)
-                if inspect.isawaitable(returned):
-                    await returned
-            except Exception as error:  # noqa: BLE001  (raised when the other handlers' hooks have run)
-                errors.append(error)
-        if errors:
-            raise errors[0] if len(errors) == 1 else ExceptionGroup("several hooks failed", errors)
-
-    return call_all
 
 
 def _names(team: Sequence[AnyHandler]) -> str:

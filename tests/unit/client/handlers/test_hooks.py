@@ -6,13 +6,15 @@ import asyncio
 import gc
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
+from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 
 import pytest
 
 from holdfast.client.handlers import hooks as hooks_module
 from holdfast.client.handlers.calls import Calls
+from holdfast.client.handlers.combining import combine
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.job import Assign, Leave, Revoke
 from holdfast.client.handlers.runner import Runner
@@ -447,7 +449,13 @@ async def test_leaving_waits_for_on_revoked_and_ending_at_once_does_not(start: R
     assert connection.closed
 
 
-async def test_what_comes_in_a_thread_while_the_group_is_left_goes_again(start: Run) -> None:
+@dataclass
+class Paid:
+    type: Literal["paid"] = "paid"
+
+
+@pytest.mark.parametrize("handlers", [1, 2])
+async def test_what_comes_in_a_thread_while_the_group_is_left_goes_again(handlers: int, start: Run) -> None:
     """A thread cannot be cancelled: what its on_assigned made is there, and has to be put away."""
     said: list[Any] = []
     begun, gate = threading.Event(), threading.Event()
@@ -462,8 +470,12 @@ async def test_what_comes_in_a_thread_while_the_group_is_left_goes_again(start: 
 
     async def handle(record: Record) -> None: ...
 
+    async def book(event: Paid) -> None: ...
+
+    team = [decorate(handle, on_assigned=came, on_revoked=went), decorate(book, on_assigned=nothing)]
+    (member,) = combine(team[:handlers])
     connection = FakeConnection([record(0)])
-    runner, task = await start(decorate(handle, on_assigned=came, on_revoked=went), connection)
+    runner, task = await start(member, connection)
     runner.assigned({P0: 1})
     async with asyncio.timeout(20):
         await eventually(begun.is_set, interval=0.001)
