@@ -150,8 +150,9 @@ class SchemaCalls(Calls):
             FailedPreconditionError: there is nothing to check against.
             HoldfastError: the errors of ``replay``.
         """
-        if schema is None and decode is None and (info := await self.schema(topic, timeout=timeout)):
-            schema = info.document
+        if schema is None and decode is None:
+            info = await self._connected.call(_GET, pb.GetSchemaRequest(topic=topic), timeout)
+            schema = from_schema_info(topic, info).document if info.HasField("schema") else None
         if decode is None and inspect.isroutine(schema):
             decode = schema
         # Replays and handlers pass deletions to the user's function, so the check does too.
