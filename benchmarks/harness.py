@@ -8,7 +8,7 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -44,6 +44,13 @@ class Row:
     higher_is_better: bool
     spread: tuple[float, float]
 
+    @classmethod
+    def median(
+        cls, name: str, values: Sequence[float], unit: str, goal: float, *, at_least: bool = False
+    ) -> Row:
+        """Return the median of several measurements, with their range."""
+        return cls(name, statistics.median(values), unit, goal, at_least, (min(values), max(values)))
+
     @property
     def met(self) -> bool:
         return self.value >= self.goal if self.higher_is_better else self.value <= self.goal
@@ -69,7 +76,7 @@ async def repeat(
     """The median of ``times`` runs after one that is not counted."""
     await measure()
     values = [await measure() for _ in range(times)]
-    row = Row(name, statistics.median(values), unit, goal, higher_is_better, (min(values), max(values)))
+    row = Row.median(name, values, unit, goal, at_least=higher_is_better)
     print(row, file=sys.stderr, flush=True)
     return row
 

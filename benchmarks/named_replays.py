@@ -103,7 +103,7 @@ async def measure(cluster: LocalCluster, arguments: argparse.Namespace) -> list[
             worker.terminate()
             worker.join()
     return [
-        Row(name, statistics.median(values), "ratio", goal, higher, (min(values), max(values)))
+        Row.median(name, values, "ratio", goal, at_least=higher)
         for name, values, goal, higher in (
             ("publishing beside a named replay, as a share of without", speed, 0.8, True),
             ("p99 of live records during a replay, in usual p99s", p99, 2.0, False),

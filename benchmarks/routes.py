@@ -52,7 +52,7 @@ async def throughput(bus: holdfast.Client, count: int, rounds: int) -> Row:
     assert sum(route.routed for route in routes) == wanted
     del ratios[0]  # The first round warms up.
     name = "publishing with ten routes, as a share of without"
-    return Row(name, statistics.median(ratios), "ratio", 0.8, True, (min(ratios), max(ratios)))
+    return Row.median(name, ratios, "ratio", 0.8, at_least=True)
 
 
 async def latency(bus: holdfast.Client, count: int) -> Row:

@@ -7,7 +7,6 @@ figures are processor time.
 
 from __future__ import annotations
 
-import statistics
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -63,7 +62,7 @@ def added_cost(bus: holdfast.SyncClient, pid: int, records: int, rounds: int) ->
         return (processor_seconds(pid) - before) / records * 1e6
 
     added = [microseconds("typed") - microseconds("plain") for _ in range(rounds + 1)][1:]
-    return Row("added cost of a record", statistics.median(added), "µs", 4.0, False, (min(added), max(added)))
+    return Row.median("added cost of a record", added, "µs", 4.0)
 
 
 def longest_steps(rounds: int) -> Iterator[Row]:
@@ -75,7 +74,7 @@ def longest_steps(rounds: int) -> Iterator[Row]:
             before = time.process_time()
             step()
             taken.append(1_000 * (time.process_time() - before))
-        return Row(name, statistics.median(taken), "ms", 50.0, False, (min(taken), max(taken)))
+        return Row.median(name, taken, "ms", 50.0)
 
     for name, (schema, item) in COSTLY.items():
         validator = Validator(to_text({"items": schema}))

@@ -16,7 +16,6 @@ import argparse
 import asyncio
 import random
 import socket
-import statistics
 import subprocess
 import sys
 import time
@@ -132,7 +131,7 @@ async def frozen(
     for broker in west:
         broker.resume()
     name = "time of a publish with frozen standbys, to that without"
-    return Row(name, statistics.median(ratios), "ratio", 1.1, False, (min(ratios), max(ratios)))
+    return Row.median(name, ratios, "ratio", 1.1)
 
 
 async def promotion(publisher: Publisher, east: list[BrokerProcess], standby: BrokerProcess) -> Row:
