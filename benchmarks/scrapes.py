@@ -22,7 +22,8 @@ import holdfast
 from benchmarks.idle_groups import AT_ONCE, make_groups
 from benchmarks.options import BROKERS, Option, parse_options
 from benchmarks.usage import processor_seconds
-from holdfast.chaos.processes import LocalCluster, free_ports
+from holdfast.chaos.ports import free_ports
+from holdfast.chaos.processes import LocalCluster
 
 GOAL_MS = 50.0
 

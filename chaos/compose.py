@@ -11,7 +11,7 @@ from pathlib import Path
 
 import grpc
 
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.errors import DeadlineExceededError, HoldfastError
 from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
 

@@ -19,7 +19,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from holdfast.chaos.keeper import Keeper
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.errors import DeadlineExceededError, InternalError
 
 #: Said where one is needed and there is none.

@@ -6,8 +6,6 @@ only processes it started; ports are picked free and kept across restarts.
 
 from __future__ import annotations
 
-import random
-import socket
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -19,12 +17,11 @@ import grpc
 
 from holdfast.chaos.broker_process import BrokerProcess
 from holdfast.chaos.keeper import Keeper
+from holdfast.chaos.ports import free_ports
 from holdfast.chaos.security import Security
 from holdfast.errors import DeadlineExceededError, InternalError
 from holdfast.v1 import cluster_pb2
 
-#: Linux gives outgoing connections ports from 32768 on.
-_PORTS = range(15_000, 32_000)
 #: For clients in plain text, for brokers, for clients with a token, for clients with a certificate.
 _PORTS_OF_BROKER = 4
 _STATUS = "/holdfast.v1.Cluster/GetStatus"
@@ -250,34 +247,3 @@ class LocalCluster:
         if broker.refuses_plain_text:
             return grpc.secure_channel(broker.endpoint, self.security.credentials())
         return grpc.insecure_channel(broker.endpoint)
-
-
-def free_ports(count: int, *, run: int = 1) -> list[int]:
-    """Ports nobody listens on now.
-
-    From below the range the system gives to outgoing connections: a port of
-    that range could be taken by one while its broker is down.
-
-    Args:
-        run: each is the first of so many free ones in a row. A broker with certificates has four.
-    """
-    found: list[int] = []
-    for port in random.SystemRandom().sample(_PORTS, len(_PORTS)):
-        if any(abs(port - other) < run for other in found):
-            continue
-        if all(is_free(each) for each in range(port, port + run)):
-            found.append(port)
-            if len(found) == count:
-                return found
-    raise InternalError(f"no {count} free ports between {_PORTS.start} and {_PORTS.stop}")
-
-
-def is_free(port: int) -> bool:
-    """True when nobody listens on this port of the loopback address now."""
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from holdfast.chaos.compose import Compose, find_compose
 from holdfast.chaos.drills.target import empty
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.errors import DeadlineExceededError, HoldfastError
 from holdfast.v1 import cluster_pb2
 

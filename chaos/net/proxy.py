@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from holdfast.chaos.net.port import CLIENTS, Place, members, pairs
 from holdfast.chaos.net.relay import Direction, Relay
 from holdfast.chaos.net.shell import NetError
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.rpc.node.caller import Port
 
 _HOST = "127.0.0.1"

@@ -15,7 +15,7 @@ from typing import Self
 import msgspec
 
 from holdfast.chaos.keeper import Keeper
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.chaos.s3 import file_server
 from holdfast.errors import InternalError
 

@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 import holdfast
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.cli.run import run
 from holdfast.rpc import settings
 from holdfast.text.sizes import parse_size

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import holdfast
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from tests.integration.brokers import three
 from tests.nginx import needs_nginx, running_nginx
 

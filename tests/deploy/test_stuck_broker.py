@@ -6,7 +6,7 @@ import re
 import pytest
 
 import holdfast
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.cli.probe import leader_of
 from tests.waiting import eventually_sync
 

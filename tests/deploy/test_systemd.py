@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from holdfast.certificates import Authority
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.cli.run import run
 from holdfast.rpc import settings
 

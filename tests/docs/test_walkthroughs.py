@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from holdfast.chaos.processes import is_free
+from holdfast.chaos.ports import is_free
 from holdfast.common.contexts import ContextFile
 from holdfast.common.target import Target
 

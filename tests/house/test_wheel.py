@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 
 ROOT = Path(__file__).resolve().parents[2]
 

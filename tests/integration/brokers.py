@@ -13,7 +13,7 @@ from google.rpc import error_details_pb2
 from grpc_health.v1 import health_pb2_grpc
 from grpc_status import rpc_status
 
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.chaos.security import open_channel
 from holdfast.records import decode_batch, encode_batch
 from holdfast.rpc.broker import Broker

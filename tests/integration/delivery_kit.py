@@ -12,7 +12,7 @@ import grpc
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.chaos.security import open_channel
 from holdfast.cluster.ports import Clock
 from holdfast.records import Compression, encode_batch

@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 
 from holdfast.certificates import Authority, Issued
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.settings import make

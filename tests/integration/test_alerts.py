@@ -21,7 +21,8 @@ import pytest
 
 import holdfast
 from holdfast import Retry
-from holdfast.chaos.processes import LocalCluster, free_ports
+from holdfast.chaos.ports import free_ports
+from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import DeadlineExceededError
 from tests.waiting import eventually
 

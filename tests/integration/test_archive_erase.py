@@ -8,7 +8,7 @@ import shutil
 import grpc
 import pytest
 
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.cli.commands.export_lost import export_lost
 from holdfast.cli.commands.recover import recover
 from holdfast.cluster.erasure import chunk_draft, search

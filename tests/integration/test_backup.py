@@ -17,7 +17,7 @@ from holdfast.backup.catalog import Catalog
 from holdfast.backup.segments import LogWriter
 from holdfast.backup.taking import Taking
 from holdfast.backup.targets import Directory
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.errors import DataDirectoryError, FailedPreconditionError, StorageError, StorageFullError

@@ -17,7 +17,7 @@ from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 import holdfast
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.client.model.groups import GroupDefinition
 from holdfast.errors import StorageError, UnavailableError
 from holdfast.rpc.broker import Broker

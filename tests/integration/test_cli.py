@@ -15,7 +15,7 @@ import httpx
 import pytest
 
 from holdfast import GroupDefinition, connect_sync
-from holdfast.chaos.processes import free_ports, is_free
+from holdfast.chaos.ports import free_ports, is_free
 
 from .conftest import Holdfast, environment
 

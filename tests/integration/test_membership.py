@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import holdfast
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.cli.commands import cluster_changes
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import (

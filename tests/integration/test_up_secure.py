@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 import holdfast
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.errors import UnavailableError
 
 from .conftest import Holdfast, command_line

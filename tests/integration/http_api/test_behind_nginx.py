@@ -11,7 +11,7 @@ import pytest
 
 import holdfast
 from holdfast.chaos.browser import chromium, find_chromium
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.rpc.node.caller import Port
 from holdfast.testing import embedded_broker
 from holdfast.web.api import replay

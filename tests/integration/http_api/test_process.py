@@ -13,7 +13,7 @@ import pytest
 
 import holdfast
 from holdfast.chaos.console import running_console
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.cli.local.brokers import LocalBrokers, Started
 from holdfast.cli.run import run
 from holdfast.testing import embedded_broker

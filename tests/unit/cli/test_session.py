@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.cli.framework import session
 from holdfast.errors import ConfigurationError, TlsError, UnavailableError
 

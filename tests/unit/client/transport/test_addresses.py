@@ -9,7 +9,7 @@ from contextlib import closing, suppress
 import grpc
 import pytest
 
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.client.transport.effects import open_channel
 from holdfast.rpc.forwarding.broker_channels import insecure_channel
 

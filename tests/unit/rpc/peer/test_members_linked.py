@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.cluster.ports import PeerConnected, PeerDisconnected, PeerMessage, PeerRefused, Refusal
 from holdfast.v1 import peer_pb2
 

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.cluster.ports import PeerConnected, PeerDisconnected, PeerMessage
 from holdfast.errors import PortInUseError
 from holdfast.rpc.peer.framing import encode_frame

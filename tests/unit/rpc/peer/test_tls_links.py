@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from holdfast.certificates import Authority, Issued
-from holdfast.chaos.processes import free_ports
+from holdfast.chaos.ports import free_ports
 from holdfast.cluster.ports import PeerConnected, PeerDisconnected, PeerRefused
 from holdfast.rpc.peer.framing import encode_frame
 from holdfast.rpc.peer.handshake import PROTOCOL_VERSION
