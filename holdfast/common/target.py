@@ -48,9 +48,13 @@ class Target:
         """The brokers of this machine, unless there is an address."""
         if self.endpoints is not None:
             return self
+        return replace(self, endpoints=[self.endpoint_of(address) for address in LOCAL])
+
+    def endpoint_of(self, address: str) -> str:
+        """Return where the broker with this client address accepts these credentials."""
         above = CERTIFICATE_PORT if self.cert else TOKEN_PORT if any(self.security.values()) else 0
-        addresses = [address.rpartition(":") for address in LOCAL]
-        return replace(self, endpoints=[f"{host}:{int(port) + above}" for host, _, port in addresses])
+        host, _, port = address.rpartition(":")
+        return f"{host}:{int(port) + above}"
 
 
 #: No address, and nothing to show.

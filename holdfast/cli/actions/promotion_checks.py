@@ -9,7 +9,6 @@ import holdfast
 from holdfast.cli.framework.options import find_target
 from holdfast.cli.framework.session import open_connection
 from holdfast.cli.output.printing import note
-from holdfast.common.target import CERTIFICATE_PORT, TOKEN_PORT
 from holdfast.errors import HoldfastError
 
 _ANSWER_SECONDS = 2.0
@@ -49,7 +48,7 @@ async def _check_down(addresses: Mapping[str, str]) -> str:
     running = ", ".join(node_id for node_id, listens in zip(addresses, answers, strict=True) if listens)
     return running and (
         f"these brokers still answer: {running}. If the active site works, use `holdfast cluster switch`, "
-        "which loses nothing; otherwise stop them first. To rehearse on a copy, leave out --promote"
+        "which loses nothing; otherwise stop them first. To rehearse, restore a backup"
     )
 
 
@@ -91,10 +90,8 @@ def _check_sibling(node_id: str, info: holdfast.ClusterInfo | None, history: str
 
 async def _ask(node_id: str, address: str) -> holdfast.ClusterInfo | None:
     """Ask one broker, with the credentials of the current context."""
-    security = find_target("")[1].security
-    host, _, port = address.rpartition(":")
-    offset = CERTIFICATE_PORT if security["cert"] else TOKEN_PORT if any(security.values()) else 0
-    bus = holdfast.connect(f"{host}:{int(port) + offset}", context="", discover=False, **security)
+    target = find_target("")[1]
+    bus = holdfast.connect(target.endpoint_of(address), context="", discover=False, **target.security)
     try:
         health = await bus.cluster_health(timeout=_ANSWER_SECONDS)
     except HoldfastError:
