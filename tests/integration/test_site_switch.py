@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -43,6 +44,7 @@ async def test_a_standby_serves_readers_and_takes_over(tmp_path):
             assert publisher.stdout.readline() == b"0\n"
             added = shell("cluster", "add", f"n4={west.client_address}/{west.peer_address}")
             assert "stands by in site west" in added.stderr
+            assert Path(west.env["HOLDFAST_DATA_DIR"], "ORIGIN").read_text()
             standby = json.loads(shell("cluster", "status", "--wait", "--json").stdout)["nodes"][-1]
             assert (standby["role"], standby["site"]) == ("standby", "west")
             assert standby["lag_seconds"] is not None

@@ -114,7 +114,7 @@ class Succession:
     def _ignore_copy(self, parent: Parent) -> None:
         logger.warning(
             "a copy of the standby %s was promoted, and this broker ignores it. Stop the copy, and rehearse "
-            "with `holdfast recover` without --promote",
+            "on a restored backup",
             parent.node_id,
         )
         self._claim = None

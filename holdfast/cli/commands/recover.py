@@ -75,6 +75,7 @@ def _recover(data_dir: Path, *, yes: bool, as_json: bool) -> None:
         if found.learner:
             note(f"{node_id} did not vote: a voting broker may have more data")
             note("if it is a standby and the active site is lost, use --promote, which fences that site")
+            note("to rehearse, restore a backup instead: a recovered copy shares production's archive")
         if others:
             note(f"do not start {', '.join(others)} again on the old data")
         if not yes and not _agrees():
@@ -110,9 +111,11 @@ def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool, as_json: bo
         if is_copy(data_dir) and not moved:
             raise FailedPreconditionError(
                 f"{data_dir} is a copy of the data directory of {node_id}, and promoting it could stop "
-                "production. To rehearse, leave out --promote. If the active site is lost and this directory "
+                "production. To rehearse, restore a backup. If the active site is lost and this directory "
                 "has replaced the original, add --moved. Nothing was changed"
             )
+        # Nothing in a snapshot of a whole disk tells it from the original, so every promotion warns.
+        note("to rehearse, restore a backup: a promoted snapshot of a standby's disk can stop production")
         with store.read() as reader:
             plan = promotion.plan(reader, node_id)
         last_index, lost = plan.parent.last_index, [member.node_id for member in plan.lost]

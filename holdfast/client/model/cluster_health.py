@@ -182,7 +182,8 @@ def health_fault(view: StatusView) -> HoldfastError | None:
     if view.strangers:
         return FailedPreconditionError(
             f"{view.leader_id} and {', '.join(view.strangers)} lead clusters of their own; each takes "
-            "records that the other lacks: stop the brokers of one, empty their data directories, start them "
+            "records that the other lacks: save those of one with `holdfast export --endpoint ADDRESS`, "
+            "then stop its brokers, empty their data directories, start them "
             "with --join and add them to the other",
         )
     if any(node.foreign for node in view.nodes):

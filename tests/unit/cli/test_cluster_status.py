@@ -62,6 +62,7 @@ def test_a_broker_that_went_on_alone_and_its_old_cluster_are_both_shown(answers)
     view = health_at("n2")
     assert [node.node_id for node in view.brokers] == ["n1", "n2", "n3"]
     assert view.problem.startswith("n2 and n1 lead clusters of their own")
+    assert view.problem.index("holdfast export") < view.problem.index("empty their")
 
 
 def test_a_leader_that_has_not_heard_of_its_successor_is_no_other_cluster(answers) -> None:

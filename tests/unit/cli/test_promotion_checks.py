@@ -15,7 +15,7 @@ from holdfast.storage.identity import open_store
 from holdfast.storage.origin import mark_original
 
 
-def test_a_copied_directory_is_refused_even_with_force(tmp_path):
+def test_a_copied_directory_is_refused_even_with_force(tmp_path, capsys):
     original, copy = tmp_path / "w1", tmp_path / "copy"
     open_store(original, "c", "w1", 1 << 20).close()
     mark_original(original)
@@ -27,6 +27,7 @@ def test_a_copied_directory_is_refused_even_with_force(tmp_path):
     for path, moved in ((copy, True), (original.rename(tmp_path / "renamed"), False)):
         with pytest.raises(FailedPreconditionError, match="has not finished copying"):
             recover(path, promote=True, moved=moved, yes=True)
+        assert "to rehearse, restore a backup" in capsys.readouterr().err
 
 
 async def test_a_broker_that_answers_prevents_a_promotion(monkeypatch):
