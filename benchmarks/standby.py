@@ -140,8 +140,7 @@ async def promotion(publisher: Publisher, east: list[BrokerProcess], standby: Br
         broker.kill()
     watch = Stopwatch()
     await asyncio.to_thread(standby.stop)
-    # The relay still accepts connections, so without --force the command may think that the broker runs.
-    arguments = ["recover", standby.env["HOLDFAST_DATA_DIR"], "--promote", "--force", "--yes"]
+    arguments = ["recover", standby.env["HOLDFAST_DATA_DIR"], "--promote", "--yes"]
     command = [sys.executable, "-m", "holdfast.cli", *arguments]
     await asyncio.to_thread(subprocess.run, command, check=True, stdout=sys.stderr)
     standby.start()
