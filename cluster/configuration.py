@@ -136,6 +136,26 @@ class Configuration:
         """Return the members of one site."""
         return [member for member in self.members if member.site == site]
 
+    def voters_in(self, site: str) -> int:
+        """Count the voters of one site."""
+        return sum(member.votes for member in self.members_of(site))
+
+    def voters_wanted(self, site: str) -> int:
+        """Return the largest odd number of voters that a site can have once its replacements are done."""
+        count = sum(member.replaces in ("", member.node_id) for member in self.members_of(site))
+        return max(1, count if count % 2 else count - 1)
+
+    def stands_by(self, learner: Member) -> bool:
+        """Tell whether a learner serves readers without a vote.
+
+        A standby does, and goes on when its site takes over: during the switch, and afterwards if the site
+        has an even number of brokers and this one is left over.
+        """
+        site = self.active_site
+        if learner.site != site or self.is_switching:
+            return True
+        return bool(site) and not learner.replaces and self.voters_in(site) >= self.voters_wanted(site)
+
     def parent(self, history: bytes) -> Parent | None:
         """Return the end of ``history`` if this history descends from it by promotions, or else None."""
         return next((parent for parent in self.parents if parent.history == history), None)

@@ -66,12 +66,10 @@ class Roster:
     @property
     def has_joined(self) -> bool:
         """Tell whether this node is a voter or a standby, on the data directory that it has now."""
-        configuration = self.configuration
-        own = configuration.member(self._core.node_id)
-        is_listed = own is not None and own.directory == self._core.directory.name
-        # A former standby goes on serving its readers while it waits for its vote.
-        stands_by = configuration.is_standby(self._core.node_id) or configuration.is_switching
-        return self.votes or (is_listed and stands_by)
+        own = self.configuration.member(self._core.node_id)
+        if own is None or own.votes:
+            return self.votes
+        return own.directory == self._core.directory.name and self.configuration.stands_by(own)
 
     def refresh(self) -> None:
         """Adopt the log's newest configuration if it has changed."""

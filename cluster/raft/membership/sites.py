@@ -77,7 +77,7 @@ def switched(old: Configuration, site: str, *, allow_fewer: bool) -> Configurati
     if site not in known:
         others = f"it has {', '.join(known)}" if known else "its brokers share no setting `site`"
         raise FailedPreconditionError(f"the cluster has no site {site!r}; {others}. Nothing was changed")
-    before, after = _voters_in(old, old.active_site), _voters_wanted(old, site)
+    before, after = old.voters_in(old.active_site), old.voters_wanted(site)
     if site != old.active_site and after < before and not allow_fewer:
         raise FailedPreconditionError(
             f"a switch to {site} reduces the voters from {before} to {after}, so fewer brokers may fail; "
@@ -90,7 +90,7 @@ def switched(old: Configuration, site: str, *, allow_fewer: bool) -> Configurati
 def leave_former_site(core: RaftState, hand_over: HandOver, old: Configuration) -> Configuration | None:
     """Hand over to the active site, or return ``old`` with one voter fewer outside that site."""
     # The former site keeps its votes until the new one survives as many failures as it is meant to.
-    if not old.is_switching or _voters_in(old, old.active_site) < _voters_wanted(old, old.active_site):
+    if not old.is_switching or old.voters_in(old.active_site) < old.voters_wanted(old.active_site):
         return None
     leaving = {each.node_id: each for each in old.members if each.votes and each.site != old.active_site}
     if core.node_id in leaving:
@@ -102,13 +102,3 @@ def leave_former_site(core: RaftState, hand_over: HandOver, old: Configuration) 
     peers = [core.followers[node_id] for node_id in leaving]
     weakest = min(peers, key=lambda peer: (peer.connected, core.match_index(peer)))
     return old.with_member(replace(leaving[weakest.node_id], votes=False))
-
-
-def _voters_in(configuration: Configuration, site: str) -> int:
-    return sum(member.votes for member in configuration.members_of(site))
-
-
-def _voters_wanted(configuration: Configuration, site: str) -> int:
-    """Return the largest odd number of voters that a site can have once its replacements are done."""
-    count = sum(member.replaces in ("", member.node_id) for member in configuration.members_of(site))
-    return max(1, count if count % 2 else count - 1)

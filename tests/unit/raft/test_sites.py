@@ -83,6 +83,7 @@ def test_a_switch_ends_with_an_odd_number_of_voters_in_the_new_site(east, west, 
     begin_switch(cluster, "west")
     cluster.run_for(3)
     assert [each.site for each in cluster.configuration.members if each.votes] == ["west"] * voters
+    assert not any(node.engine.status().joining for node in cluster.members)
     assert cluster.publish(b"one").ok
 
 
