@@ -60,6 +60,13 @@ class LeaderChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class StandbyLeftBehind:
+    """Reports that the leader has trimmed entries that a standby lacks, so the standby needs a full copy."""
+
+    peer: str
+
+
+@dataclass(frozen=True, slots=True)
 class JoiningBegan:
     """The store was empty, or not yet caught up when the node stopped: it does not vote.
 

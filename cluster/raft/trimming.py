@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import logging
 
+from holdfast.cluster import events
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.snapshots import Snapshots
 from holdfast.cluster.raft.state import RaftState
@@ -71,6 +72,8 @@ class Trimming:
         core = self._core
         for standby in self._standbys():
             if core.leading and old_base <= self._position(standby) < core.journal.base_index:
+                if core.emit is not None:
+                    core.emit(events.StandbyLeftBehind(standby.node_id))
                 logger.warning(
                     "the standby %s lacks more of the log than this broker has space to keep; "
                     "it will need a full copy of the data",

@@ -58,6 +58,7 @@ _STATE_CHANGES: dict[type, str] = {
     engine.FollowerPaused: "follower_paused",
     engine.StorageFull: "storage_full_or_free",
     engine.LogTrimmed: "log_trimmed",
+    engine.StandbyLeftBehind: "standby_left_behind",
     engine.EngineFailed: "engine_failed",
     state.TopicCreated: "topic_created",
     state.TopicUpdated: "topic_updated",

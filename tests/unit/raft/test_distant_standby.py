@@ -6,6 +6,7 @@ import pytest
 
 from holdfast.chaos.sim import SimCluster
 from holdfast.chaos.sim.network import address_of, peer_address_of
+from holdfast.cluster import events
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
@@ -98,6 +99,7 @@ def test_the_log_for_a_standby_is_given_up_at_its_limit(trouble, caplog):
     publish(sim, 20)
     assert max(log_lengths(sim)) < SHORT
     assert caplog.text.count("the standby n4 lacks more of the log") == 1
+    assert events.StandbyLeftBehind("n4") in sim.leader().events
     sim.restart("n4")
     sim.settle()
     sim.check_nothing_lost()
