@@ -18,7 +18,7 @@ from functools import partial
 from multiprocessing.pool import Pool
 from pathlib import Path
 
-from holdfast.chaos.sim.plan import GUESTS, ON_REQUEST, SCENARIOS, Plan, make_plan, with_guests
+from holdfast.chaos.sim.plan import GUESTS, LATEST_GUESTS, SCENARIOS, Plan, make_plan, with_guests
 from holdfast.chaos.sim.planfile import read_plans, to_line
 from holdfast.chaos.sim.run import Outcome, run
 from holdfast.chaos.sim.sabotage import NONE, SABOTAGES, Sabotage
@@ -98,7 +98,7 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--plan", metavar="FILE", help="run the plans of this file instead (- is stdin)")
     parser.add_argument("--scenario", choices=SCENARIOS, help="let every seed play this scenario")
     parser.add_argument(
-        "--guest", action="append", default=[], choices=[*GUESTS, *ON_REQUEST], help="add it to every seed"
+        "--guest", action="append", default=[], choices=[*GUESTS, *LATEST_GUESTS], help="add it to every seed"
     )
     parser.add_argument("--sabotage", default="", metavar="NAME", help="plant a bug; it must be found")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")

@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from holdfast.chaos.sim.plan import ON_REQUEST, Plan, make_plan, with_guests
+from holdfast.chaos.sim.plan import LATEST_GUESTS, Plan, make_plan, with_guests
 from holdfast.chaos.sim.planfile import from_line, to_line
 from holdfast.chaos.sim.run import run
 from holdfast.chaos.sim.sabotage import SABOTAGES, Sabotage
@@ -48,7 +48,7 @@ def search(sabotage: Sabotage) -> Iterator[tuple[Plan, str]]:
     scenarios = {plan.scenario for plan in found_by().get(sabotage.name, [])}
     scenario = scenarios.pop() if len(scenarios) == 1 else ""
     guests = sorted({guest for plan in found_by().get(sabotage.name, []) for guest in plan.guests})
-    invited = guests if set(guests) & set(ON_REQUEST) else []
+    invited = guests if set(guests) & set(LATEST_GUESTS) else []
     for seed in range(1, _SEEDS + 1):
         plan = with_guests(make_plan(seed, scenario=scenario), invited)
         violations = run(plan, sabotage).violations

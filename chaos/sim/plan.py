@@ -119,8 +119,8 @@ _LATER: dict[str, float] = {
     "refusals": 0.1,  # no client: brokers refuse publishes at random, and publishers reserve capacity
 }
 GUESTS |= _LATER
-#: No seed draws these guests; see ``with_guests``.
-ON_REQUEST = ("archive",)
+#: These guests come only to runs that begin at the latest feature level; see also ``with_guests``.
+LATEST_GUESTS: dict[str, float] = {"archive": 0.25}
 #: The feature level that a guest needs. In a run with an upgrade, the guest begins when the level has risen.
 GUEST_LEVELS: dict[str, int] = {
     "filtered": FILTERS.level,
@@ -140,8 +140,7 @@ SCENARIOS: dict[str, tuple[str, ...]] = {
     "site_loss": (),
     "site_switch": ("power", "power", "crash", "crash_all", "cut", "split"),
 }
-#: The scenarios that seeds draw by themselves, and the share of seeds for each. The others run on request.
-_DRAWN_SCENARIOS = ("lost_disks", "restores")
+#: The share of seeds that draw each scenario.
 _SCENARIO_SHARE = 0.03
 
 #: No run is longer, seconds.
@@ -345,6 +344,8 @@ def make_plan(
     plan = Plan(seed, count, choice, storm, tuple(faults), order, tuple(guests), level, batched=batched)
     if changes and not kinds and not nodes:
         plan = with_losses(with_changes(plan))
+        if plan.level == LATEST:
+            guests += [name for name, chance in LATEST_GUESTS.items() if rng.random() < chance]
     final_level = plan.level if plan.spares is None else LATEST
     return replace(
         plan, guests=tuple(name for name in guests if GUEST_LEVELS.get(name, FIRST) <= final_level)
@@ -362,9 +363,9 @@ def _scenario_plan(seed: int, settings: int, name: str) -> Plan | None:
     """Draw the plan of a scenario from a stream of its own. Without a name, most seeds give None."""
     rng = random.Random(f"scenarios/{seed}")
     place = int(rng.random() / _SCENARIO_SHARE)
-    if not name and place >= len(_DRAWN_SCENARIOS):
+    if not name and place >= len(SCENARIOS):
         return None
-    name = name or _DRAWN_SCENARIOS[place]
+    name = name or list(SCENARIOS)[place]
     if name == "site_switch":
         return _switch_plan(seed, rng)
     nodes = rng.choice((3, 3, 5))

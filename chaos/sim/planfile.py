@@ -21,7 +21,7 @@ import msgspec
 from holdfast.chaos.sim.changes import CHANGES
 from holdfast.chaos.sim.fault import Fault
 from holdfast.chaos.sim.losses import LOSSES
-from holdfast.chaos.sim.plan import GUESTS, KINDS, LONGEST, ON_REQUEST, SCENARIOS, SETTINGS, Order, Plan
+from holdfast.chaos.sim.plan import GUESTS, KINDS, LATEST_GUESTS, LONGEST, SCENARIOS, SETTINGS, Order, Plan
 from holdfast.cluster.levels import FIRST, LATEST
 
 
@@ -99,7 +99,7 @@ def from_line(text: str) -> Plan:
         ):
             raise ValueError(f"not a plan: no order {list(line.order)}: a share, a begin, an end, rounds")
     for guest in line.guests:
-        if guest not in (*GUESTS, *ON_REQUEST):
+        if guest not in (*GUESTS, *LATEST_GUESTS):
             raise ValueError(f"not a plan: no guests {guest!r}")
     if not FIRST <= line.level <= LATEST:
         raise ValueError(f"not a plan: no feature level {line.level}")

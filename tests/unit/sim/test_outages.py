@@ -6,7 +6,7 @@ from holdfast.chaos.checker.cut_events import MergedRead
 from holdfast.chaos.checker.history import Outcome, Publish
 from holdfast.chaos.sim.fault import Fault
 from holdfast.chaos.sim.losses import LOSSES
-from holdfast.chaos.sim.plan import GUEST_LEVELS, GUESTS, Plan, make_plan
+from holdfast.chaos.sim.plan import GUEST_LEVELS, GUESTS, LATEST_GUESTS, Plan, make_plan
 from holdfast.chaos.sim.run import Run
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.chaos.sim.world import BEGIN
@@ -37,7 +37,7 @@ def acknowledged(run, begin, end):
 def test_seeds_draw_every_loss_and_every_guest():
     plans = [make_plan(seed) for seed in range(300)]
     assert LOSSES.keys() <= {fault.kind for plan in plans for fault in plan.faults}
-    assert GUESTS.keys() == {guest for plan in plans for guest in plan.guests}
+    assert {*GUESTS, *LATEST_GUESTS} == {guest for plan in plans for guest in plan.guests}
     assert GUEST_LEVELS.keys() <= {guest for plan in plans if plan.level == FIRST for guest in plan.guests}
 
 

@@ -65,7 +65,7 @@ def test_what_a_seed_drew_before_there_were_changes_stays() -> None:
         plan = make_plan(seed)
         if plan.spares is None:
             assert not {fault.kind for fault in plan.faults} & CHANGES.keys()
-        else:
+        elif not plan.scenario:
             stays = {fault.at for fault in plan.faults if fault.kind not in CHANGES | LOSSES}
             assert stays <= {fault.at for fault in make_plan(seed, changes=False).faults}
 
