@@ -90,12 +90,13 @@ def of_cluster(
         )
         yield Finding("bad", title, health.problem[0].upper() + health.problem[1:], command=status)
     for broker in health.brokers:
-        if broker.info is None:
+        # The brokers of a lost site have a finding of their own.
+        if broker.info is None and broker.node_id not in health.info.unfenced:
             risk = " The next failure stops writes." if health.may_fail == 0 else ""
             advice = f"Start it again at {broker.address}, or replace it if its disk is lost.{risk}"
             yield Finding("warn", f"Broker {broker.node_id} does not answer", advice, command=status)
     reduce = "Shorten the retention of the largest topics, archive them, or raise the brokers' quota."
-    leader = next((each.info for each in health.brokers if each.node_id == health.leader_id), None)
+    leader = health.leader
     if leader is not None and leader.quota_bytes and not leader.accepting_writes:
         yield Finding("bad", "The cluster refuses records because it is full", reduce, ("topics",))
     elif space.quota and space.used > _FULL_SHARE * space.quota:
@@ -122,7 +123,7 @@ def of_cluster(
 
 def of_replication(health: ClusterHealth) -> Iterator[Finding]:
     """Yield the findings about brokers that answer clients, but do not keep a copy safe."""
-    leader = next((each.info for each in health.brokers if each.node_id == health.leader_id), None)
+    leader = health.leader
     if leader is None or health.may_fail is None or health.problem:
         return
     cut_off = {member.node_id for member in leader.members if not member.connected}

@@ -16,8 +16,7 @@ _BEHIND_SECONDS = 30
 
 def leader_view(health: ClusterHealth) -> ClusterInfo:
     """Return the leader's answer, which alone has the standbys' lag, or else another broker's."""
-    answers = (each.info for each in health.brokers if each.node_id == health.leader_id)
-    return next(answers, None) or health.info
+    return health.leader or health.info
 
 
 def describe_lag(standby: MemberInfo) -> str:

@@ -12,7 +12,7 @@ from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, T
 from holdfast.cli.output.printing import note, print_json, print_result
 
 if TYPE_CHECKING:
-    from holdfast import ClusterHealth, ClusterInfo, SyncClient
+    from holdfast import ClusterInfo, SyncClient
 
 #: How often the cluster is asked how far it is, seconds.
 _LOOK_S = 0.25
@@ -210,6 +210,8 @@ def switch(
 
     site = site.strip().lower()
     with _connect(endpoints, timeout) as bus:
+        if (health := bus.cluster_health(timeout=_STATUS_S)).leader_id is None:
+            note(f"a switch needs a leader, and waits for one; {health.problem}")
         try:
             leader = bus.switch_site(site, allow_fewer=yes, timeout=timeout)
         except FailedPreconditionError as error:
@@ -287,11 +289,7 @@ def _status(bus: SyncClient) -> ClusterInfo:
     """Return the leader's view of the members, or the newest one of another broker."""
     health = bus.cluster_health(timeout=_STATUS_S)
     answers = [broker.info for broker in health.brokers if broker.info is not None]
-    return _leader(health) or max(answers, key=lambda info: info.last_log_index)
-
-
-def _leader(health: ClusterHealth) -> ClusterInfo | None:
-    return next((broker.info for broker in health.brokers if broker.node_id == health.leader_id), None)
+    return health.leader or max(answers, key=lambda info: info.last_log_index)
 
 
 @contextmanager
@@ -334,7 +332,7 @@ def _follow(bus: SyncClient, node_ids: list[str], gone: str = "") -> None:
     began = time.monotonic()
     seen = dict.fromkeys(node_ids, began)
     while True:
-        leader = _leader(bus.cluster_health(timeout=_STATUS_S))
+        leader = bus.cluster_health(timeout=_STATUS_S).leader
         members = {} if leader is None else {member.node_id: member for member in leader.members}
         now = time.monotonic()
         seen |= {node_id: now for node_id in node_ids if node_id not in members or members[node_id].connected}

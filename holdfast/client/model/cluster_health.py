@@ -51,6 +51,11 @@ class ClusterHealth:
     brokers: tuple[BrokerHealth, ...]
     info: ClusterInfo
 
+    @property
+    def leader(self) -> ClusterInfo | None:
+        """Return the leader's answer, or None if no leader has answered."""
+        return next((each.info for each in self.brokers if each.node_id == self.leader_id), None)
+
 
 @dataclass(slots=True)
 class Node:
@@ -232,6 +237,15 @@ def _why_no_leader(view: StatusView) -> str:
         return f"{question}; {waiting} waits to be added: `holdfast cluster add … --endpoint MEMBER`"
     if joining := _names(node for node in view.nodes if node.role == "joining"):
         return f"{question}; {joining} may not vote before all the others have answered"
+    if (
+        answers
+        and view.newest.active_site
+        and all(node.role in ("standby", "unreachable") for node in view.nodes)
+    ):
+        return (
+            f"only standbys answer. Start the brokers of site {view.newest.active_site}; if that site is "
+            "lost, stop a standby and run `holdfast recover DIR --promote`"
+        )
     return question
 
 

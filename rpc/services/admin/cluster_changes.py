@@ -11,6 +11,7 @@ from typing import Any
 import grpc
 from google.protobuf.message import Message
 
+from holdfast.cluster.archive.ownership import unconfirmed
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST
@@ -34,6 +35,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.admin.cluster import status_of
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
+from holdfast.storage import archive
 from holdfast.v1 import cluster_pb2, log_pb2
 
 _STATUS = "/holdfast.v1.Cluster/GetStatus"
@@ -42,6 +44,7 @@ _STATUS = "/holdfast.v1.Cluster/GetStatus"
 _START_S = 10.0
 _ANSWER_S = 3.0
 _LINK_S = 10.0
+_FOUNDING_S = 3.0
 #: A switch is refused if a standby needs more seconds than this to confirm the log's present end.
 _CATCH_UP_S = 3.0
 #: Between two looks whether something has come about.
@@ -112,6 +115,9 @@ class MembershipService(Service):
         """
         if not request.brokers:
             raise invalid("brokers", "name at least one broker")
+        if self._status().site:
+            # A new cluster names its site a moment after its last founder has come.
+            await self._comes_about(lambda: bool(self._topology.configuration.active_site), _FOUNDING_S)
         present = self._check_level()
         newcomers = []
         for at, broker in enumerate(request.brokers):
@@ -288,6 +294,12 @@ class MembershipService(Service):
             return f"does not answer at {standby.client}; restart it, repair the network, or remove it"
         if found.site != standby.site:
             return f"now runs with site={found.site!r}; set it back to {standby.site}, or remove the broker"
+        with self._node.store.read() as reader:
+            location = archive.read_location(reader)
+        problems = unconfirmed(self._topology.configuration, location, voters_only=False) if location else {}
+        # If the store is down for both sites, a switch makes nothing worse.
+        if standby.node_id in problems and self._topology.node_id not in problems:
+            return f"cannot read the archive: {problems[standby.node_id]}"
         return "" if found.accepting_writes or not found.leader_id else "is full; give it more space"
 
     def _check_addresses(self, broker: cluster_pb2.NewBroker, present: Configuration) -> None:

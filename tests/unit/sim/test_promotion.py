@@ -26,7 +26,7 @@ from holdfast.errors import (
     NoLeaderError,
     UnavailableError,
 )
-from holdfast.operations.sites import of_sites
+from holdfast.operations.checkup import check_up
 from holdfast.rpc.peer.tcp import HELLO_BYTES
 from holdfast.storage import topics
 from holdfast.storage.identity import open_store
@@ -36,9 +36,9 @@ from holdfast.v1 import peer_pb2
 class Sites(SiteLoss):
     """Runs n1 in site east and standbys from n2 on, with the record `a` in topic `t`."""
 
-    def __init__(self, standbys, **settings):
+    def __init__(self, standbys, voters=1, **settings):
         super().__init__(
-            Plan(1, nodes=1, settings=1, storm=0.0, faults=(), level=LATEST, spares=standbys), NONE
+            Plan(1, nodes=voters, settings=1, storm=0.0, faults=(), level=LATEST, spares=standbys), NONE
         )
         self.cluster.settings = replace(self.cluster.settings, **settings)
         self.found()
@@ -287,12 +287,26 @@ def test_a_lost_broker_can_be_declared_gone_and_is_still_fenced_if_it_returns(ma
     sites = make()
     sites.lose_east()
     bus = sites.client("n2")
-    assert "not fenced yet: n1" in next(of_sites(sites.run(bus.cluster_health()))).title
+    (finding,) = sites.run(check_up(bus, limit=5)).findings
+    assert "not fenced yet: n1" in finding.title
     assert still_to_remove(sites.run(bus.status()), ["n1"]) == ["n1"]
     sites.run(bus.remove_broker("n1"))
     assert sites.run(bus.status()).unfenced == ()
     sites.cluster.start("n1")
     assert sites.cluster.run_until(sites.fenced)
+
+
+def test_the_doctor_does_not_advise_starting_the_brokers_of_a_lost_site(make):
+    sites = make(voters=3)
+    for node_id in ("n1", "n2", "n3"):
+        sites.cluster.crash(node_id)
+    sites.promote("n4")
+    sites.cluster.start("n1")
+    sites.cluster.run_for(5)
+    titles = [each.title for each in sites.run(check_up(sites.client("n4", "n1"), limit=5)).findings]
+    assert [each for each in titles if "n2" in each] == [
+        "These brokers of the lost site are not fenced yet: n2, n3"
+    ]
 
 
 def test_a_standby_that_has_committed_more_is_fenced_with_its_data(make):

@@ -1,15 +1,22 @@
 """The answers of ``switch_site``, and what an operator sees of the sites."""
 
+import asyncio
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
 
+from holdfast.chaos.sim.cluster import SimCluster
+from holdfast.chaos.sim.network import address_of, peer_address_of
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.sites import two_sites
+from holdfast.cluster.engine import EngineSettings
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError
 from holdfast.operations.checkup import check_up
 from holdfast.operations.sites import of_sites, site_lines
+from holdfast.rpc.archive.bucket import MemoryBucket
 
 from .test_services import OPTIONS
 
@@ -110,3 +117,39 @@ def test_a_full_standby_is_refused(front, monkeypatch):
     monkeypatch.setattr(store, "usage", lambda: replace(usage, quota=usage.used + 200 * 2**20))
     front.cluster.run_for(1)
     refuses(front, "west", "n2 is full")
+
+
+def test_the_status_names_the_promotion_when_only_standbys_answer(front):
+    async def work(bus):
+        await bus.cluster_health()
+        front.cluster.network.cut("n1", "n2")
+        front.pause("n1")
+        await asyncio.sleep(5)
+        return await bus.cluster_health(timeout=1)
+
+    assert "recover DIR --promote" in call(front, work).problem
+
+
+def test_a_standby_that_cannot_read_the_archive_is_refused(front):
+    for process in front.processes.values():
+        bucket = MemoryBucket()
+        process.services.node.archive._open_bucket = lambda url, bucket=bucket: bucket
+    call(front, lambda bus: bus.set_archive("/not-shared"))
+    refuses(front, "west", "n2 cannot read the archive")
+
+
+def test_a_standby_can_be_added_while_the_last_founder_is_starting():
+    sites = {"n1": "east", "n2": "east", "n3": "east", "n4": "west"}
+    settings = EngineSettings(max_level=LATEST)
+    cluster = SimCluster(settings=settings, machine=StateMachine, spares=1, sites=sites, start=False)
+    for node_id in ("n1", "n2", "n4"):
+        cluster.start(node_id)
+    cluster.run_for(5)
+
+    async def work(bus):
+        asyncio.get_running_loop().call_later(0.5, cluster.start, "n3")
+        await bus.add_broker("n4", client=address_of("n4"), peer=peer_address_of("n4"))
+
+    with closing(Front(cluster)) as front:
+        call(front, work)
+    assert cluster.configuration.is_standby("n4")
