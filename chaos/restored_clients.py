@@ -66,6 +66,11 @@ class RestoredClients:
         """Tell whether every reader has seen a record."""
         return all(self._handled[name] for name in self.readers)
 
+    @property
+    def have_moved(self) -> bool:
+        """Tell whether every program has met the new history."""
+        return all(self._changes.values())
+
     async def create_topics(self, bus: Client) -> None:
         """Create the topics, before any program starts."""
         await bus.create_topic(_ORDERS, partitions=2, idempotency_ttl_ms=600_000)

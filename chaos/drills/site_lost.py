@@ -56,6 +56,7 @@ class SiteLost(Drill):
                 clients.old_cluster_gone = True
                 await _promote(scene, cluster, *west)
                 await scene.until(lambda: len(clients.acked) > 80, 60, "restore-stops-client", "no acks")
+                await scene.until(lambda: clients.have_moved, 60, "restore-stops-client", "a client is lost")
             for broker in east:
                 broker.start()
             await scene.until(lambda: all(map(_is_fenced, east)), 60, _RETURNS, "site east is not fenced")

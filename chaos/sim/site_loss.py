@@ -48,7 +48,8 @@ class SiteLoss(Restores):
         self.promote(chosen)
         cluster.run_for(rng.choice((0.0, 0.01, 0.6)))
         cluster.restart(rng.choice(self.west))
-        cluster.run_until(lambda: len(clients.acked) > 20, 60.0)
+        # The old site may serve a client that has not met the promoted site, until the old site is fenced.
+        cluster.run_until(lambda: len(clients.acked) > 20 and clients.have_moved, 60.0)
         # The old site may elect a leader at the clients' addresses before it meets the promoted one.
         for node_id in self.east:
             cluster.start(node_id)

@@ -51,6 +51,7 @@ class SiteSwitch(Scenario):
         self._steps = 0
         self._is_hurt = False
         self._stopping = False
+        self._publish_every = _PAUSE_S
         self._acked: list[str] = []
         self._operator = self.front.process("operator")
 
@@ -150,8 +151,11 @@ class SiteSwitch(Scenario):
                     await bus.switch_site(self._wanted, allow_fewer=True)
                 except HoldfastError as error:
                     self.timeline.note("operator", error.message)
+                    # With a tiny window, a distant standby catches up only under a lighter load.
+                    self._publish_every = 10 * _PAUSE_S
                     await asyncio.sleep(_PAUSE_S)
                 else:
+                    self._publish_every = _PAUSE_S
                     return
 
     def _start_publisher(self, node_id: str) -> asyncio.Task[None]:
@@ -167,4 +171,4 @@ class SiteSwitch(Scenario):
                 self._acked.append(f"{name}-{number}")
                 if self._stopping:
                     return
-                await asyncio.sleep(_PAUSE_S)
+                await asyncio.sleep(self._publish_every)
