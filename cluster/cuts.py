@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from holdfast.cluster.configuration import Configuration, short_id
+from holdfast.cluster.configuration import applied_configuration, short_id
 from holdfast.cluster.levels import Feature
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import journal, partitions
-from holdfast.storage.configuration import read_applied
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
 
@@ -18,12 +17,7 @@ CUTS = Feature(4, "cuts need")
 
 def applied_history(reader: Reader) -> bytes:
     """Return the id of the history that the store shows; empty if the store names none."""
-    return _applied_configuration(reader).history
-
-
-def _applied_configuration(reader: Reader) -> Configuration:
-    applied = read_applied(reader)
-    return Configuration(()) if applied is None else Configuration.decode(applied.content)
+    return applied_configuration(reader).history
 
 
 def check_offsets(reader: Reader, history: bytes, reached: Iterable[tuple[int, int, int]]) -> None:
@@ -38,7 +32,7 @@ def check_offsets(reader: Reader, history: bytes, reached: Iterable[tuple[int, i
     """
     if not history or applied_history(reader) in (b"", history):
         return
-    parent = _applied_configuration(reader).parent(history)
+    parent = applied_configuration(reader).parent(history)
     if parent is None:
         raise InvalidArgumentError(
             "the bookmark is from another cluster, or from before a restore or recovery; start a new replay",
@@ -67,7 +61,7 @@ def check_cut(reader: Reader, cut: bus_pb2.Cut) -> None:
         InvalidArgumentError: it does not. ``metadata["applied_index"]`` is set if the cause may be that this
             broker is behind.
     """
-    configuration = _applied_configuration(reader)
+    configuration = applied_configuration(reader)
     history, applied = configuration.history, journal.read_meta(reader).applied_index
     if parent := configuration.parent(cut.history):
         if cut.index <= parent.commit_index:
