@@ -122,7 +122,6 @@ class Selection:
         self._lingered = lingered
         self._looked_at = 0
         self._came_to_due = False  # the cursor came to a record that failed and is due
-        self._cold_topics: set[str] = set()
         self._judging = False  # records of the current flow are judged before the cursor passes them
         self._end = 0  # the log end of the current flow
         self._lease = holder.lease + 1
@@ -144,9 +143,9 @@ class Selection:
                     return self._done()
                 warm.append(flow)
             except NotLoadedError as miss:
-                self._wait_for(flow, miss)
+                self._group.tell(Cold(flow, miss.chunk))
         # The member is not kept idle for a suspect that has yet to be fetched.
-        return self.from_all(warm) if warm and self._cold_topics else self._done()
+        return self.from_all(warm) if 0 < len(warm) < len(flows) else self._done()
 
     def from_all(self, flows: Sequence[Flow]) -> Fetched | None:
         """Lease records from each flow in turn, until credits or bytes run out."""
@@ -160,7 +159,7 @@ class Selection:
                 if self._look_at(flows[at]):
                     self._from(flows[at])
             except NotLoadedError as miss:
-                self._wait_for(flows[at], miss)
+                self._group.tell(Cold(flows[at], miss.chunk))
             except DamagedRowError:
                 if not self._fetched.records:
                     raise
@@ -169,12 +168,6 @@ class Selection:
             if not self._fetched.needs_budget or flows[at].judged > judged:
                 holder.turn = at + 1
         return self._done()
-
-    def _wait_for(self, flow: Flow, miss: NotLoadedError) -> None:
-        """Ask for one chunk of each topic. The cache prefetches for other flows if it has room."""
-        if flow.topic not in self._cold_topics:
-            self._cold_topics.add(flow.topic)
-            self._group.tell(Cold(flow, miss.chunk))
 
     @property
     def _left(self) -> int:

@@ -25,6 +25,8 @@ class Notifications:
         self._state = state
         #: The group has records that are on their way from the archive.
         self.is_fetching = False
+        #: Why the group's archived records cannot be fetched, until the next try.
+        self.fetch_error: HoldfastError | None = None
         self._archive_warnings = LogLimit(1)
 
     def next_message(self, session: Session, *, news: bool) -> bus_pb2.SubscribeResponse | None:
@@ -190,6 +192,7 @@ class Notifications:
         """Have an archived chunk fetched, then wake the members. Warn them of a failure, and return it."""
         error = self._state.context.request_chunk(chunk, self._end_fetch)
         self.is_fetching |= error is None
+        self.fetch_error = error or self.fetch_error
         topic = self._state.topics.get(chunk.topic_id)
         if error is not None and topic is not None and self._archive_warnings.allows(now):
             text = f"topic {topic.name!r} partition {chunk.partition} waits for the archive: {error}"
@@ -197,7 +200,7 @@ class Notifications:
         return error
 
     def _end_fetch(self) -> None:
-        self.is_fetching = False
+        self.is_fetching, self.fetch_error = False, None
         self.wake()
 
     def ask(self, sessions: Iterable[Session]) -> None:

@@ -262,6 +262,7 @@ class Sending:
 
     def _take_flow_events(self, reader: Reader, now: float) -> None:
         events, self._flow_events = self._flow_events, []
+        fetching: set[str] = set()
         for event in events:
             flow = event.flow
             partition = self._state.partitions.get(flow.key)
@@ -273,6 +274,10 @@ class Sending:
                 self._notifications.report_pause(partition)
             elif isinstance(event, Exhausted):
                 self._progress.end_exhausted(partition, now)
-            elif isinstance(event, Cold):
-                self._notifications.wake_after_fetch(event.chunk, now)
+            elif isinstance(event, Cold) and flow.topic not in fetching:
+                # The cache prefetches the topic's other chunks if it has room. A damaged chunk never comes,
+                # so it must not keep the others from being requested.
+                error = self._notifications.wake_after_fetch(event.chunk, now)
+                if error is None or error.retriable:
+                    fetching.add(flow.topic)
             # A deleted partition needs nothing here: the change of its topic causes a reload.

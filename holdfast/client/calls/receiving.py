@@ -55,6 +55,7 @@ class ReceiveCalls(Calls):
         Raises:
             UnknownGroupError: the group does not exist, and there is no definition.
             FailedPreconditionError: the group is `at_most_once` or `exactly_once`, which need a member.
+            StorageError: the only records left are in a missing or damaged object of the archive.
         """
         check_count(max_records, "max_records", U32)
         request = bus_pb2.ReceiveRequest(

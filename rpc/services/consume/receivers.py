@@ -84,7 +84,7 @@ class Receivers:
 
         Raises:
             OverloadedError: ``max_receivers_per_group`` other calls hold records of the group.
-            HoldfastError: the group cannot be joined, or serves no such calls.
+            HoldfastError: the group cannot be joined, serves no such calls, or has only unreadable records.
         """
         with self._call():
             while True:
@@ -101,7 +101,7 @@ class Receivers:
                     )
                 is_sure = self._ready and (now >= until + self._settings.repair_wait or not self._is_fetching)
                 if now >= until and (is_sure or now >= until + self._settings.call_timeout):
-                    return self._with_notice(bus_pb2.ReceiveResponse())
+                    return self._empty_response()
                 await self._wait(until if until > now else now + _PULSE_S)
 
     @property
@@ -109,6 +109,13 @@ class Receivers:
         """Tell whether records are on their way from the archive, so that an empty answer would mislead."""
         group = self._host.live.groups.get(self._name)
         return group is not None and group.notifications.is_fetching
+
+    def _empty_response(self) -> bus_pb2.ReceiveResponse:
+        """Say that the group has no records, unless it has archived ones that cannot be read."""
+        group = self._host.live.groups.get(self._name)
+        if group is not None and group.notifications.fetch_error is not None:
+            raise group.notifications.fetch_error.copy()
+        return self._with_notice(bus_pb2.ReceiveResponse())
 
     def _with_notice(self, response: bus_pb2.ReceiveResponse) -> bus_pb2.ReceiveResponse:
         """Add the group's latest warning to a response, unless another call has taken it."""

@@ -248,6 +248,49 @@ async def test_a_lost_object_is_an_error_with_its_offsets_and_never_a_skip(syste
             assert len(await take(member)) == 3 * CHUNK + 1
 
 
+def damage(system, partition):
+    """Damage the first chunk of a partition, and return a function that repairs it."""
+    objects = system.bucket.objects
+    (name,) = (each for each in objects if each.endswith(".chunks"))
+    at, intact = next(each.position for each in chunks(system) if each.partition == partition), objects[name]
+    objects[name] = intact[:at] + b"?" + intact[at + 1 :]
+    return lambda: objects.update({name: intact})
+
+
+@pytest.mark.parametrize("broken", [0, 1, 2])
+@virtual
+async def test_a_damaged_chunk_holds_up_no_other_cold_partition(system, broken):
+    places = await fill(system, width=3)
+    await define(system, ordering="none")
+    system.node.chunks.max_bytes = 0
+    damage(system, broken)
+    async with system.bus.join("g") as member:
+        assert sorted(places_of(await take(member, 5))) == sorted(at for at in places if at[0] != broken)
+
+
+@pytest.mark.parametrize("wait", [0, 1.5])
+@virtual
+async def test_receive_fails_once_only_unreadable_records_are_left(system, wait):
+    await fill(system, width=2, each=CHUNK)
+    await define(system, ordering="none")
+    repair = damage(system, 0)
+    found = await system.bus.receive("g", 100, wait=wait)
+    assert len(found) == CHUNK
+    await system.bus.settle([each.token for each in found])
+    for pause in (0, 0.3, 1, 100):
+        await asyncio.sleep(pause)
+        with pytest.raises(StorageError, match="offsets 0 to 3"):
+            await system.bus.receive("g", wait=wait)
+    repair()
+    system.bucket.down = True
+    await asyncio.sleep(2)
+    with pytest.raises(holdfast.HoldfastError, match="the store is down"):
+        await system.bus.receive("g", wait=wait, timeout=3)
+    system.bucket.down = False
+    assert len(await system.bus.receive("g", 100, wait=wait)) == CHUNK
+    assert await system.bus.receive("g", wait=wait) == []
+
+
 @virtual
 async def test_a_dead_letter_waits_for_its_record_while_acks_go_on(system):
     await publish(system, "cold", 1, 2)
