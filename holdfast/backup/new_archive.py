@@ -39,7 +39,7 @@ class NewArchive:
                 "the archive's location is a directory or a URL such as s3://bucket/folder"
             )
         self._target = target = open_target(place)
-        self._url = str(Path(str(target)).resolve() if isinstance(target, Directory) else target)
+        self._url = str(Path(str(target)).resolve()) if isinstance(target, Directory) else os.fspath(place)
         check_outside(self._url, data_dir)
         names = target.names()
         if names and _UNFINISHED not in names:

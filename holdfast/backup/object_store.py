@@ -18,8 +18,8 @@ from holdfast.errors import ConfigurationError, StorageError
 #: or that a connection failed in the middle of an answer.
 _TRANSIENT = re.compile(r"after \d+ retries|HTTP error: (?!builder error)")
 _ERROR_CODE = re.compile(r"<Code>(\w+)</Code>")
-#: The library repeats an endpoint's password in its errors, and brokers pass these errors on to readers.
-_PASSWORD = re.compile(r"(://[^/:\s]*:)[^/\s]+@")
+#: The library repeats an endpoint's password in its errors. A secret key may contain slashes.
+_PASSWORD = re.compile(r"(://[^/:\s]*:)\S+@")
 
 
 class StoreUnavailableError(StorageError):
@@ -36,29 +36,29 @@ class ObjectStore(Target):
     """
 
     def __init__(self, url: str) -> None:
+        self._shown = _hide_passwords(url)
         try:
             import obstore  # noqa: PLC0415  (an extra)
             from obstore.exceptions import BaseError  # noqa: PLC0415
             from obstore.store import from_url  # noqa: PLC0415
         except ImportError:
-            raise ConfigurationError(f"{url} needs another package: pip install obstore") from None
-        self._url = url
+            raise ConfigurationError(f"{self} needs another package: pip install obstore") from None
         self._obstore = obstore
         # Some of its errors are Python's own.
         self._errors = (BaseError, OSError)
         try:
             self._store: Any = from_url(url)
         except (BaseError, ValueError) as error:
-            raise ConfigurationError(f"{url} names no object store: {_brief(error)}") from error
+            raise ConfigurationError(f"{self} names no object store: {_brief(error)}") from None
 
     def __str__(self) -> str:
-        return self._url
+        return self._shown
 
     def read(self, name: str) -> bytes:
         try:
             return bytes(self._obstore.get(self._store, name).bytes())
         except self._errors as error:
-            raise self._failure("read", name, error) from error
+            raise self._failure("read", name, error) from _safe_cause(error)
 
     def read_range(self, name: str, start: int, length: int) -> bytes:
         try:
@@ -67,7 +67,7 @@ class ObjectStore(Target):
             # A store refuses a range that begins after the object's end, and has no error type for that.
             if not _TRANSIENT.search(str(error)):
                 return super().read_range(name, start, length)
-            raise self._failure("read", name, error) from error
+            raise self._failure("read", name, error) from _safe_cause(error)
 
     def write(self, name: str, data: bytes) -> None:
         try:
@@ -75,7 +75,7 @@ class ObjectStore(Target):
             # so neither retention nor an erase could delete their records.
             self._obstore.put(self._store, name, data, use_multipart=False)
         except self._errors as error:
-            raise self._failure("write", name, error) from error
+            raise self._failure("write", name, error) from _safe_cause(error)
 
     def names(self, folder: str = "") -> list[str]:
         try:
@@ -83,7 +83,7 @@ class ObjectStore(Target):
             # A folder that somebody created in a web console is an object without a name.
             return sorted(item["path"] for page in pages for item in page if item["path"])
         except self._errors as error:
-            raise self._failure("list", folder, error) from error
+            raise self._failure("list", folder, error) from _safe_cause(error)
 
     def delete(self, name: str) -> None:
         try:
@@ -91,7 +91,7 @@ class ObjectStore(Target):
         except FileNotFoundError:
             return  # Only some stores report that the object was already gone.
         except self._errors as error:
-            raise self._failure("delete", name, error) from error
+            raise self._failure("delete", name, error) from _safe_cause(error)
 
     def remove_unfinished(self) -> None:
         """Do nothing: an object appears only when it is complete."""
@@ -105,7 +105,12 @@ class ObjectStore(Target):
         if cause.endswith("builder error"):
             cause += "; an endpoint that begins with http:// needs AWS_ALLOW_HTTP=true"
         kind = StoreUnavailableError if _TRANSIENT.search(str(error)) else StorageError
-        return kind(f"cannot {what} {_hide_passwords(self._url).rstrip('/')}/{name}: {cause}")
+        return kind(f"cannot {what} {self._shown.rstrip('/')}/{name}: {cause}")
+
+
+def _safe_cause(error: BaseException) -> FileNotFoundError | None:
+    """Keep only the fact that an object is missing, because a traceback would print the error's password."""
+    return FileNotFoundError() if isinstance(error, FileNotFoundError) else None
 
 
 def _hide_passwords(text: str) -> str:

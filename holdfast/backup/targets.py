@@ -10,8 +10,9 @@ import errno
 import os
 import re
 import sys
+import threading
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -32,6 +33,7 @@ _LOCK = ".lock"
 _UNFINISHED = ".part"
 #: File systems create this folder in their root, and only root may read it.
 _LOST_AND_FOUND = "lost+found"
+_RESOLVE_S = 1.0
 
 
 class Target(Protocol):
@@ -100,12 +102,20 @@ def check_outside(archive: str, data_dir: Path) -> None:
         ConfigurationError: the archive is inside the data directory.
     """
     path = _directory_of(archive)
-    # The archive's path is not resolved, because a hanging mount would block the caller.
-    if path is not None and Path(os.path.normpath(path.absolute())).is_relative_to(data_dir.resolve()):
+    if path is not None and any(each.is_relative_to(data_dir.resolve()) for each in _spellings(path)):
         raise ConfigurationError(
             f"{archive} is inside the data directory {data_dir}, so replacing this broker would delete the "
             "only copy of the archived records; choose another folder"
         )
+
+
+def _spellings(path: Path) -> list[Path]:
+    """Return a path as it is written, and also without symbolic links unless its mount hangs."""
+    found = [os.path.abspath(path)]
+    resolving = threading.Thread(target=lambda: found.append(os.path.realpath(path)), daemon=True)
+    resolving.start()
+    resolving.join(_RESOLVE_S)
+    return [Path(each) for each in found]
 
 
 def _directory_of(text: str) -> Path | None:
@@ -143,25 +153,32 @@ class Directory(Target):
             raise self._failure("read", name, error) from error
 
     def write(self, name: str, data: bytes) -> None:
-        path = self._path / name
-        unfinished = path.with_name(path.name + _UNFINISHED)
         try:
-            make_directory(path.parent)
-            for folder in reversed(Path(name).parents[:-1]):
-                inherit_owner(self._path / folder, within=self._path)
             try:
-                with open(unfinished, "wb", opener=_private) as file:
-                    inherit_owner(unfinished, within=self._path)
-                    file.write(data)
-                    file.flush()
-                    flush_file(file.fileno())
-                os.replace(unfinished, path)
-            except OSError:
-                unfinished.unlink(missing_ok=True)
-                raise
-            flush_directory(path.parent)
+                self._write(name, data)
+            except FileNotFoundError:
+                # A concurrent ``delete`` has removed the folder while it was empty.
+                self._write(name, data)
         except OSError as error:
             raise self._failure("write", name, error) from error
+
+    def _write(self, name: str, data: bytes) -> None:
+        path = self._path / name
+        unfinished = path.with_name(path.name + _UNFINISHED)
+        make_directory(path.parent)
+        for folder in reversed(Path(name).parents[:-1]):
+            inherit_owner(self._path / folder, within=self._path)
+        try:
+            with open(unfinished, "wb", opener=_private) as file:
+                inherit_owner(unfinished, within=self._path)
+                file.write(data)
+                file.flush()
+                flush_file(file.fileno())
+            os.replace(unfinished, path)
+        except OSError:
+            unfinished.unlink(missing_ok=True)
+            raise
+        flush_directory(path.parent)
 
     def names(self, folder: str = "") -> list[str]:
         return sorted(name for name in self._walk(folder) if name != _LOCK and not _is_unfinished(name))
@@ -172,9 +189,15 @@ class Directory(Target):
 
     def delete(self, name: str) -> None:
         try:
-            (self._path / name).unlink(missing_ok=True)
+            (self._path / name).unlink()
+        except FileNotFoundError:
+            return
         except OSError as error:
             raise self._failure("delete", name, error) from error
+        # An archive has a folder for each topic that ever existed. Only an empty folder can be removed.
+        with suppress(OSError):
+            for folder in Path(name).parents[:-2]:
+                (self._path / folder).rmdir()
 
     @contextmanager
     def writing(self) -> Iterator[bool]:
@@ -212,12 +235,10 @@ class Directory(Target):
     def _walk(self, folder: str) -> Iterator[str]:
         """Yield the names of all files below a folder; none if the folder does not exist."""
         try:
-            for parent, folders, files in os.walk(self._path / folder, onerror=_raise):
+            for parent, folders, files in os.walk(self._path / folder, onerror=_raise_unless_gone):
                 folders[:] = [name for name in folders if name != _LOST_AND_FOUND]
                 for file in sorted(files):
                     yield Path(parent, file).relative_to(self._path).as_posix()
-        except FileNotFoundError:
-            return
         except OSError as error:
             raise self._failure("list", folder, error) from error
 
@@ -241,5 +262,6 @@ def _private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o640)
 
 
-def _raise(error: OSError) -> None:
-    raise error
+def _raise_unless_gone(error: OSError) -> None:
+    if not isinstance(error, FileNotFoundError):
+        raise error
