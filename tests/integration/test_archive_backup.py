@@ -19,6 +19,7 @@ from holdfast.errors import (
     StorageError,
     UnavailableError,
 )
+from holdfast.rpc.jobs.retention import Retention
 from holdfast.rpc.services.admin import backup_objects
 from holdfast.v1 import cluster_pb2
 
@@ -207,3 +208,28 @@ def test_a_restored_archive_takes_no_location_with_credentials(tmp_path):
     with pytest.raises(InvalidArgumentError, match="must not hold credentials") as caught:
         NewArchive(f"file://{tmp_path}/new?signature=secret", tmp_path / "data")
     assert "secret" not in str(caught.value)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("by", ["retention", "deletion"])
+async def test_records_are_restored_whose_objects_came_and_went_between_backups(tmp_path, by):
+    place = tmp_path / "backup"
+    async with archiving(tmp_path, partitions=2) as site:
+        await site.archive()
+        await site.bus.backup(place)
+        await site.publish()
+        await site.archive()
+        records, index = await site.records(), site.broker.bridge.progress.applied_index
+        await (
+            site.bus.update_topic("t", retention_ms=1) if by == "retention" else site.bus.delete_topic("t")
+        )
+        await Retention(site.node).run_once()
+        await site.node.archive.collect(at_once={each.topic_id for each in site.objects()})
+        assert not files(tmp_path / "archive")
+        await site.bus.backup(place)
+        backup.prune(place, keep=0)
+        assert await restored_records(tmp_path, "new", index=index) == records
+        await site.bus.create_topic("later")
+        await site.bus.backup(place, full=True)
+    backup.prune(place, keep=0)
+    assert (copies(tmp_path), backup.verify(place).problems) == ([], ())

@@ -7,16 +7,19 @@ import subprocess
 import sys
 
 import pytest
+import typer
 
 import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
+from holdfast.cli.commands.archive import set_archive
 from holdfast.errors import FailedPreconditionError
 from holdfast.operations.checkup import check_up
 from holdfast.rpc.archive.bucket import open_bucket
 from holdfast.testing import embedded_broker
 from tests.waiting import eventually
 
+from .archived import archiving
 from .brokers import three
 from .conftest import command_line
 from .secure_clients import secured
@@ -117,3 +120,17 @@ async def test_a_released_broker_does_not_silently_ignore_the_setting(tmp_path):
             with pytest.raises(FailedPreconditionError, match="older release"):
                 await bus.set_archive(tmp_path / "archive")
             assert (await check_up(bus, limit=1)).findings == []
+
+
+@pytest.mark.slow
+async def test_the_command_asks_before_a_take_over_and_warns_of_old_backup_jobs(tmp_path, capsys):
+    async with archiving(tmp_path) as site:
+        await site.archive()
+        options = {"take_over": True, "endpoints": site.broker.client_address}
+        with pytest.raises(typer.BadParameter, match="deletes archived records"):
+            await asyncio.to_thread(set_archive, str(tmp_path / "archive"), **options)
+        assert not site.node.archive.location().taken_over_by
+        with pytest.raises(typer.Exit):
+            await asyncio.to_thread(set_archive, str(tmp_path / "archive"), yes=True, **options)
+        assert site.node.archive.location().taken_over_by
+    assert "upgrade your backup jobs" in capsys.readouterr().err

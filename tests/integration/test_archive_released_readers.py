@@ -1,4 +1,4 @@
-"""Released clients know nothing of the archive, and still read its records."""
+"""Released clients know nothing of the archive, and still read its records, but cannot back them up."""
 
 import asyncio
 import json
@@ -11,6 +11,7 @@ import pytest
 from holdfast.chaos import released
 
 from .archived import archiving
+from .test_archive_backup import restored_records
 
 PROGRAM = """
 import asyncio, json, sys, holdfast
@@ -51,3 +52,30 @@ async def test_a_released_client_replays_and_consumes_archived_records(tmp_path,
             timeout=60,
         )
     assert json.loads(printed) == [expected, expected]
+
+
+@pytest.mark.slow
+@pytest.mark.not_with_secure("the released program is given no certificate")
+async def test_a_released_backup_is_complete_or_refused_and_a_new_client_continues_it(tmp_path):
+    def back_up():
+        words = "backup", tmp_path / "backup", "--endpoint", site.broker.client_address
+        return subprocess.run(
+            [sys.executable, "-m", "holdfast.cli", *words],
+            env=os.environ | released.environment(released.source(released.FOURTH_LEVEL)),
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
+
+    async with archiving(tmp_path) as site:
+        assert (await asyncio.to_thread(back_up)).returncode == 0
+        before = await site.records()
+        await site.publish()
+        await site.archive()
+        refused = await asyncio.to_thread(back_up)
+        assert refused.returncode
+        assert "take the backup with Holdfast 0.5 or later" in refused.stderr
+        assert await restored_records(tmp_path, "old") == before
+        await site.bus.backup(tmp_path / "backup")
+        assert await restored_records(tmp_path, "new") == await site.records()

@@ -33,10 +33,11 @@ def set_archive(
         bool,
         typer.Option(
             "--take-over",
-            help="After a recovery, declare that the former cluster is gone, so that its objects may be "
-            "deleted when they expire.",
+            help="After a recovery, declare that the former cluster is gone. This cluster then deletes "
+            "all objects that it does not need itself. Not for rehearsals.",
         ),
     ] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = 30.0,
     as_json: Json = False,
@@ -45,8 +46,12 @@ def set_archive(
 
     The exit code is 1 if a broker cannot. The location stays set, and that broker keeps trying.
     """
+    from holdfast.cli.framework.confirming import confirm
     from holdfast.cli.framework.session import with_client
 
+    if take_over:
+        risk = "--take-over deletes archived records that the former cluster needs if it still runs"
+        confirm(yes, risk, f"{risk}. Is that cluster gone for good?", "nothing was changed")
     # A mistyped URL, such as s3:/bucket, must not become a directory.
     if location.strip() and ":" not in location and not location.startswith("/"):
         location = str(Path(location).expanduser().resolve())
@@ -60,6 +65,7 @@ def set_archive(
         say(f"the archive is {found.location}, but {', '.join(found.unconfirmed)} cannot read it yet")
     else:
         say(f"the archive is {found.location}, and every broker can use it")
+    note("once records are archived, `holdfast backup` needs release 0.5 or later; upgrade your backup jobs")
     raise typer.Exit(1 if found.unconfirmed else 0)
 
 

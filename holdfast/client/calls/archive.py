@@ -43,6 +43,8 @@ class ArchiveCalls(Calls):
     ) -> ArchiveStatus:
         """Set where the brokers archive the records of topics that have ``archive_after_ms``.
 
+        Once records are archived, brokers refuse backups by clients older than release 0.5.
+
         Args:
             location: a URL such as ``s3://bucket/bus``, or the absolute path of a directory that all brokers
                 share. Each broker takes its credentials from its environment.
