@@ -10,7 +10,7 @@ from holdfast.cluster.promotion import read_successor, shared_index
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import FailedPreconditionError
 from holdfast.records import decode_batch
-from holdfast.storage import archive, configuration, delayed, erasures, journal, partitions
+from holdfast.storage import archive, configuration, delayed, erasures, journal, partitions, rewrites
 from holdfast.storage.port import ChunkSource, Writer
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import erasures_pb2, log_pb2, records_pb2
@@ -58,18 +58,14 @@ class LostRecords:
         """Yield a topic's lost records by partition and offset, without erased and compacted ones."""
         for _, number, state in list(partitions.scan_states(self._w, topic.id)):
             offset = partitions.offset_after(self._reader, topic.id, number, state, self.shared_index)
-            while offset < state.next_offset:
-                row = partitions.index_at(self._reader, topic.id, number, offset)
-                if row is None:
-                    raise partitions.missing_batch(self._w, topic.id, number, offset)
+            for row in rewrites.rows_between(self._reader, topic.id, number, offset, state.next_offset):
                 if not row.is_hole:
                     yield from self._records_of(row)
-                offset = row.next_offset
 
     def _records_of(self, row: partitions.IndexRow) -> Iterator[records_pb2.Record]:
         batch = decode_batch(partitions.read_batch(self._reader, row, verify=True))
         for at in range(row.count):
-            if not row.removed >> at & 1:
+            if not row.is_removed(row.base_offset + at):
                 record = column(batch, at)
                 yield records_pb2.Record(
                     key=record.key,

@@ -162,6 +162,11 @@ def chunk_at(r: Reader, topic_id: int, partition: int, offset: int) -> ChunkRow 
     return chunk if chunk is not None and chunk.base_offset <= offset else None
 
 
+def is_current(r: Reader, chunk: ChunkRow) -> bool:
+    """Tell whether a chunk from an earlier snapshot has been neither dropped nor replaced."""
+    return chunk_at(r, chunk.topic_id, chunk.partition, chunk.base_offset) == chunk
+
+
 def archived_below(r: Reader, topic_id: int, partition: int) -> int:
     """Return the offset after a partition's last chunk, or 0 if the partition has no chunk."""
     start, stop = (_CHUNK_KEY.pack(topic_id, partition, offset) for offset in (0, _LAST_OFFSET))

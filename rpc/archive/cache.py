@@ -41,6 +41,7 @@ FETCH_TIMEOUT_S = 30.0
 _RETRY_S = 1.0
 #: Clients retry sooner, because another broker may reach the store, and other partitions may have news.
 _CLIENT_RETRY_MS = 200
+_UNAVAILABLE = "the archive is unavailable; `holdfast archive status` or the broker's log gives the cause"
 #: A prefetched chunk that nobody has read for this long no longer holds up other prefetches.
 _UNREAD_S = 5.0
 #: Chunks that were not used between two sweeps are dropped. So erased records leave the memory too.
@@ -226,7 +227,7 @@ class ChunkCache:
             if isinstance(error, StorageError):
                 await self._catch_up()
             with self._store.read() as reader:
-                if archive.chunk_at(reader, chunk.topic_id, chunk.partition, chunk.base_offset) == chunk:
+                if archive.is_current(reader, chunk):
                     raise
             return ()
 
@@ -240,8 +241,10 @@ class ChunkCache:
             logger.warning("archived records cannot be read: %s", cause)
         metadata = {**cause.metadata, "archived_offset": str(chunk.base_offset)}
         kind = StorageError if isinstance(cause, StorageError) else UnavailableError
+        # Only administrators may see the archive's location, so a reader gets no cause with a path or URL.
+        message = _UNAVAILABLE if kind.retriable and "/" in cause.message else cause.message
         self._failures[chunk] = error = kind(
-            cause.message, metadata=metadata, retry_after_ms=_CLIENT_RETRY_MS if kind.retriable else 0
+            message, metadata=metadata, retry_after_ms=_CLIENT_RETRY_MS if kind.retriable else 0
         )
         self._loop.call_later(_RETRY_S, retry)
         self._end_prefetch(chunk)

@@ -124,7 +124,7 @@ class ArchiveService(Service):
         except DamagedChunkError as error:
             await self._node.catch_up(timeout)
             with self._store.read() as reader:
-                if archive.chunk_at(reader, chunk.topic_id, chunk.partition, chunk.base_offset) != chunk:
+                if not archive.is_current(reader, chunk):
                     raise UnavailableError(f"{chunk} were trimmed or replaced meanwhile; retry") from error
                 return pb.ArchiveDamage(
                     partition=chunk.partition,

@@ -45,7 +45,7 @@ async def object_parts(
         if any(row.used for row in objects):
             raise FailedPreconditionError(
                 "this cluster has archived records, which this client cannot back up; take the backup with "
-                "Holdfast 0.5 or later"
+                "Holdfast 0.5 or later, which continues in the same location"
             )
         return
     copied = request.objects.runs
@@ -74,7 +74,7 @@ async def _download(node: Node, row: ObjectRow) -> bytes:
         return data
     if not row.used:
         return b""
-    await node.bridge.wait_applied(await node.bridge.barrier(_WAIT_S), _WAIT_S)
+    await node.bridge.barrier(_WAIT_S)
     with node.store.read() as reader:
         current = archive.read_object(reader, row.number)
     if current is None or not current.used:
