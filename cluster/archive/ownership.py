@@ -86,6 +86,16 @@ def writers(configuration: Configuration, location: log_pb2.ArchiveLocation) -> 
     return sorted({configuration.history, *location.histories, *(p.history for p in configuration.parents)})
 
 
+def may_upload(configuration: Configuration, location: log_pb2.ArchiveLocation) -> bool:
+    """Tell whether this history, or one from which it was promoted, has set or used the location.
+
+    A recovered copy may run beside its original, whose erasures would miss the copy's objects.
+    """
+    return not {configuration.history, *(p.history for p in configuration.parents)}.isdisjoint(
+        location.histories
+    )
+
+
 def may_sweep(configuration: Configuration, location: log_pb2.ArchiveLocation, history: bytes) -> bool:
     """Tell whether a history's objects without a row may be deleted.
 

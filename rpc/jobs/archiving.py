@@ -34,6 +34,8 @@ _CHECK_EVERY_S = 3_600.0
 _BUSY_INTERVAL_S = 1.0
 _BUSY_RUNS = 10
 _RETRY_MS = 5_000
+#: Each cleaning reads the rows of all dead objects, so it runs less often while there are many.
+_DEAD_ROWS_PER_S = 1_000
 #: After an eviction, the engine serves others for as long as the eviction took.
 _PACE = Pace(1, maximum_s=0.02)
 
@@ -98,6 +100,8 @@ class ArchiveCleaning(_ArchiveJob):
 
     async def work(self) -> float:
         archive = self.node.archive
+        if rest_s := archive.dead_objects // _DEAD_ROWS_PER_S:
+            await asyncio.sleep(rest_s)
         await archive.collect()
         if self.node.clock.monotonic() >= archive.sweep_at:
             await archive.sweep()
@@ -179,7 +183,7 @@ class Archiving(_ArchiveJob):
         draft = await self._search(lambda r: ObjectDraft(r, topic, now_us, self.node.archive.sizes))
         while rows := await self._read(draft.next_chunk):
             packed.append(await asyncio.to_thread(chunks.pack, rows))
-        # A reader can fetch adjacent chunks of its partition with one request.
+        # A replay then reads the object's file forwards, which suits the read-ahead of a file system.
         return sorted(packed, key=lambda each: (each.chunk.partition, each.chunk.base_offset))
 
     async def _evict(self, topic: TopicRow, uploaded: Sequence[ChunkRow], size: int) -> None:

@@ -12,8 +12,9 @@ from holdfast.cluster.state.erase import progress_of_erasure
 from holdfast.errors import HoldfastError, UnavailableError
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.jobs.purging import purge, uses_archive
+from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.steps import CONFLICTS, Pace, Refusals
-from holdfast.storage import erasures
+from holdfast.storage import archive, erasures
 from holdfast.storage.port import Reader
 
 logger = logging.getLogger(__name__)
@@ -60,6 +61,12 @@ class Erasing(Job):
 
     name = "erase"
 
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        #: The archive's next object at the first attempt of each purge, by erasure and term. Without this
+        #: bound, uploads that keep failing would hold up an erasure for ever.
+        self._clean_from: dict[tuple[int, int], int] = {}
+
     async def run_once(self) -> float:
         """Run the erasures. One that fails does not hold up the others; its error is raised at the end."""
         failed: dict[int, HoldfastError] = {}
@@ -78,6 +85,7 @@ class Erasing(Job):
 
     def follow(self) -> None:
         self.node.waiting_erasures.clear()
+        self._clean_from.clear()
 
     def _running(self) -> list[int]:
         if not self.node.leader.leads:
@@ -99,6 +107,7 @@ class Erasing(Job):
                 if problem := refusals.add(number, error):
                     raise UnavailableError(problem) from error
             else:
+                self._clean_from.pop((number, term), None)
                 self._report(work.search)
                 return
 
@@ -110,7 +119,11 @@ class Erasing(Job):
                 search.swap(await node.archive.upload(target, search.chunks.pack()))
                 await node.steps.commit(search.encode(node.clock.wall_us()), term)
         else:
-            await purge(node, search.finished_topics)
+            with node.store.read() as reader:
+                clean_from = self._clean_from.setdefault(
+                    (search.step.number, term), archive.next_number(reader)
+                )
+            await purge(node, search.finished_topics, clean_from)
             await node.steps.commit(search.encode(node.clock.wall_us()), term)
 
     def _report(self, search: Search) -> None:

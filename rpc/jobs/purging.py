@@ -42,11 +42,15 @@ def uses_archive(r: Reader, topic_ids: Collection[int]) -> bool:
     )
 
 
-async def purge(node: Node, topic_ids: Collection[int]) -> None:
+async def purge(node: Node, topic_ids: Collection[int], clean_from: int) -> None:
     """Delete all bytes of these topics from the archive that no chunk's row refers to.
 
+    Args:
+        clean_from: the objects from this number on were opened after the erasure's last change.
+
     Raises:
-        UnavailableError: the archive cannot be reached, or a member or another history may need an object.
+        UnavailableError: the archive cannot be reached, an upload may still arrive, or a member or another
+            history may need an object.
         FailedPreconditionError: a chunk has changed meanwhile; call this function again.
         DamagedChunkError: a chunk that has to be moved is missing or damaged.
     """
@@ -57,19 +61,25 @@ async def purge(node: Node, topic_ids: Collection[int]) -> None:
         for places in await _places_by_object(node, topic_id, wasteful):
             for at in range(0, len(places), MAX_BATCHES):
                 await _move(node, topic_id, places[at : at + MAX_BATCHES])
-    await node.archive.collect(at_once=topic_ids)
+    arriving = await node.archive.collect(at_once=topic_ids)
     with node.store.read() as reader:
         left = [row for number in wasteful if (row := archive.read_object(reader, number)) is not None]
     if any(each.used for each in left):
         raise FailedPreconditionError("a topic was deleted while its archived records were being moved")
-    kept = [each.name for each in left] or [
+    if any(each.number in arriving and each.number < clean_from for each in left):
+        raise UnavailableError(
+            "an interrupted upload with these records may still reach the archive; the leader deletes it "
+            f"within {node.archive.late_upload_s:.0f} seconds"
+        )
+    kept = [each.name for each in left if each.number not in arriving] or [
         name for name in await node.archive.sweep() if topic_of(name) in topic_ids
     ]
     if kept:
         raise UnavailableError(
             f"the archive's object {kept[0]} may hold erased records, but it belongs to the cluster "
             "from before a promotion or recovery. If the brokers of that cluster are gone for good, and you "
-            "have exported their lost records, run `holdfast archive set LOCATION --take-over`"
+            "have exported their lost records, run `holdfast archive set LOCATION --take-over`; "
+            "never do that in a rehearsal"
         )
 
 

@@ -16,6 +16,8 @@ from holdfast.errors import DeadlineExceededError, InvalidArgumentError
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.jobs.retention import Retention
 from holdfast.rpc.settings import make
+from holdfast.storage.archive import scan_chunks
+from holdfast.storage.partitions import scan_states
 from tests.waiting import eventually
 
 from .archived import KEY, SECRET, archiving, files, holds_key, running
@@ -58,6 +60,12 @@ async def test_an_erase_leaves_no_byte_in_the_archive(
         assert (await site.bus.erase("t", [KEY, "bob"])).records == 6
         assert await site.records() == [each for each in others if each[2] != b"bob"]
         assert not (await site.bus.verify_archive()).damage
+        with site.node.store.read() as r:
+            chunks = list(scan_chunks(r))
+            counted = sum(state.bytes for _, _, state in scan_states(r, chunks[0].topic_id))
+        assert counted == sum(
+            [len(row.data) for each in chunks for row in await site.node.archive.load(each)]
+        )
 
 
 async def test_bytes_that_retention_has_left_in_an_object_are_erased(tmp_path):
@@ -102,7 +110,9 @@ async def test_an_erase_waits_for_the_archive_and_survives_a_restart(tmp_path):
     async with archiving(tmp_path) as site:
         await site.archive()
         (tmp_path / "archive").rename(tmp_path / "unmounted")
-        assert "all brokers must share this location" in await waiting_erase(site)
+        assert "the archive is unavailable" in (told := await waiting_erase(site))
+        assert str(tmp_path) not in told, "readers get the same error"
+        assert str(tmp_path) in site.node.archive_read_problem
         await site.bus.create_topic("local")
         await site.publish("local")
         assert (await site.bus.erase("local", KEY)).records == 3
@@ -227,7 +237,7 @@ async def test_a_recovered_copy_erases_old_objects_only_after_its_own_take_over(
     await asyncio.to_thread(recover, tmp_path / "copy", yes=True)
     async with running(tmp_path / "copy") as site:
         assert "--take-over" in await waiting_erase(site)
-        assert files(tmp_path / "archive").items() >= before.items()
+        assert files(tmp_path / "archive") == before, "the former cluster could not erase a copy's objects"
         await site.set_archive(tmp_path / "archive", take_over=True)
         await site.bus.erase("t", KEY)
     assert not holds_key(tmp_path)

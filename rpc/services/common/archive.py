@@ -46,8 +46,10 @@ _T = TypeVar("_T")
 
 _LOCATION = re.compile(r"/|file:///|(?!file:)[a-z][a-z0-9+.-]+://", re.IGNORECASE)
 _SWEEP_EVERY_S = 86_400.0
-#: An upload that was given up may still arrive, so a sweep follows after this many seconds.
-_LATE_UPLOAD_S = 600.0
+#: An unanswered upload may arrive this much later: obstore retries for 180 s, and gives a request 30 s.
+_LATE_UPLOAD_S = 300.0
+#: A frozen broker or mount keeps no timeout, so a sweep follows the deletion of an abandoned upload.
+_SWEEP_AGAIN_S = 600.0
 #: A broker remembers this many damaged chunks. The status names one of them, and a verify lists them.
 _MAX_DAMAGED = 100
 #: A deletion waits this long for connected members to confirm the log, and looks at this interval.
@@ -60,6 +62,7 @@ class Archive:
     Attributes:
         writing: held while this node has an open object.
         problems: why each of the leader's jobs fails at present.
+        late_upload_s: how long an object whose upload got no answer keeps its row.
     """
 
     def __init__(
@@ -82,15 +85,23 @@ class Archive:
         self.problems: dict[str, str] = {}
         self._damaged: dict[ChunkRow, str] = {}
         self._swept_at = -math.inf
-        #: An upload that was given up may arrive until this time.
+        #: Sweeps are frequent until this time.
         self._late_until = -math.inf
         #: The log index at which this node first saw each dead object. Even a lagging member reaches it.
         self._dead_at: dict[int, int] = {}
+        self.late_upload_s = _LATE_UPLOAD_S
+        #: The monotonic time until which an upload may arrive, for each object that has never held a chunk.
+        self._arrives_until: dict[str, float] = {}
+
+    @property
+    def dead_objects(self) -> int:
+        """Return the number of dead objects that the last ``collect`` has found."""
+        return len(self._dead_at)
 
     @property
     def sweep_at(self) -> float:
         """Return the monotonic time at which the next ``sweep`` is due."""
-        return self._swept_at + (_LATE_UPLOAD_S if self._swept_at < self._late_until else _SWEEP_EVERY_S)
+        return self._swept_at + (_SWEEP_AGAIN_S if self._swept_at < self._late_until else _SWEEP_EVERY_S)
 
     @property
     def problem(self) -> str:
@@ -104,9 +115,7 @@ class Archive:
 
     def _current_damage(self, r: Reader) -> dict[ChunkRow, str]:
         return {
-            chunk: message
-            for chunk, message in self._damaged.copy().items()
-            if archive.chunk_at(r, chunk.topic_id, chunk.partition, chunk.base_offset) == chunk
+            chunk: message for chunk, message in self._damaged.copy().items() if archive.is_current(r, chunk)
         }
 
     def location(self) -> log_pb2.ArchiveLocation | None:
@@ -230,6 +239,11 @@ class Archive:
 
         Read the records inside the block, so that an erasure knows every object that may hold them.
         """
+        if not ownership.may_upload(self._read(applied_configuration), self._read(expect_location)):
+            raise UnavailableError(
+                "this recovered cluster writes nothing to the former cluster's archive. If that cluster is "
+                "gone for good, run `holdfast archive set LOCATION --take-over`; never do that in a rehearsal"
+            )
         async with self.writing:
             await self.check_marker()
             op = log_pb2.Op(open_object=log_pb2.OpenObjectOp(topic_id=topic_id))
@@ -237,6 +251,7 @@ class Archive:
             row = self._read(lambda r: archive.read_object(r, number))
             if row is None:
                 raise UnavailableError(f"another leader has given up archive object {number}")
+            self._arrives_until[row.name] = -math.inf
             # After an error the object stays open, until ``collect`` closes it.
             yield row
             await self._settle(log_pb2.SettleObjectsOp(close=[number]))
@@ -254,7 +269,9 @@ class Archive:
     async def write_checked(self, name: str, data: bytes) -> None:
         """Write an object, and fail unless the store returns the same bytes."""
         bucket = self.bucket()
+        self._arrives_until.pop(name, None)
         await bucket.write(name, data)
+        self._arrives_until[name] = -math.inf
         try:
             intact = await bucket.read(name) == data
         except MissingObjectError:
@@ -262,11 +279,14 @@ class Archive:
         if not intact:
             raise UnavailableError(f"the archive accepted the object {name}, but does not return it intact")
 
-    async def collect(self, at_once: Collection[int] = ()) -> None:
+    async def collect(self, at_once: Collection[int] = ()) -> set[int]:
         """Close abandoned objects, and delete the dead ones that no member and no other history can need.
 
         Args:
             at_once: make only the objects of these topics due, regardless of ``archive.delete_after_ms``.
+
+        Returns:
+            The numbers of the dead objects that stay, because their upload may still arrive.
 
         Raises:
             UnavailableError: the store fails, or a member's log may still refer to an object that is due.
@@ -277,7 +297,8 @@ class Archive:
             )
             for at in range(0, len(abandoned), MAX_SETTLED):
                 await self._settle(log_pb2.SettleObjectsOp(close=abandoned[at : at + MAX_SETTLED]))
-        index, dead = await self._scan(_dead_objects)
+            index, dead = await self._scan(_dead_objects)
+            arriving = self._still_arriving(dead)
         self._dead_at = dead_at = {o.number: self._dead_at.get(o.number, index) for o in dead}
         now_us = self._bridge.stamp_us()
 
@@ -286,9 +307,9 @@ class Archive:
             return row.topic_id in at_once if at_once else abs(now_us - row.since_us) >= self._delete_after_us
 
         # No backup needs a failed upload, so its object may go before it is due.
-        wanted = [row for row in dead if is_due(row) or not row.size]
+        wanted = [row for row in dead if (is_due(row) or not row.size) and row.number not in arriving]
         if not wanted:
-            return
+            return arriving
         reached, node_id = await self._slowest_member(max(dead_at[row.number] for row in wanted))
         free = [row for row in wanted if dead_at[row.number] <= reached]
         for at in range(0, len(free), MAX_SETTLED):
@@ -298,6 +319,15 @@ class Archive:
                 f"broker {node_id} is behind, and would need old objects of the archive after a promotion or "
                 f"recovery. They stay until it has caught up, or until `holdfast cluster remove {node_id}`"
             )
+        return arriving
+
+    def _still_arriving(self, dead: Sequence[ObjectRow]) -> set[int]:
+        """Return the objects whose upload may still arrive. The wait begins when this node first sees one."""
+        now, unused = self._clock.monotonic(), [row for row in dead if not row.size]
+        self._arrives_until = {
+            row.name: self._arrives_until.get(row.name, now + self.late_upload_s) for row in unused
+        }
+        return {row.number for row in unused if now < self._arrives_until[row.name]}
 
     async def _slowest_member(self, index: int) -> tuple[int, str]:
         """Wait briefly for all logs to reach ``index``, and return the shortest one's end and member."""
@@ -314,7 +344,7 @@ class Archive:
             await self.bucket().delete(row.name)
         await self._settle(log_pb2.SettleObjectsOp(forget=[row.number for row in rows]))
         if not all(row.size for row in rows):
-            self._late_until = self._clock.monotonic() + _LATE_UPLOAD_S
+            self._late_until = self._clock.monotonic() + _SWEEP_AGAIN_S
 
     async def sweep(self) -> list[str]:
         """Delete the objects that have no row, such as late uploads.

@@ -1,13 +1,15 @@
 """The archive's jobs on three brokers in virtual time. Some names end with reports from other systems."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
+import zstandard
 
 from holdfast.cluster.archive.ownership import MARKER, unconfirmed
 from holdfast.cluster.archive.planning import Sizes
 from holdfast.cluster.levels import LATEST
-from holdfast.errors import FailedPreconditionError, InvalidArgumentError
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError, UnavailableError
 from holdfast.records import decode_batch
 from holdfast.rpc.archive.bucket import MemoryBucket
 from holdfast.rpc.process.malloc import MMAP_BYTES
@@ -33,6 +35,7 @@ class Cluster(Stage):
             own = process.services.node.archive
             own._open_bucket = lambda url, name=name: self.places.get(name) or self.places[url]
             own._delete_after_us, own.sizes = 3_000_000, Sizes(chunk_batches=4, object_bytes=2 * MIB)
+            own.late_upload_s = 2.0
         self.client(lambda bus: bus.create_topic("t", partitions=1))
 
     @property
@@ -195,6 +198,45 @@ def test_a_new_leader_goes_on_and_deletes_only_the_late_upload(cluster):
     cluster.bucket.objects |= late | foreign
     cluster.at_leader(cluster.leader.archive.sweep())
     assert cluster.bucket.objects == kept
+
+
+@pytest.mark.parametrize("then", ["nothing", "a new leader", "more failures"])
+def test_an_erase_outlasts_an_upload_that_was_given_up(cluster, then):
+    sim, bucket, late = cluster.sim, cluster.bucket, {}
+
+    async def time_out(name, data):
+        late[name] = data
+        raise UnavailableError("no answer")
+
+    for process in cluster.front.processes.values():
+        process.archive.late_upload_s = 12.0
+    cluster.client(lambda bus: bus.publish("t", b"secret", "ada"))
+    cluster.set()
+    bucket.write = time_out
+    cluster.limit(archive_after_ms=1)
+    cluster.wait(lambda: late)
+    sim.world.at(sim.world.now + 10, lambda: bucket.objects.update(late))
+    if then != "more failures":
+        del bucket.write
+    if then == "a new leader":
+        sim.crash(deposed := sim.leader().node_id)
+        sim.elect()
+        sim.start(deposed)
+    assert cluster.client(lambda bus: bus.erase("t", "ada", timeout=60)).records == 1
+    sim.run_for(10)
+    assert not [
+        n for n, data in bucket.objects.items() if n != MARKER and b"secret" in zstandard.decompress(data)
+    ]
+
+
+def test_the_cleaning_rests_while_many_dead_objects_wait(cluster, monkeypatch):
+    cluster.set()
+    rows = [archive.ObjectRow(n, 1, b"", cluster.leader.bridge.stamp_us(), False, 1) for n in range(10_000)]
+    scan = Mock(return_value=(0, rows))
+    cluster.leader.archive._delete_after_us = 60_000_000
+    monkeypatch.setattr("holdfast.rpc.services.common.archive._dead_objects", scan)
+    cluster.sim.run_for(15)
+    assert scan.call_count == 2
 
 
 @pytest.mark.parametrize("table", [Table.INDEX, Table.JOURNAL])
