@@ -77,7 +77,7 @@ def _recover(data_dir: Path, *, yes: bool, as_json: bool) -> None:
             note("if it is a standby and the active site is lost, use --promote, which fences that site")
             note("to rehearse, restore a backup instead: a recovered copy shares production's archive")
         if others:
-            note(f"do not start {', '.join(others)} again on the old data")
+            note(f"unless this is a rehearsal, do not start {', '.join(others)} again on the old data")
         if not yes and not _agrees():
             raise typer.Exit(1)
         writer = store.writer()
