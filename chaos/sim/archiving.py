@@ -118,5 +118,5 @@ class ArchiveWatch:
         alive = {topic.id for topic in topics.scan(reader)}
         used = {chunk.object_number for chunk in archive.scan_chunks(reader) if chunk.topic_id in alive}
         needed = {row.name for row in archive.scan_objects(reader) if row.number in used}
-        for name in sorted(self._bucket.objects.keys() - needed - {MARKER}):
+        for name in sorted(n for n in self._bucket.objects.keys() - needed if not n.startswith(MARKER)):
             yield "archive-leftover", f"no topic needs the object {name} {problem}"

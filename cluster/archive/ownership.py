@@ -39,6 +39,16 @@ def is_token_of(token: str, history: bytes) -> bool:
     return bool(history) and token.startswith(f"{archive.folder_of(history)}-")
 
 
+def is_same_owner(one: str, other: str) -> bool:
+    """Tell whether one history has made both tokens."""
+    return one.rpartition("-")[0] == other.rpartition("-")[0]
+
+
+def marker_copy(token: str) -> str:
+    """Return the name of the marker's copy, which a late write of an earlier token cannot replace."""
+    return f"{MARKER}.{token}"
+
+
 def encode_marker(token: str) -> bytes:
     """Return the content of a marker."""
     return f"{token}\n".encode()

@@ -7,7 +7,7 @@ import logging
 import math
 import re
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import TypeVar
 
 from holdfast.cluster.archive import ownership
@@ -163,7 +163,7 @@ class Archive:
         """Write the marker of a location that this cluster may use, and return its token."""
         old = self.location() or log_pb2.ArchiveLocation()
         history = self._read(applied_configuration).history
-        token = await _read_token(bucket)
+        token = await _read_token(bucket, old.marker)
         if token and token != old.marker and not ownership.is_token_of(token, history):
             raise FailedPreconditionError(
                 f"{url} is the archive of another cluster, as its file {MARKER} says; choose another folder"
@@ -179,7 +179,8 @@ class Archive:
                 raise incomplete_copy(old.url, url)
             token = old.marker
         token = token or ownership.new_token(history, self._clock.wall_us())
-        await bucket.write(MARKER, ownership.encode_marker(token))
+        for name in (MARKER, ownership.marker_copy(token)):
+            await bucket.write(name, ownership.encode_marker(token))
         return token
 
     async def check_marker(self) -> None:
@@ -189,7 +190,7 @@ class Archive:
             UnavailableError: the marker cannot be read, is missing, or is another archive's.
         """
         location = self._read(expect_location)
-        token = await _read_token(self.bucket())
+        token = await _read_token(self.bucket(), location.marker)
         if token != location.marker:
             found = "belongs to another archive" if token else "is missing"
             raise UnavailableError(
@@ -388,11 +389,15 @@ def _dead_objects(r: Reader) -> tuple[int, list[ObjectRow]]:
     return journal.read_meta(r).applied_index, owned
 
 
-async def _read_token(bucket: Bucket) -> str:
-    try:
-        return ownership.decode_marker(await bucket.read(MARKER))
-    except MissingObjectError:
-        return ""
+async def _read_token(bucket: Bucket, expected: str) -> str:
+    """Return the token of a location, or an empty text if it has none."""
+    token = ""
+    with suppress(MissingObjectError):
+        token = ownership.decode_marker(await bucket.read(MARKER))
+        # An attempt to set the location that got no answer may have reached the store after the next one.
+        if token != expected and ownership.is_same_owner(token, expected):
+            token = ownership.decode_marker(await bucket.read(ownership.marker_copy(expected)))
+    return token
 
 
 def _checked_url(given: str) -> str:

@@ -66,6 +66,9 @@ class Cluster(Stage):
         self.set()
         self.limit(archive_after_ms=1)
 
+    def objects(self):
+        return [name for name in self.bucket.objects if not name.startswith(MARKER)]
+
     def local(self):
         return max(node.store.writer().count(Table.INDEX) for node in self.sim.running)
 
@@ -121,7 +124,7 @@ def test_nothing_is_evicted_without_an_intact_upload_pulsar_22839(cluster, fault
     del cluster.bucket.write
     cluster.bucket.down = False
     assert cluster.archived() == VALUES
-    cluster.wait(lambda: len(cluster.bucket.objects) == 2 and not cluster.leader.archive.problem)
+    cluster.wait(lambda: len(cluster.objects()) == 1 and not cluster.leader.archive.problem)
 
 
 @pytest.mark.parametrize("refused", [True, False], ids=["wrong credentials", "unshared directory"])
@@ -131,7 +134,7 @@ def test_a_half_configured_archive_evicts_nothing_redpanda_14479_29674(cluster, 
     own.down = refused
     cluster.begin()
     cluster.sim.run_for(3)
-    assert (cluster.local(), list(cluster.bucket.objects)) == (len(VALUES), [MARKER])
+    assert (cluster.local(), cluster.objects()) == (len(VALUES), [])
     assert f"until broker {name} can read" in cluster.leader.archive.problem
     own.down, own.objects = False, cluster.bucket.objects
     assert cluster.archived() == VALUES
@@ -160,7 +163,7 @@ def test_removed_records_leave_no_objects_pulsar_9962_16687(cluster, by):
     cluster.sim.run_for(2.5)
     assert len(cluster.bucket.objects) > 1, "backups and lagging brokers get their time"
     cluster.wait(lambda: not list(archive.scan_objects(cluster.leader.store.writer())))
-    assert list(cluster.bucket.objects) == [MARKER]
+    assert not cluster.objects()
 
 
 def test_objects_stay_until_every_member_knows_that_they_are_dead(cluster):
@@ -172,7 +175,7 @@ def test_objects_stay_until_every_member_knows_that_they_are_dead(cluster):
     cluster.wait(lambda: f"broker {name} is behind" in cluster.leader.archive.problem)
     assert cluster.bucket.objects == before
     cluster.sim.start(name)
-    cluster.wait(lambda: list(cluster.bucket.objects) == [MARKER] and not cluster.leader.archive.problem)
+    cluster.wait(lambda: not cluster.objects() and not cluster.leader.archive.problem)
 
 
 def test_a_new_leader_goes_on_and_deletes_only_the_late_upload(cluster):
@@ -224,9 +227,7 @@ def test_an_erase_outlasts_an_upload_that_was_given_up(cluster, then):
         sim.start(deposed)
     assert cluster.client(lambda bus: bus.erase("t", "ada", timeout=60)).records == 1
     sim.run_for(10)
-    assert not [
-        n for n, data in bucket.objects.items() if n != MARKER and b"secret" in zstandard.decompress(data)
-    ]
+    assert not [n for n in cluster.objects() if b"secret" in zstandard.decompress(bucket.objects[n])]
 
 
 def test_the_cleaning_rests_while_many_dead_objects_wait(cluster, monkeypatch):
@@ -277,6 +278,15 @@ def test_a_second_cluster_is_refused_the_location_litestream_454(cluster):
         other.set()
     other.front.close()
     assert cluster.bucket.objects == before
+
+
+def test_the_late_marker_of_an_earlier_attempt_does_not_stop_the_archive(cluster):
+    cluster.at_leader(cluster.leader.archive.prepare("/archive"))
+    late = cluster.bucket.objects.pop(MARKER)
+    cluster.begin()
+    assert cluster.bucket.objects[MARKER] != late
+    cluster.bucket.objects[MARKER] = late
+    assert cluster.archived() == VALUES
 
 
 def test_the_archive_moves_only_to_a_complete_copy(cluster):
