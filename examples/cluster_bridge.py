@@ -15,7 +15,11 @@ import holdfast
 
 async def bridge(source: holdfast.Client, target: holdfast.Client, topic: str, name: str) -> None:
     """Copy each record once, in the order of its key. ``name`` must stay the same across restarts."""
-    await target.create_topic(topic, idempotency_ttl_ms=timedelta(hours=1), if_not_exists=True)
+    # An empty value deletes its key only if the target is compacted too.
+    compact_after_ms = (await source.topic(topic)).compact_after_ms
+    await target.create_topic(
+        topic, idempotency_ttl_ms=timedelta(hours=1), compact_after_ms=compact_after_ms, if_not_exists=True
+    )
 
     # The source delivers a record again unless the handler has returned, and the target drops the repeat.
     @source.subscriber(topic, group=name, ordering="key", concurrency=100)

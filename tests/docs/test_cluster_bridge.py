@@ -31,7 +31,8 @@ def by_key(bus):
 
 
 @pytest.mark.slow
-def test_no_record_is_lost_doubled_or_reordered(broker, tmp_path, monkeypatch):
+@pytest.mark.parametrize("compact_after_ms", [0, 3_600_000])
+def test_no_record_is_lost_doubled_or_reordered(broker, tmp_path, monkeypatch, compact_after_ms):
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     with (
         LocalCluster(tmp_path / "finance", size=1) as other,
@@ -45,7 +46,7 @@ def test_no_record_is_lost_doubled_or_reordered(broker, tmp_path, monkeypatch):
             keys = [n % 20 for n in numbers]
             source.publish_many("orders", list(map(str, numbers)), keys, headers={"shop": "7"})
 
-        source.create_topic("orders", partitions=3)
+        source.create_topic("orders", partitions=3, compact_after_ms=compact_after_ms)
         publish(range(200))
         with bridge_that_is_killed():
             eventually_sync(lambda: target.topics() and by_key(target))
@@ -55,3 +56,4 @@ def test_no_record_is_lost_doubled_or_reordered(broker, tmp_path, monkeypatch):
         with bridge_that_is_killed():
             eventually_sync(lambda: len(by_key(target)) >= 220)
         assert by_key(target) == by_key(source)
+        assert target.topic("orders").compact_after_ms == compact_after_ms
