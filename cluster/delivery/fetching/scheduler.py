@@ -18,6 +18,7 @@ from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.group_definition import Ordering
 from holdfast.storage import partitions
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Reader
 
 #: The cost of decoding a batch, in claims: a fixed part, and one more per this many bytes in memory.
@@ -73,6 +74,8 @@ def next_delivery(
     if not flows:
         return None
     hand_out = Selection(reader, group, holder, cache, holder.load.room(room), now, stamp_us, lingered)
+    if not (flows := hand_out.with_known_keys(flows)):
+        return None
     if not _stands_aside(group, holder, flows, stamp_us):
         return hand_out.from_all(flows)
     return None if holder.in_flight else hand_out.suspect(flows)
@@ -89,6 +92,7 @@ def take_up(
     *,
     ahead: int | None = None,
     effort: Effort | None = None,
+    is_gathering: bool = False,
 ) -> list[Range]:
     """Lease to a reconnected member the records that it claims to work on; return those it keeps.
 
@@ -100,6 +104,8 @@ def take_up(
         ahead: how far from the floor records can be settled. After a seek of the group, a member may
             still have others: their acks would be refused, and with them the whole operation.
         effort: shared by all partitions of a hello; None: this is the only one.
+        is_gathering: this leader has delivered nothing yet, so no key is taken. The member then also keeps
+            the records whose keys have yet to be fetched from the archive.
 
     Raises:
         DamagedRowError: a batch is damaged on this node; nothing was done.
@@ -115,19 +121,28 @@ def take_up(
     effort = effort or Effort()
     queue_ids: dict[int, int] = {}
     columns: Columns | None = None
+    cold_below = 0
     for first, end in wanted:
         for offset in range(max(first, flow.cursor), end):
             if effort.claims <= 0:
                 break
             effort.claims -= 1
-            if offset in flow.window:
+            if offset in flow.window or flow.leases.at(offset) is not None:
                 continue
-            queue_ids[offset] = 0
-            if isinstance(flow, KeyedFlow):
-                if columns is None or offset >= columns.end:
+            if not isinstance(flow, KeyedFlow):
+                queue_ids[offset] = 0
+                continue
+            if offset >= cold_below and (columns is None or offset >= columns.end):
+                try:
                     columns = cache.at(reader, topic_id, partition, offset)
                     effort.claims -= _BATCH_CLAIMS + columns.size // _BYTES_PER_CLAIM
+                except NotLoadedError as miss:
+                    columns, cold_below = None, miss.chunk.next_offset
+            if columns is not None:
                 queue_ids[offset] = flow.meet(columns, offset)
+            elif is_gathering:
+                queue_ids[offset] = 0
+                flow.unknown_keys.add(offset)
     return flow.hold(holder, wanted, queue_ids, stamp_us, before)
 
 

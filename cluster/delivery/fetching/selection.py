@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import repeat, takewhile
 from typing import Protocol
 
@@ -130,6 +130,22 @@ class Selection:
         self._stored: dict[Columns, bytes] = {}
 
     # -- the whole ----------------------------------------------------------
+
+    def with_known_keys(self, flows: Sequence[Flow]) -> Sequence[Flow]:
+        """Read the archived keys of the records that members hold, and return the flows that may deliver."""
+        waiting = set()
+        for flow in flows:
+            if isinstance(flow, KeyedFlow) and flow.unknown_keys:
+                try:
+                    if state := partitions.read_state(self._reader, *flow.key):
+                        flow.learn_keys(partial(self._cache.at, self._reader, *flow.key), state.start_offset)
+                except NotLoadedError as miss:
+                    self._group.tell(Cold(flow, miss.chunk))
+                    waiting.add(flow.key)
+        if not waiting:
+            return flows
+        # Those records may belong to any tenant, and a tenant's limit covers all partitions.
+        return () if self._group.definition.tenant_concurrency else [f for f in flows if f.key not in waiting]
 
     def suspect(self, flows: Sequence[Flow]) -> Fetched | None:
         """Lease one suspect to the member, as a delivery of its own."""

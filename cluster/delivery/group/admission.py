@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from holdfast.cluster.delivery.group import lease_recovery, messages
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import Progress
@@ -13,7 +11,6 @@ from holdfast.cluster.delivery.membership.join_queue import JoinQueue
 from holdfast.cluster.delivery.membership.lease_timeouts import LeaseTimeouts
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.errors import FencedError, HoldfastError, LimitExceededError, UnavailableError
-from holdfast.storage.archive import ChunkRow, NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.v1 import log_pb2
 
@@ -49,7 +46,6 @@ class Admission:
         self._notifications = notifications
         self._sending = sending
         self._since = since
-        self._fetches_until: float | None = None
 
     # -- coming -------------------------------------------------------------
 
@@ -104,16 +100,7 @@ class Admission:
             return
         try:
             # While a new leader waits for returning members, none of their records may go to others.
-            kept = lease_recovery.resume(
-                state.context,
-                state.partitions,
-                session,
-                insists=state.gathering,
-                waits_for=partial(self._waits_for, now=now),
-            )
-        except NotLoadedError:
-            session.end(UnavailableError(f"archived records are being fetched; {_JOIN_AGAIN}"))
-            return
+            kept = lease_recovery.resume(state.context, state.partitions, session, insists=state.gathering)
         except DamagedRowError as damage:
             state.context.damaged(damage)
             session.end(UnavailableError(f"a batch is being repaired; {_JOIN_AGAIN}"))
@@ -133,12 +120,6 @@ class Admission:
             session.tell(notice=state.notice)
         if missed is not None:
             session.tell(notice=missed)
-
-    def _waits_for(self, chunk: ChunkRow, now: float) -> bool:
-        """Tell whether to wait for the keys of a returning member's records. That holds up the group."""
-        if self._fetches_until is None:
-            self._fetches_until = now + self.state.context.settings.repair_wait
-        return now < self._fetches_until and self._notifications.wake_after_fetch(chunk, now) is None
 
     def _end_gathering(self, now: float) -> None:
         """Start delivery once no member is missing that may hold records from an earlier leader."""

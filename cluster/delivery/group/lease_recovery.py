@@ -9,7 +9,7 @@ predecessor died.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 from holdfast.cluster.delivery.fetching.scheduler import Effort, take_up
 from holdfast.cluster.delivery.group import messages
@@ -20,7 +20,6 @@ from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow import suspects_of
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.outcomes import Charged
-from holdfast.storage.archive import ChunkRow, NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
@@ -58,15 +57,10 @@ def resume(
     session: Session,
     *,
     insists: bool,
-    waits_for: Callable[[ChunkRow], bool],
 ) -> list[bus_pb2.Holding]:
     """Restore a returning member's leases on the records that it works on; return those that it keeps.
 
-    Args:
-        waits_for: tells whether to wait for an archived chunk. If not, its records are handed out again.
-
     Raises:
-        NotLoadedError: with ``insists`` only: the keys of the records have yet to be fetched.
         DamagedRowError: with ``insists`` only: a batch is damaged on this node.
             Otherwise its records are handed out again, once it is repaired.
     """
@@ -74,21 +68,15 @@ def resume(
         return []
     kept: list[bus_pb2.Holding] = []
     effort = Effort()
-    misses: list[NotLoadedError] = []
     with context.read() as reader:
         for held in session.hello.holding:
             partition = partitions.named(held.topic, held.partition)
             if partition is not None and partition.owner in ("", session.member):
                 try:
-                    kept += _hold(context, reader, partition, held, session, effort)
+                    kept += _hold(context, reader, partition, held, session, effort, insists)
                 except DamagedRowError:
                     if insists:
                         raise
-                except NotLoadedError as miss:
-                    if insists and waits_for(miss.chunk):
-                        misses.append(miss)
-    if misses:
-        raise misses[0]
     return kept
 
 
@@ -105,6 +93,7 @@ def _hold(
     held: Held,
     session: Session,
     effort: Effort,
+    is_gathering: bool,
 ) -> Iterator[bus_pb2.Holding]:
     before = None if session.earlier is None else session.earlier.holder
     kept = take_up(
@@ -117,6 +106,7 @@ def _hold(
         before,
         ahead=context.limits.max_settled_ahead,
         effort=effort,
+        is_gathering=is_gathering,
     )
     if kept:
         yield messages.holding(partition, kept)

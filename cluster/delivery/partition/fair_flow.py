@@ -72,7 +72,7 @@ class FairFlow(KeyedFlow):
     @property
     def reads_on(self) -> bool:
         """Tell whether the cursor can read further, and so may find new tenants."""
-        return not self.at_end and self.room > 0
+        return not self.at_end and self.room > 0 and not self.unknown_keys
 
     def read_on(self, column: TenantColumn, stop: int) -> None:
         """Advance the cursor through a batch, up to ``stop``, and queue its records by tenant."""

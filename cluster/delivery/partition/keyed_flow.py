@@ -35,6 +35,9 @@ class KeyedFlow(Flow):
         self._ghosts: set[int] = set()
         #: Queues held by claims of members that came back, and by nothing that was handed out here.
         self._claimed: set[int] = set()
+        #: Claimed records whose keys are still in the archive. Any other record may have the same key, so
+        #: the flow delivers nothing meanwhile.
+        self.unknown_keys: set[int] = set()
         super().__init__(key, topic, definition)
 
     # -- handing out --------------------------------------------------------
@@ -95,6 +98,21 @@ class KeyedFlow(Flow):
     def meet(self, columns: Columns, offset: int) -> int:
         """Return the key queue id of a record that is about to be leased."""
         return columns.queue_ids[offset - columns.base]
+
+    def learn_keys(self, find: Callable[[int], Columns], start_offset: int) -> None:
+        """Hold the queues of the records in ``unknown_keys``. If ``find`` raises, another call continues."""
+        for offset in sorted(self.unknown_keys):
+            if (it := self.leases.at(offset)) and not it.queue_id and offset >= start_offset:
+                queue_id = self.meet(find(offset), offset)
+                self.leases.take(it.holder, 0, offset, offset + 1)
+                if queue_id:
+                    self._share_queue(queue_id)
+                    self._claimed.add(queue_id)
+                if queue_id or offset not in self._ghosts:
+                    self.leases.add(it.holder, offset, it.lease, queue_id)
+                else:
+                    self._ghosts.remove(offset)  # After a seek, a lease stays only to hold a key.
+            self.unknown_keys.remove(offset)
 
     def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
         """Lease a failed record that is due, and hold its key's queue."""
@@ -298,16 +316,22 @@ class KeyedFlow(Flow):
 
     def _may_hold(self, lease: Lease) -> bool:
         queue_id = lease.queue_id
-        if queue_id in self.key_queues.queues:
-            # Two claims may share a key: an earlier leader sent the second record after an ack of the first
-            # that never reached the log.
-            if queue_id not in self._claimed or self.key_queues.queues[queue_id] is not None:
-                return False
-            self.key_queues.shared[queue_id] = self.key_queues.shared.get(queue_id, 0) + 1
-        elif queue_id:
-            self.key_queues.hold(queue_id)
+        queues = self.key_queues.queues
+        # Two claims may share a key: an earlier leader sent the second record after an ack of the first
+        # that never reached the log.
+        if queue_id in queues and (queue_id not in self._claimed or queues[queue_id] is not None):
+            return False
+        if queue_id:
+            self._share_queue(queue_id)
             self._claimed.add(queue_id)
         return True
+
+    def _share_queue(self, queue_id: int) -> None:
+        """Hold a queue for one more lease."""
+        if queue_id in self.key_queues.queues:
+            self.key_queues.shared[queue_id] = self.key_queues.shared.get(queue_id, 0) + 1
+        else:
+            self.key_queues.hold(queue_id)
 
     def _predates_seek(self, it: Lease) -> bool:
         return it.first in self._ghosts
@@ -326,10 +350,8 @@ class KeyedFlow(Flow):
         self._claimed.clear()
         for it in list(self.leases):
             if it.queue_id:
-                if it.queue_id in self.key_queues.queues:
-                    self.key_queues.shared[it.queue_id] = self.key_queues.shared.get(it.queue_id, 0) + 1
-                else:
-                    self.key_queues.hold(it.queue_id)
+                self._share_queue(it.queue_id)
+            if it.queue_id or it.first in self.unknown_keys:
                 self._ghosts.add(it.first)
                 self.seen = max(self.seen, it.end)
             else:

@@ -323,6 +323,26 @@ async def test_a_member_keeps_its_archived_records_under_a_new_leader(system):
     assert [each.records for each in await system.bus.lag("g")] == [0]
 
 
+@pytest.mark.parametrize("fair", [{}, {"fair_by": "key", "tenant_concurrency": 1}], ids=["keyed", "fair"])
+@virtual
+async def test_held_records_keep_their_keys_when_a_new_leader_cannot_fetch_them(system, fair):
+    await fill(system, each=2 * CHUNK)
+    await system.bus.create_topic("warm", partitions=1)
+    await define(system, ("cold", "warm"), ordering="key", **fair)
+    async with system.bus.join("g") as member:
+        held = await take(member, ack=False)
+        system.bucket.down = True
+        await system.restart()
+        await system.bus.publish("warm", "new", held[-1].key)
+        # The limit of a tenant covers both topics.
+        assert len(await take(member, 5)) == (0 if fair else 1)
+        await held[0].ack()
+        system.bucket.down = False
+        assert [each.offset for each in await take(member)] == [held[0].offset + CHUNK]
+        await asyncio.gather(*(record.ack() for record in held[1:]))
+        assert len(await take(member)) == (CHUNK if fair else CHUNK - 1)
+
+
 @virtual
 async def test_monitoring_downloads_nothing(system):
     bus = system.bus
