@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from holdfast.cluster.configuration import applied_configuration, short_id
+from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.levels import Feature
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import journal, partitions
@@ -14,44 +15,54 @@ from holdfast.v1 import bus_pb2
 #: Below this level a partition does not store on which side of a cut its removed batches lay.
 CUTS = Feature(4, "cuts need")
 
+#: A topic id, a partition and the next offset.
+Reached = tuple[int, int, int]
+
 
 def applied_history(reader: Reader) -> bytes:
     """Return the id of the history that the store shows; empty if the store names none."""
     return applied_configuration(reader).history
 
 
-def check_offsets(reader: Reader, history: bytes, reached: Iterable[tuple[int, int, int]]) -> None:
+def check_offsets(
+    reader: Reader, history: bytes, reached: Iterable[Reached], lookups: Lookups[Reached, bool]
+) -> None:
     """Check that the records before a reader's offsets are the same here as in the reader's history.
 
     Args:
         history: the reader's history; empty if the reader names none.
-        reached: the topic id, the partition and the next offset of everything that the reader reads.
+        reached: the reader's place in each partition that it reads.
+        lookups: keeps the results while archived chunks are fetched.
 
     Raises:
         InvalidArgumentError: the history is no parent of this one, or the promotion may have lost records.
     """
-    if not history or applied_history(reader) in (b"", history):
+    if not history or (configuration := applied_configuration(reader)).history in (b"", history):
         return
-    parent = applied_configuration(reader).parent(history)
+    parent = configuration.parent(history)
     if parent is None:
         raise InvalidArgumentError(
             "the bookmark is from another cluster, or from before a restore or recovery; start a new replay",
             metadata={"field": "resume"},
         )
     fork = parent.commit_index
-    for topic_id, partition, offset in reached:
+
+    def may_be_lost(place: Reached) -> bool:
+        topic_id, partition, offset = place
         state = partitions.read_state(reader, topic_id, partition)
         # Once retention has passed the fork, the partition no longer shows at which offset the fork was.
-        if offset and (
+        return offset > 0 and (
             state is None
             or state.trimmed_at > fork
             or offset > partitions.offset_after(reader, topic_id, partition, state, fork)
-        ):
-            raise InvalidArgumentError(
-                f"the replay includes records that the standby {parent.node_id} may have lacked when it was "
-                "promoted, or that were deleted since; start a new replay",
-                metadata={"field": "resume"},
-            )
+        )
+
+    if any(lookups.run(list(reached), may_be_lost)):
+        raise InvalidArgumentError(
+            f"the replay includes records that the standby {parent.node_id} may have lacked when it was "
+            "promoted, or that were deleted since; start a new replay",
+            metadata={"field": "resume"},
+        )
 
 
 def check_cut(reader: Reader, cut: bus_pb2.Cut) -> None:

@@ -101,6 +101,8 @@ class LookAhead:
                 cost = self._skipping.judge_next(reader, flow, now) or 0
                 if not cost:
                     return STEP  # Judging has to wait, in the group's other partitions too.
+                if flow.cursor >= flow.judged:
+                    return cost  # All judged records were skipped, so their batch is not needed.
             columns = self._state.context.cache.at(reader, *flow.key, at)
             column, stop = columns.tenants(flow.fair_by), min(stop, flow.judged)
         flow.read_on(column, min(column.end, stop))

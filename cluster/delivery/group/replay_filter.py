@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from holdfast.cluster.delivery.fetching.record_filter import Verdict
 from holdfast.cluster.delivery.log.batch_cache import Columns
+from holdfast.cluster.delivery.log.slices import may_lie_in
 from holdfast.common.time_window import event_window
+from holdfast.storage.archive import ChunkRow
+from holdfast.storage.partitions import outline_rows
 from holdfast.v1.replays_pb2 import ReplayDefinition
 
 
@@ -18,6 +21,10 @@ class ReplayFilter:
     def __init__(self, definition: ReplayDefinition) -> None:
         self.where = definition.where
         self._times = event_window(definition)
+
+    def excludes(self, chunk: ChunkRow) -> bool:
+        """Tell whether all events of an archived chunk lie outside the replay's times."""
+        return self._times is not None and not may_lie_in(self._times, outline_rows(chunk)[0])
 
     def judge(self, columns: Columns, first: int, verdicts: bytearray) -> None:
         """Add the replay's verdicts to those of the group, for the records of a batch from ``first`` on."""

@@ -22,6 +22,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.offset_ranges import Range, ranges_from
 from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.names import live_group
@@ -93,10 +94,17 @@ class Skipping:
         first, cache = flow.cursor, self._state.context.cache
         columns, reading = cache.cached(*flow.key, first), 0
         if columns is None:
+            ahead, replay = min(flow.room, _AHEAD), self._state.replay
+            if replay is not None and (chunk := archive.chunk_at(reader, *flow.key, first)):
+                if first >= flow.seen and replay.filter.excludes(chunk):
+                    self._pass_chunk(flow, chunk, budget, now)
+                    return before - budget.left
+                # Joining batches must not fetch the next chunk, which may lie outside the times.
+                ahead = min(ahead, chunk.next_offset - first)
             row = partitions.index_at(reader, *flow.key, first)
             if row is not None and row.is_hole:
                 return self._pass_hole(flow, row, now)
-            columns = cache.at(reader, *flow.key, first, min(flow.room, _AHEAD))
+            columns = cache.at(reader, *flow.key, first, ahead)
             reading = columns.size // _BYTES_PER_COST + _JOINED_COST * len(columns.append_deltas_us)
         end = min(columns.end, first + flow.room, first + STEP, flow.stop)
         flow.notice_gaps(end)
@@ -111,6 +119,19 @@ class Skipping:
         self.skip(flow, first, to_skip, now)
         self._report(flow, first, verdicts, now)
         return before - budget.left
+
+    def _pass_chunk(self, flow: Flow, chunk: ChunkRow, budget: Budget, now: float) -> None:
+        """Skip unseen records of a chunk that lies outside a named replay's times, without a fetch."""
+        first = flow.cursor
+        end = min(chunk.next_offset, first + flow.room, first + STEP, flow.stop)
+        flow.notice_gaps(end)
+        verdicts = bytes([Verdict.FILTERED]) * (end - first)
+        budget.spend(_BATCH_COST + len(verdicts))
+        flow.judged = end
+        self.skip(flow, first, verdicts, now)
+        if isinstance(flow, KeyedFlow):
+            flow.cursor = max(flow.cursor, end)  # The flow would read these batches only to pass them.
+        self._report(flow, first, verdicts, now)
 
     def _pass_hole(self, flow: Flow, hole: IndexRow, now: float) -> int:
         """Skip a hole from the cursor on, and return the cost. At the floor any size takes one step."""

@@ -173,6 +173,8 @@ def _small_rows(
             if end > stop or room < 0 or (window is not None and not may_lie_in(window, row)):
                 return
             yield row
+            if end == stop:
+                return  # A look at the next row could fetch a chunk that nobody needs.
 
 
 def _read_joinable(reader: Reader, rows: list[IndexRow]) -> list[bytes]:

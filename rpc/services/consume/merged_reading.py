@@ -6,7 +6,7 @@ from collections import Counter, deque
 
 from msgspec.structs import replace
 
-from holdfast.cluster.cuts import check_cut, check_offsets
+from holdfast.cluster.cuts import Reached, check_cut, check_offsets
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.merging import MergedLog, Span, interleaving
 from holdfast.cluster.delivery.log.reading import PartitionRef, topic_deleted
@@ -61,6 +61,7 @@ class MergedReading:
         )
         self._spans: dict[tuple[int, int], Span] = {}
         self._adding: Lookups[PartitionRef, Span] = Lookups()
+        self._checks: Lookups[Reached, bool] = Lookups()
         self._end_index = 0
         self._resume = {(each.topic_id, each.partition): each for each in request.resume}
         self._keeps_ends = bool(request.resume) and not (request.follow or request.extend)
@@ -215,7 +216,7 @@ class MergedReading:
             (*key, at.log_end_offset if self._keeps_ends else at.next_offset)
             for key, at in self._resume.items()
         )
-        check_offsets(reader, request.history, reached)
+        check_offsets(reader, request.history, reached, self._checks)
         # The caller's grants were checked for the request's names and patterns only.
         for topic_id, name in sorted({(each.topic_id, each.topic) for each in request.resume}):
             if not self._reads(name):

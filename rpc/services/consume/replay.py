@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from holdfast.cluster.cuts import check_offsets
+from holdfast.cluster.cuts import Reached, check_offsets
 from holdfast.cluster.delivery.events import BatchDamaged, RecordsDelivered
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import (
@@ -305,6 +305,7 @@ class _Reading:
         #: The first archived chunk that the last ``read`` lacked.
         self.cold: ChunkRow | None = None
         self._starts: Lookups[PartitionRef, _Cursor] = Lookups()
+        self._checks: Lookups[Reached, bool] = Lookups()
         self._request = request
         self._settings = settings
         self._confirmed = confirmed
@@ -335,7 +336,8 @@ class _Reading:
         reached = {(at.topic_id, at.partition): at.next_offset for at in self._request.reached}
         if any(topic_id != self.topic.id for topic_id, _ in reached):
             raise invalid("reached", f"the replay has read another topic of the name {self.topic.name!r}")
-        check_offsets(reader, self._request.history, ((*key, offset) for key, offset in reached.items()))
+        places = ((*key, offset) for key, offset in reached.items())
+        check_offsets(reader, self._request.history, places, self._checks)
         self._cursors = self._starts.run(self._refs, partial(self._cursor, reader))
         self._by_key = {cursor.key: cursor for cursor in self._cursors}
 

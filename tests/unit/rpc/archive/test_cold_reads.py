@@ -3,13 +3,16 @@
 import asyncio
 from contextlib import suppress
 from functools import wraps
+from types import SimpleNamespace
 
 import pytest
 
 import holdfast
 from holdfast.client.transport.circuit_breaker import CircuitBreaker
 from holdfast.client.transport.connection import Connection
+from holdfast.cluster import cuts
 from holdfast.cluster.archive.planning import Sizes
+from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.errors import StorageError, UnavailableError
 from holdfast.records import partition_for
 from holdfast.rpc.archive.cache import MIN_CHUNKS, SWEEP_S, ChunkCache
@@ -126,6 +129,51 @@ async def test_a_replay_between_two_times_fetches_only_the_chunks_with_such_even
 
 
 @virtual
+async def test_a_bookmark_from_before_a_promotion_is_checked_in_all_partitions_at_once(system, monkeypatch):
+    await fill(system, width=8, each=CHUNK)
+    parent = SimpleNamespace(commit_index=max(each.first_appended_at for each in chunks(system)))
+    promoted = SimpleNamespace(history=b"new", parent={b"old": parent}.get)
+    monkeypatch.setattr(cuts, "applied_configuration", lambda _: promoted)
+    reached, lookups = [(each.topic_id, each.partition, 1) for each in chunks(system)], Lookups()
+
+    def check():
+        with system.node.store.read() as reader:
+            cuts.check_offsets(reader, b"old", reached, lookups)
+
+    system.bucket.latency = 1.0
+    async with asyncio.timeout(1.5):
+        await system.node.chunks.read(check)
+    assert system.bucket.requests == {"read": 8}
+
+
+@pytest.mark.parametrize("kind", KINDS, ids=str)
+@virtual
+async def test_a_named_replay_fetches_only_the_chunks_with_its_events(system, kind):
+    await publish(system, "cold", 1, 8 * CHUNK)
+    await system.bus.publish("cold", {"n": 5}, "late", timestamp=event_time(5))
+    await define(system, **kind)
+    async with system.bus.join("g") as member:
+        await take(member)
+    await evict(system)
+    await system.restart()
+    await system.bus.start_replay("again", "g", start=event_time(5), end=event_time(6))
+    found = []
+    async with system.connect() as bus:
+
+        @bus.subscriber("cold", group="g", on_replay="run", **kind)
+        async def handle(record: holdfast.Record):
+            found.append(record.offset)
+
+        running = asyncio.create_task(bus.run(signals=False))
+        await asyncio.sleep(5)
+        bus.stop()
+        await running
+    assert found == [5, 8 * CHUNK]
+    assert (await system.bus.replay_info("again")).state == "done"
+    assert system.bucket.requests == {"read": 2}
+
+
+@virtual
 async def test_a_seek_by_time_fetches_one_chunk_of_each_partition(system):
     await fill(system, width=3, each=8 * CHUNK)
     await define(system)
@@ -191,7 +239,7 @@ async def test_mixed_readers_finish_within_a_cache_that_is_too_small_kafka_19763
     cache.max_bytes, later = 0, [place for place in places if place[1] >= 2]
     await define(system, start=start, **kind)
     await bus.create_topic("copy", partitions=1)
-    await bus.set_route("r", "cold", to="copy", start=start)
+    await bus.set_route("r", "cold", to="copy", start=start, new_key="'one'")
     with logged(name="holdfast.rpc.archive") as warnings:
         async with bus.join("g") as member:
             group, plain, merged, _ = await asyncio.gather(
@@ -266,6 +314,44 @@ async def test_a_damaged_chunk_holds_up_no_other_cold_partition(system, broken):
     damage(system, broken)
     async with system.bus.join("g") as member:
         assert sorted(places_of(await take(member, 5))) == sorted(at for at in places if at[0] != broken)
+
+
+async def copied(system):
+    return [tuple(each.routed_from) async for each in system.bus.replay("copy")]
+
+
+@pytest.mark.parametrize(
+    ("width", "options", "passing"), [(2, {}, 14), (3, {}, 0), (2, {"new_key": "key"}, 0)]
+)
+@virtual
+async def test_a_route_passes_a_cold_partition_unless_keys_would_lose_their_order(
+    system, width, options, passing
+):
+    places = [("cold", *at) for at in await fill(system, width=2)]
+    places += [("warm", *at) for at in await publish(system, "warm", width, 2)]
+    await system.bus.create_topic("copy", partitions=1)
+    await system.bus.set_route("r", ["cold", "warm"], to="copy", start="earliest", **options)
+    repair = damage(system, 0)
+    routing = asyncio.create_task(system.run_job(Routing))
+    await asyncio.sleep(2)
+    early = [at for at in places if at[1] == 1][:passing]
+    assert await copied(system) == early
+    assert "offsets 0 to 3" in system.node.waiting_routes["r"]
+    repair()
+    await routing
+    assert await copied(system) == early + [at for at in places if at not in early]
+    assert not system.node.waiting_routes
+
+
+@virtual
+async def test_a_route_with_a_tiny_cache_does_not_fetch_for_each_batch(system):
+    places = await fill(system, width=2 * MIN_CHUNKS)
+    system.node.chunks.max_bytes = 0
+    await system.bus.create_topic("copy", partitions=1)
+    await system.bus.set_route("r", "cold", to="copy", start="earliest")
+    await system.run_job(Routing)
+    assert sorted((at[1:] for at in await copied(system)), key=lambda at: at[0]) == sorted(places)
+    assert system.bucket.requests["read"] <= 2 * len(chunks(system))
 
 
 @pytest.mark.parametrize("wait", [0, 1.5])
