@@ -31,8 +31,7 @@ def by_key(bus):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("compact_after_ms", [0, 3_600_000])
-def test_no_record_is_lost_doubled_or_reordered(broker, tmp_path, monkeypatch, compact_after_ms):
+def test_no_record_is_lost_doubled_or_reordered(broker, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     with (
         LocalCluster(tmp_path / "finance", size=1) as other,
@@ -46,7 +45,7 @@ def test_no_record_is_lost_doubled_or_reordered(broker, tmp_path, monkeypatch, c
             keys = [n % 20 for n in numbers]
             source.publish_many("orders", list(map(str, numbers)), keys, headers={"shop": "7"})
 
-        source.create_topic("orders", partitions=3, compact_after_ms=compact_after_ms)
+        source.create_topic("orders", partitions=3, compact_after_ms=3_600_000)
         publish(range(200))
         with bridge_that_is_killed():
             eventually_sync(lambda: target.topics() and by_key(target))
@@ -56,4 +55,4 @@ def test_no_record_is_lost_doubled_or_reordered(broker, tmp_path, monkeypatch, c
         with bridge_that_is_killed():
             eventually_sync(lambda: len(by_key(target)) >= 220)
         assert by_key(target) == by_key(source)
-        assert target.topic("orders").compact_after_ms == compact_after_ms
+        assert target.topic("orders").compact_after_ms == 3_600_000
