@@ -186,7 +186,7 @@ class Router:
     def due(self) -> float:
         """Return the monotonic time of the next round; infinity: none is needed before the next ``touch``."""
         cursors = self._cursors.values()
-        reads = [max(each.not_before, self._gather_until) for each in cursors if self._has_work(each)]
+        reads = [max(each.not_before, self._gather_until) for each in cursors if each.has_work(self._horizon)]
         return min([*reads, *map(self._store_at, cursors)], default=math.inf)
 
     def waiting(self) -> dict[str, str]:
@@ -203,10 +203,7 @@ class Router:
         return found | unreadable | self._unusable
 
     def _may_read(self, cursor: Cursor, now: float) -> bool:
-        return cursor.not_before <= now and not cursor.draft.is_full and self._has_work(cursor)
-
-    def _has_work(self, cursor: Cursor) -> bool:
-        return cursor.has_work(self._horizon)
+        return cursor.not_before <= now and not cursor.draft.is_full and cursor.has_work(self._horizon)
 
     def _store_at(self, cursor: Cursor) -> float:
         if cursor.draft.records or cursor.draft.is_full or not self._gathers:
