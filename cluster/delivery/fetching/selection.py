@@ -81,6 +81,11 @@ class Delivering(Protocol):
         """Return what settles the records that are not to be delivered."""
         ...
 
+    @property
+    def busy_flows(self) -> Sequence[Flow]:
+        """Return the flows of all members; idle ones are optional."""
+        ...
+
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the flows that may serve a member now, in a stable order; idle ones are optional."""
         ...
@@ -133,8 +138,10 @@ class Selection:
 
     def with_known_keys(self, flows: Sequence[Flow]) -> Sequence[Flow]:
         """Read the archived keys of the records that members hold, and return the flows that may deliver."""
+        # Those records may belong to any tenant, and a tenant's limit covers all partitions of the group.
+        is_limited = self._group.definition.tenant_concurrency > 0
         waiting = set()
-        for flow in flows:
+        for flow in self._group.busy_flows if is_limited else flows:
             if isinstance(flow, KeyedFlow) and flow.unknown_keys:
                 try:
                     if state := partitions.read_state(self._reader, *flow.key):
@@ -144,8 +151,7 @@ class Selection:
                     waiting.add(flow.key)
         if not waiting:
             return flows
-        # Those records may belong to any tenant, and a tenant's limit covers all partitions.
-        return () if self._group.definition.tenant_concurrency else [f for f in flows if f.key not in waiting]
+        return () if is_limited else [flow for flow in flows if flow.key not in waiting]
 
     def suspect(self, flows: Sequence[Flow]) -> Fetched | None:
         """Lease one suspect to the member, as a delivery of its own."""

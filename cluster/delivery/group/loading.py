@@ -307,6 +307,7 @@ class Loading:
         partition.flow.seek(row.floor)
         partition.flow.fence = row.fence
         partition.flow.reload(row.floor, row.chunks, row.retries, ())
+        self._notifications.fetch_error = None  # A seek may have passed the unreadable records.
         if self.state.owned:
             # Only owned partitions get a new slot: by key, a key waits for the ack under the old one.
             self.state.give(partition, row.owner)

@@ -91,6 +91,10 @@ class Sending:
     def skips(self) -> Skipping:
         return self.skipping
 
+    @property
+    def busy_flows(self) -> Sequence[Flow]:
+        return [partition.flow for partition in self._state.partitions.busy.values()]
+
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the busy flows that a member may be sent records of, except those being handed over."""
         session = self._by_holder.get(holder)

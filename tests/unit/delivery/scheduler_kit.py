@@ -242,6 +242,10 @@ class OneGroup:
         self.flows[partition] = flow
         return flow
 
+    @property
+    def busy_flows(self) -> list[Flow]:
+        return list(self.flows.values())
+
     def flows_of(self, holder: Holder) -> list[Flow]:
         if self.definition.ordering == Ordering.PARTITION:
             return [flow for number, flow in self.flows.items() if self.owners.get(number) is holder]

@@ -378,6 +378,17 @@ async def test_receive_fails_once_only_unreadable_records_are_left(system, wait)
 
 
 @virtual
+async def test_receive_works_at_once_after_a_seek_past_the_damage(system):
+    await fill(system, each=CHUNK)
+    await define(system, ordering="none")
+    damage(system, 0)
+    with pytest.raises(StorageError):
+        await system.bus.receive("g", wait=0)
+    await system.bus.seek_group("g", "cold", "latest")
+    assert await system.bus.receive("g", wait=0) == []
+
+
+@virtual
 async def test_a_dead_letter_waits_for_its_record_while_acks_go_on(system):
     await publish(system, "cold", 1, 2)
     await system.bus.create_topic("dead", partitions=1)
@@ -427,6 +438,59 @@ async def test_held_records_keep_their_keys_when_a_new_leader_cannot_fetch_them(
         assert [each.offset for each in await take(member)] == [held[0].offset + CHUNK]
         await asyncio.gather(*(record.ack() for record in held[1:]))
         assert len(await take(member)) == (CHUNK if fair else CHUNK - 1)
+
+
+@pytest.mark.parametrize("fair", [{}, {"fair_by": "key"}], ids=["keyed", "fair"])
+@pytest.mark.parametrize("event", ["nack", "seek", "restart"])
+@virtual
+async def test_keys_stay_in_order_whatever_happens_before_they_are_fetched(system, event, fair):
+    await fill(system, each=2 * CHUNK)
+    await define(system, ordering="key", **fair)
+    async with system.bus.join("g") as member:
+        *_, last = await take(member, ack=False)
+        system.bucket.down = True
+        await system.restart()
+        assert not await take(member)
+        if event == "nack":
+            await last.nack()
+        elif event == "seek":
+            await system.bus.seek_group("g", "cold", {0: last.offset})
+        else:
+            await system.restart()
+        assert not await take(member)
+        system.bucket.down = False
+        if event != "nack":
+            assert not await take(member)
+            last.ack()
+        again = [last.offset] if event == "nack" else []
+        assert [each.offset for each in await take(member)] == [*again, last.offset + CHUNK]
+
+
+@virtual
+async def test_a_member_of_other_topics_waits_for_the_tenants_of_held_records(system):
+    await fill(system, each=1)
+    await system.bus.create_topic("warm", partitions=1)
+    options = {"ordering": "key", "fair_by": "key", "tenant_concurrency": 1}
+    await define(system, ("cold", "warm"), **options)
+    handled = []
+
+    @system.bus.subscriber("warm", group="g", **options)
+    async def handle(record: holdfast.Record):
+        handled.append(record.key)
+
+    async with system.bus.join("g", max_in_flight=1) as member:
+        (held,) = await take(member, ack=False)
+        running = asyncio.create_task(system.bus.run(signals=False))
+        system.bucket.down = True
+        await system.restart()
+        for key in (held.key, b"other"):
+            await system.bus.publish("warm", "new", key)
+        await asyncio.sleep(5)
+        system.bucket.down = False
+        await asyncio.sleep(5)
+        running.cancel()
+        await asyncio.wait([running])
+    assert handled == [b"other"]
 
 
 @virtual
