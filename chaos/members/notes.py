@@ -184,15 +184,20 @@ class MemberNotes:
         now = self._clock()
         # The leases of a member that is leaving can expire until the broker has heard its last acks.
         leaving = self._left is not None and self._left.session == self.session
-        if (self.open or leaving) and now - self._word > _GAP:
+        if (self.open or leaving) and now - self._word > (2 * _BEAT if self._just_woke else _GAP):
             self._note_gap(now)
         self._word = now
         return self._hear(response)
 
+    @property
+    def _just_woke(self) -> bool:
+        """Tell whether the broker was last heard as a silence ended. It may not have heard the member."""
+        return self._frozen is not None and self._word == self._frozen.until
+
     def _note_gap(self, now: float) -> None:
         """Note a cut that broke no stream: what the member said meanwhile was not heard, either."""
         frozen = self._frozen
-        if frozen is None or now > frozen.until + _BEAT:
+        if frozen is None or (now > frozen.until + _BEAT and not self._just_woke):
             since, until = self._word - _BEAT, now + _BEAT
             self._history.add(Silent(self._client, self._member.group, self.session, since, until))
         elif now > frozen.until:
