@@ -17,7 +17,6 @@ from holdfast.cluster.state.backlog_limits import from_stored
 from holdfast.cluster.state.route_view import offsets_of
 from holdfast.conditions import EvaluationError
 from holdfast.conditions.budget import TURN_WORK, Budget, Evaluator, UnfinishedError
-from holdfast.storage.archive import ChunkRow, NotLoadedError
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -75,7 +74,6 @@ class Cursor:
         self.unstored_since = math.inf
         self._max_step_bytes = max_step_bytes
         self._topics = {topic.id: topic for topic in binding.sources}
-        self._has_lanes = rule.keeps_keys and len({topic.partitions for topic in binding.sources}) == 1
         #: By the values of the headers that the condition names: False if the record does not match.
         self._results: dict[Hashable, bool] = {}
         self._evaluator = Evaluator()
@@ -88,20 +86,7 @@ class Cursor:
         self._heads: list[tuple[int, Key]] = []
         self._queued: set[Key] = set()
         self._touched = {(topic.id, at) for topic in self.binding.sources for at in range(topic.partitions)}
-        #: The archived chunk that each lane waits for.
-        self.cold: dict[int, ChunkRow] = {}
-        #: What these lanes have set aside of ``_heads`` and of ``_touched``.
-        self._cold_heads: list[tuple[int, Key]] = []
-        self._cold_keys: set[Key] = set()
         self._new_draft()
-
-    def retry_cold(self) -> None:
-        """Let the next turn try the lanes that wait for the archive."""
-        self.cold.clear()
-        while self._cold_heads:
-            heappush(self._heads, self._cold_heads.pop())
-        while self._cold_keys:
-            self.touch(self._cold_keys.pop())
 
     def touch(self, key: Key) -> None:
         """Note that a partition of a source may have new records."""
@@ -127,15 +112,18 @@ class Cursor:
             while self._heads and self._heads[0][0] <= horizon and not self.draft.is_full:
                 if not self._evaluator.resume(budget):
                     break
-                key = self._heads[0][1]
-                if self._lane(key) not in self.cold:
-                    try:
-                        self._read_oldest(reader, sources, horizon, now_us, budget)
-                    except NotLoadedError as miss:
-                        self.cold[self._lane(key)] = miss.chunk
-                if self._lane(key) in self.cold:
-                    self._cold_heads.append(heappop(self._heads))
-                    continue
+                appended_at, key = self._heads[0]
+                row = self._head(reader, sources, key)
+                # After retention the partition's next batch is a later one, which waits for its turn.
+                if row is not None and row.is_hole:
+                    self.draft.move(key, row.next_offset)
+                    budget.spend(_BATCH)
+                elif row is not None and row.appended_at == appended_at:
+                    batch = sources.batch(reader, self._topics[key[0]].name, row, _AHEAD // len(self._heads))
+                    # Joined batches are read only up to the next batch of another partition.
+                    last_entry = min([horizon, *[at - 1 for at, _ in self._heads[1:3]]])
+                    stop = max(row.next_offset, batch.offset_after(last_entry))
+                    self._judge(batch, key, stop, now_us, budget)
                 heappop(self._heads)
                 self._queued.remove(key)
                 self._touched.add(key)
@@ -176,33 +164,8 @@ class Cursor:
         self.draft = Draft(self.rule, target, self.binding.dead, max_records, self._max_step_bytes)
         self.unstored_since = math.inf
 
-    def _lane(self, key: Key) -> int:
-        """Return a number that is the same for all partitions whose copies can have the same key."""
-        return key[1] if self._has_lanes else 0
-
-    def _read_oldest(
-        self, reader: Reader, sources: Sources, horizon: int, now_us: int, budget: Budget
-    ) -> None:
-        appended_at, key = self._heads[0]
-        row = self._head(reader, sources, key)
-        # After retention the partition's next batch is a later one, which waits for its turn.
-        if row is not None and row.is_hole:
-            self.draft.move(key, row.next_offset)
-            budget.spend(_BATCH)
-        elif row is not None and row.appended_at == appended_at:
-            batch = sources.batch(reader, self._topics[key[0]].name, row, _AHEAD // len(self._heads))
-            # Joined batches are read only up to the next batch of another partition.
-            last_entry = min([horizon, *[at - 1 for at, _ in self._heads[1:3]]])
-            stop = max(row.next_offset, batch.offset_after(last_entry))
-            self._judge(batch, key, stop, now_us, budget)
-
     def _enqueue(self, reader: Reader, sources: Sources, key: Key) -> None:
-        try:
-            row = self._head(reader, sources, key)
-        except NotLoadedError as miss:
-            row = None
-            self.cold.setdefault(self._lane(key), miss.chunk)
-            self._cold_keys.add(key)
+        row = self._head(reader, sources, key)
         self._touched.remove(key)
         if row is not None:
             heappush(self._heads, (row.appended_at, key))

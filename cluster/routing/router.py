@@ -15,7 +15,7 @@ from holdfast.conditions.budget import TURN_WORK, Budget
 from holdfast.errors import HoldfastError, InvalidArgumentError, StaleGroupError, UnknownTopicError
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage import topics
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.archive import ChunkRow, NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
@@ -53,8 +53,8 @@ class Router:
         gathers: bool = True,
     ) -> None:
         self.damage: list[DamagedRowError] = []
-        #: The last error of each archived chunk that a route waits for; None: no fetch has failed.
-        self._fetch_errors: dict[ChunkRow, HoldfastError | None] = {}
+        #: The routes that wait for an archived chunk.
+        self._cold: dict[Cursor, ChunkRow] = {}
         self._limits = limits
         self._max_step_bytes = max_step_bytes
         self._gathers = gathers
@@ -120,8 +120,7 @@ class Router:
         if now < self._gather_until:
             return False
         if self._round is None:
-            for cursor in self._cursors.values():
-                cursor.retry_cold()
+            self._cold.clear()
             ready = [cursor for cursor in self._cursors.values() if self._may_read(cursor, now)]
             self._round = deque((cursor, _ROUND_TURNS) for cursor in ready)
         self._sources.begin()
@@ -135,6 +134,8 @@ class Router:
             except DamagedRowError as error:
                 self.damage.append(error)
                 cursor.waiting_reason, cursor.not_before = error.message, now + _RETRY_S
+            except NotLoadedError as miss:
+                self._cold[cursor] = miss.chunk
             self._round_work += left - budget.left
             self._round_bytes += cursor.draft.bytes - before
             if turns > 1 and self._may_read(cursor, now):
@@ -176,17 +177,15 @@ class Router:
         Args:
             request: has a chunk fetched, and returns the error if that has just failed.
         """
-        self._fetch_errors = {
-            chunk: request(chunk) or self._fetch_errors.get(chunk)
-            for cursor in self._cursors.values()
-            for chunk in cursor.cold.values()
-        }
-        return bool(self._fetch_errors)
+        for cursor, chunk in self._cold.items():
+            if (error := request(chunk)) is not None:
+                cursor.waiting_reason = error.message
+        return bool(self._cold)
 
     def due(self) -> float:
         """Return the monotonic time of the next round; infinity: none is needed before the next ``touch``."""
         cursors = self._cursors.values()
-        reads = [max(each.not_before, self._gather_until) for each in cursors if each.has_work(self._horizon)]
+        reads = [max(each.not_before, self._gather_until) for each in cursors if self._has_work(each)]
         return min([*reads, *map(self._store_at, cursors)], default=math.inf)
 
     def waiting(self) -> dict[str, str]:
@@ -194,16 +193,13 @@ class Router:
         found = {
             name: cursor.waiting_reason for name, cursor in self._cursors.items() if cursor.waiting_reason
         }
-        unreadable = {
-            name: error.message
-            for name, cursor in self._cursors.items()
-            for chunk in cursor.cold.values()
-            if (error := self._fetch_errors.get(chunk)) is not None
-        }
-        return found | unreadable | self._unusable
+        return found | self._unusable
 
     def _may_read(self, cursor: Cursor, now: float) -> bool:
-        return cursor.not_before <= now and not cursor.draft.is_full and cursor.has_work(self._horizon)
+        return cursor.not_before <= now and not cursor.draft.is_full and self._has_work(cursor)
+
+    def _has_work(self, cursor: Cursor) -> bool:
+        return cursor not in self._cold and cursor.has_work(self._horizon)
 
     def _store_at(self, cursor: Cursor) -> float:
         if cursor.draft.records or cursor.draft.is_full or not self._gathers:

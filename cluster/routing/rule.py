@@ -60,7 +60,6 @@ class Rule:
         self._schema = schema
         self.condition = Condition(definition.where) if definition.where else None
         self._new_key = KeyExpression(definition.new_key) if definition.new_key else None
-        self.keeps_keys = self._new_key is None
         self._max_key_bytes = limits.max_key_bytes
         self._max_record_bytes = (target and target.max_record_bytes) or limits.max_record_bytes
         self._compacted_sources = {topic.name for topic in sources if topic.compact_after_ms}

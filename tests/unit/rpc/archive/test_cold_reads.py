@@ -239,7 +239,7 @@ async def test_mixed_readers_finish_within_a_cache_that_is_too_small_kafka_19763
     cache.max_bytes, later = 0, [place for place in places if place[1] >= 2]
     await define(system, start=start, **kind)
     await bus.create_topic("copy", partitions=1)
-    await bus.set_route("r", "cold", to="copy", start=start, new_key="'one'")
+    await bus.set_route("r", "cold", to="copy", start=start)
     with logged(name="holdfast.rpc.archive") as warnings:
         async with bus.join("g") as member:
             group, plain, merged, _ = await asyncio.gather(
@@ -316,42 +316,22 @@ async def test_a_damaged_chunk_holds_up_no_other_cold_partition(system, broken):
         assert sorted(places_of(await take(member, 5))) == sorted(at for at in places if at[0] != broken)
 
 
-async def copied(system):
-    return [tuple(each.routed_from) async for each in system.bus.replay("copy")]
-
-
-@pytest.mark.parametrize(
-    ("width", "options", "passing"), [(2, {}, 14), (3, {}, 0), (2, {"new_key": "key"}, 0)]
-)
 @virtual
-async def test_a_route_passes_a_cold_partition_unless_keys_would_lose_their_order(
-    system, width, options, passing
-):
-    places = [("cold", *at) for at in await fill(system, width=2)]
-    places += [("warm", *at) for at in await publish(system, "warm", width, 2)]
-    await system.bus.create_topic("copy", partitions=1)
-    await system.bus.set_route("r", ["cold", "warm"], to="copy", start="earliest", **options)
-    repair = damage(system, 0)
-    routing = asyncio.create_task(system.run_job(Routing))
-    await asyncio.sleep(2)
-    early = [at for at in places if at[1] == 1][:passing]
-    assert await copied(system) == early
-    assert "offsets 0 to 3" in system.node.waiting_routes["r"]
-    repair()
-    await routing
-    assert await copied(system) == early + [at for at in places if at not in early]
-    assert not system.node.waiting_routes
+async def test_a_route_keeps_the_order_of_a_key_that_has_moved_to_a_warm_partition(system):
+    bus = system.bus
 
+    async def append(value, partition):
+        record = holdfast.NewRecord(line=partition, value=value, key=b"k", partition=partition)
+        await holdfast.Appender(bus, "cold", source="file", timeout=30).append([record])
 
-@virtual
-async def test_a_route_with_a_tiny_cache_does_not_fetch_for_each_batch(system):
-    places = await fill(system, width=2 * MIN_CHUNKS)
-    system.node.chunks.max_bytes = 0
-    await system.bus.create_topic("copy", partitions=1)
-    await system.bus.set_route("r", "cold", to="copy", start="earliest")
+    await bus.create_topic("cold", partitions=2)
+    await bus.create_topic("copy", partitions=1)
+    await append(b"old", 0)
+    await evict(system)
+    await append(b"new", 1)
+    await bus.set_route("r", "cold", to="copy", start="earliest")
     await system.run_job(Routing)
-    assert sorted((at[1:] for at in await copied(system)), key=lambda at: at[0]) == sorted(places)
-    assert system.bucket.requests["read"] <= 2 * len(chunks(system))
+    assert [each.value async for each in bus.replay("copy")] == [b"old", b"new"]
 
 
 @pytest.mark.parametrize("wait", [0, 1.5])
