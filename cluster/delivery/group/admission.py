@@ -100,7 +100,9 @@ class Admission:
             return
         try:
             # While a new leader waits for returning members, none of their records may go to others.
-            kept = lease_recovery.resume(state.context, state.partitions, session, insists=state.gathering)
+            kept = lease_recovery.resume(
+                state.context, state.partitions, session, is_gathering=state.gathering
+            )
         except DamagedRowError as damage:
             state.context.damaged(damage)
             session.end(UnavailableError(f"a batch is being repaired; {_JOIN_AGAIN}"))

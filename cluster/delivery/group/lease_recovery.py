@@ -56,12 +56,12 @@ def resume(
     partitions: GroupPartitions,
     session: Session,
     *,
-    insists: bool,
+    is_gathering: bool,
 ) -> list[bus_pb2.Holding]:
     """Restore a returning member's leases on the records that it works on; return those that it keeps.
 
     Raises:
-        DamagedRowError: with ``insists`` only: a batch is damaged on this node.
+        DamagedRowError: with ``is_gathering`` only: a batch is damaged on this node.
             Otherwise its records are handed out again, once it is repaired.
     """
     if not session.hello.holding:
@@ -73,9 +73,9 @@ def resume(
             partition = partitions.named(held.topic, held.partition)
             if partition is not None and partition.owner in ("", session.member):
                 try:
-                    kept += _hold(context, reader, partition, held, session, effort, insists)
+                    kept += _hold(context, reader, partition, held, session, effort, is_gathering)
                 except DamagedRowError:
-                    if insists:
+                    if is_gathering:
                         raise
     return kept
 
