@@ -21,7 +21,7 @@ from holdfast.web.pages.plots import plots_of
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 INFO = SimpleNamespace(data_bytes=1_000, quota_bytes=10_000, accepting_writes=True, needs_vacuum=False)
-HEALTH = SimpleNamespace(problem="", leader_id="a", brokers=[SimpleNamespace(node_id="a", info=INFO)])
+HEALTH = SimpleNamespace(problem="", leader=INFO, brokers=[SimpleNamespace(node_id="a", info=INFO)])
 
 TEXT = st.sampled_from(["", "a", "\\", '":', "{[,]}", "\u00e4\n"])
 JSON = st.recursive(
