@@ -837,6 +837,7 @@ class BlockingCalls:
         Raises:
             UnknownGroupError: the group does not exist, and there is no definition.
             FailedPreconditionError: the group is `at_most_once` or `exactly_once`, which need a member.
+            StorageError: the only records left are in a missing or damaged object of the archive.
         """
         return self._inner.run(
             self._client.receive(
