@@ -4,17 +4,21 @@ import asyncio
 import json
 import os
 import shutil
+from unittest.mock import patch
 
 import grpc
 import pytest
+import typer
 
+from holdfast.backup.targets import Directory
 from holdfast.chaos.ports import free_ports
 from holdfast.cli.commands.export_lost import export_lost
 from holdfast.cli.commands.recover import recover
 from holdfast.cluster.erasure import chunk_draft, search
-from holdfast.errors import DeadlineExceededError, InvalidArgumentError
+from holdfast.errors import DeadlineExceededError, InvalidArgumentError, UnavailableError
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.jobs.retention import Retention
+from holdfast.rpc.node.caller import Port
 from holdfast.rpc.settings import make
 from holdfast.storage.archive import scan_chunks
 from holdfast.storage.partitions import scan_states
@@ -163,7 +167,7 @@ async def test_a_promoted_standby_reads_the_archive_and_spares_the_old_site(tmp_
         Broker(make(listen="127.0.0.1:0", data_dir=tmp_path / "west", join=True, **west)) as standby,
     ):
         await site.archive()
-        await site.bus.add_broker("n2", client=standby.client_address, peer=second)
+        await site.bus.add_broker("n2", client=standby.address_of(Port.PLAIN), peer=second)
         records = await site.records()
         await standby.bridge.wait_applied(site.broker.bridge.progress.applied_index, 60)
     before = files(tmp_path / "archive")
@@ -187,7 +191,7 @@ async def test_a_standby_that_has_missed_an_erase_keeps_its_objects(tmp_path):
             make(listen="127.0.0.1:0", data_dir=tmp_path / "west", join=True, **west)
         ) as standby:
             await site.archive()
-            await site.bus.add_broker("n2", client=standby.client_address, peer=second)
+            await site.bus.add_broker("n2", client=standby.address_of(Port.PLAIN), peer=second)
             records = await site.records()
             await standby.bridge.wait_applied(site.broker.bridge.progress.applied_index, 60)
         assert "broker n2 is behind" in await waiting_erase(site)
@@ -198,20 +202,25 @@ async def test_a_standby_that_has_missed_an_erase_keeps_its_objects(tmp_path):
 
 
 @pytest.mark.slow
-async def test_lost_records_in_the_archive_stay_for_the_export(tmp_path):
+async def test_lost_records_in_the_archive_stay_for_the_export(tmp_path, capsys):
     first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
     east, west = (
         {"site": "east", "peer_listen": first},
         {"node_id": "n2", "site": "west", "peer_listen": second},
     )
     async with archiving(tmp_path, **east) as site:
+        await site.bus.publish("t", b"in one chunk with the first lost record")
         async with Broker(
             make(listen="127.0.0.1:0", data_dir=tmp_path / "west", join=True, **west)
         ) as standby:
-            await site.bus.add_broker("n2", client=standby.client_address, peer=second)
+            await site.bus.add_broker("n2", client=standby.address_of(Port.PLAIN), peer=second)
             await standby.bridge.wait_applied(site.broker.bridge.progress.applied_index, 60)
         await site.bus.publish("t", b"lost")
         await site.archive()
+        lost_object = tmp_path / "archive" / site.objects()[-1].name
+        await site.bus.publish("t", b"later")
+        await site.archive()
+        await site.bus.publish("t", b"local")
     await asyncio.to_thread(recover, tmp_path / "west", promote=True, yes=True)
     async with (
         running(tmp_path / "west", **west) as site,
@@ -219,8 +228,25 @@ async def test_lost_records_in_the_archive_stay_for_the_export(tmp_path):
     ):
         await eventually(lambda: not site.node.topology.configuration.unfenced)
         await site.node.archive.sweep()
-    await asyncio.to_thread(export_lost, tmp_path / "data", tmp_path / "lost")
-    assert json.loads((tmp_path / "lost/t.ndjson").read_text())["value"] == "lost"
+
+    def exported(name):
+        return [json.loads(line)["value"] for line in (tmp_path / name / "t.ndjson").read_text().splitlines()]
+
+    export_lost(tmp_path / "data", tmp_path / "whole")
+    assert exported("whole") == ["lost", "later", "local"]
+    for name, harm in (("damaged", lambda: lost_object.write_bytes(b"?")), ("missing", lost_object.unlink)):
+        harm()
+        with pytest.raises(typer.Exit) as ended:
+            export_lost(tmp_path / "data", tmp_path / name)
+        assert (exported(name), ended.value.exit_code) == (["later", "local"], 1)
+        assert "topic 't' partition 0 offsets 9 to 10" in capsys.readouterr().err
+    with (
+        patch.object(Directory, "read_range", side_effect=UnavailableError("the store is down")) as read,
+        pytest.raises(typer.Exit),
+    ):
+        export_lost(tmp_path / "data", tmp_path / "down", as_json=True)
+    assert (exported("down"), read.call_count) == (["local"], 1)
+    assert len(json.loads(capsys.readouterr().out)["unreadable"]) == 2
 
 
 @pytest.mark.slow

@@ -17,8 +17,9 @@ from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
     from holdfast.cluster.lost_records import LostRecords
+    from holdfast.storage.archive import ChunkRow
     from holdfast.storage.partitions import IndexRow
-    from holdfast.storage.port import ChunkSource, Reader
+    from holdfast.storage.port import Reader
     from holdfast.storage.topics import TopicRow
     from holdfast.v1 import records_pb2
 
@@ -45,7 +46,8 @@ def export_lost(
     files: dict[str, int] = {}
     compacted: set[str] = set()
     with open_existing(data_dir) as (store, _, node_id):
-        lost = LostRecords(store.writer(), node_id, _chunk_source(store.writer()))
+        downloads = _Downloads(store.writer())
+        lost = LostRecords(store.writer(), node_id, downloads.rows)
         for topic in list(topics.scan_by_name(store.writer())):
             appended = (_row(topic, record) for record in lost.appended(topic))
             for place, rows in ((folder, appended), (folder / "delayed", _delayed_rows(lost, topic))):
@@ -55,12 +57,23 @@ def export_lost(
                     if topic.compact_after_ms:
                         compacted.add(topic.name)
         erased = lost.erased_topics()
+    unreadable = list(downloads.unreadable.values())
     if as_json:
         indexes = {"shared_index": lost.shared_index, "last_index": lost.last_index}
-        print_json(
-            {"files": files, "erased_topics": erased, "compacted_topics": sorted(compacted), **indexes}
-        )
-        return
+        warnings = {"erased_topics": erased, "compacted_topics": sorted(compacted), "unreadable": unreadable}
+        print_json({"files": files, **warnings, **indexes})
+    else:
+        _print_summary(lost, node_id, files, compacted, erased)
+    for problem in unreadable:
+        note(f"not exported: {problem}")
+    if unreadable:
+        note("the export is incomplete; if you can repair the archive, export again before you import")
+        raise typer.Exit(1)
+
+
+def _print_summary(
+    lost: LostRecords, node_id: str, files: dict[str, int], compacted: set[str], erased: list[str]
+) -> None:
     for name, count in files.items():
         say(f"{name}: {counted(count, 'record')}")
     say(f"exported {counted(sum(files.values()), 'record')} that {lost.parent.node_id} never got")
@@ -76,20 +89,45 @@ def export_lost(
         )
 
 
-def _chunk_source(r: Reader) -> ChunkSource:
-    """Return a source that downloads from the broker's archive, and opens it only when a chunk is needed."""
-    from holdfast.backup.targets import open_target
-    from holdfast.cluster.state.archive_ops import expect_location
-    from holdfast.storage import archive, chunks
+class _Downloads:
+    """Reads chunks from the broker's archive, and opens the archive only when a chunk is needed.
 
-    target_at = lru_cache(1)(open_target)
+    The archive may be gone with the site. An unreadable chunk must not cost the other lost records, so it
+    is reported and reads as a hole.
 
-    @lru_cache(2)
-    def load(chunk: archive.ChunkRow) -> list[IndexRow]:
-        target, name = target_at(expect_location(r).url), archive.object_of(r, chunk).name
-        return chunks.unpack(chunk, target.read_range(name, chunk.position, chunk.length))
+    Attributes:
+        rows: the ``ChunkSource``.
+        unreadable: the offsets and the cause, for each chunk that could not be read.
+    """
 
-    return load
+    def __init__(self, r: Reader) -> None:
+        from holdfast.backup.targets import open_target
+
+        self._r = r
+        self._target_at = lru_cache(1)(open_target)
+        self._outage = ""
+        self.rows = lru_cache(2)(self._load)
+        self.unreadable: dict[ChunkRow, str] = {}
+
+    def _load(self, chunk: ChunkRow) -> list[IndexRow]:
+        from holdfast.cluster.state.archive_ops import expect_location
+        from holdfast.errors import HoldfastError
+        from holdfast.storage import archive, chunks, partitions, rewrites, topics
+
+        # After an outage, each further request would only wait for its timeout.
+        if not (cause := self._outage):
+            url, name = expect_location(self._r).url, archive.object_of(self._r, chunk).name
+            try:
+                data = self._target_at(url).read_range(name, chunk.position, chunk.length)
+                return chunks.unpack(chunk, data)
+            except chunks.DamagedChunkError:
+                cause = f"the object {name} is damaged"
+            except HoldfastError as error:
+                cause = error.message
+                self._outage = cause if error.retriable else ""
+        topic = topics.read(self._r, chunk.topic_id)
+        self.unreadable[chunk] = f"{chunk.describe(topic.name if topic else '')}: {cause}"
+        return list(map(rewrites.as_hole, partitions.outline_rows(chunk)))
 
 
 def _row(topic: TopicRow, message: records_pb2.Record) -> dict[str, object]:
