@@ -31,8 +31,12 @@ PAGES = (
 _BLOCK = re.compile(r"^<!-- (walk|prints|save: \S+) -->\n```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _PORT = re.compile(r"\b74\d\d\b")
 _END = "-- end of block"
-#: Progress, of which there is more on a slow machine; and the shell's own word on a process that was killed.
-_BESIDES = re.compile(r"^(\w+ catches up|\w+: line \d+: +\d+ Killed .*)\n", re.MULTILINE)
+#: These lines depend on timing: progress, the shell's note on a killed process, and the entries of whose
+#: commit a survivor had not heard before the kill.
+_BESIDES = re.compile(
+    r"^(\w+ catches up|\w+: line \d+: +\d+ Killed .*|the last \d+ of its entries may never .*)\n",
+    re.MULTILINE,
+)
 
 #: Stands for `holdfast` in the page's shell: `up` has to start brokers on the test's ports.
 _HOLDFAST = """#!/usr/bin/env bash
