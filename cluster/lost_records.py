@@ -10,7 +10,7 @@ from holdfast.cluster.promotion import read_successor, shared_index
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import FailedPreconditionError
 from holdfast.records import decode_batch
-from holdfast.storage import archive, configuration, delayed, erasures, journal, partitions, rewrites
+from holdfast.storage import archive, configuration, delayed, erasures, journal, partitions, rewrites, topics
 from holdfast.storage.port import ChunkSource, Writer
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import erasures_pb2, log_pb2, records_pb2
@@ -76,6 +76,14 @@ class LostRecords:
                     offset=row.base_offset + at,
                     append_time_us=row.append_time_us,
                 )
+
+    def describe(self, chunk: archive.ChunkRow) -> str:
+        """Name a chunk's offsets. Only its bytes could tell at which of them the lost records begin."""
+        topic = topics.read(self._w, chunk.topic_id)
+        offsets = chunk.describe(topic.name if topic else "")
+        if chunk.first_appended_at > self.shared_index:
+            return offsets
+        return f"{offsets} ({self.parent.node_id} got the first part of these)"
 
     def erased_topics(self) -> list[str]:
         """Return the topics and patterns of the erases whose end the standby never got."""

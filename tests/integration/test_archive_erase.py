@@ -239,7 +239,10 @@ async def test_lost_records_in_the_archive_stay_for_the_export(tmp_path, capsys)
         with pytest.raises(typer.Exit) as ended:
             export_lost(tmp_path / "data", tmp_path / name)
         assert (exported(name), ended.value.exit_code) == (["later", "local"], 1)
-        assert "topic 't' partition 0 offsets 9 to 10" in capsys.readouterr().err
+        assert (
+            "topic 't' partition 0 offsets 9 to 10 (n2 got the first part of these)"
+            in capsys.readouterr().err
+        )
     with (
         patch.object(Directory, "read_range", side_effect=UnavailableError("the store is down")) as read,
         pytest.raises(typer.Exit),

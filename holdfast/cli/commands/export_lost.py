@@ -57,7 +57,7 @@ def export_lost(
                     if topic.compact_after_ms:
                         compacted.add(topic.name)
         erased = lost.erased_topics()
-    unreadable = list(downloads.unreadable.values())
+        unreadable = [f"{lost.describe(chunk)}: {cause}" for chunk, cause in downloads.unreadable.items()]
     if as_json:
         indexes = {"shared_index": lost.shared_index, "last_index": lost.last_index}
         warnings = {"erased_topics": erased, "compacted_topics": sorted(compacted), "unreadable": unreadable}
@@ -97,7 +97,7 @@ class _Downloads:
 
     Attributes:
         rows: the ``ChunkSource``.
-        unreadable: the offsets and the cause, for each chunk that could not be read.
+        unreadable: the cause for each chunk that could not be read.
     """
 
     def __init__(self, r: Reader) -> None:
@@ -112,7 +112,7 @@ class _Downloads:
     def _load(self, chunk: ChunkRow) -> list[IndexRow]:
         from holdfast.cluster.state.archive_ops import expect_location
         from holdfast.errors import HoldfastError
-        from holdfast.storage import archive, chunks, partitions, rewrites, topics
+        from holdfast.storage import archive, chunks, partitions, rewrites
 
         # After an outage, each further request would only wait for its timeout.
         if not (cause := self._outage):
@@ -125,8 +125,7 @@ class _Downloads:
             except HoldfastError as error:
                 cause = error.message
                 self._outage = cause if error.retriable else ""
-        topic = topics.read(self._r, chunk.topic_id)
-        self.unreadable[chunk] = f"{chunk.describe(topic.name if topic else '')}: {cause}"
+        self.unreadable[chunk] = cause
         return list(map(rewrites.as_hole, partitions.outline_rows(chunk)))
 
 
