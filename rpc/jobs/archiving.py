@@ -41,7 +41,10 @@ _PACE = Pace(1, maximum_s=0.02)
 
 
 class ArchiveChecking(Job):
-    """Reads the marker at the start, at a new location and every hour, and commits each changed result."""
+    """Reads the marker, and commits each changed result.
+
+    A check is due at the start, at a new location, after a failed read or check, and every hour.
+    """
 
     name = "archive check"
     everywhere = True
@@ -50,12 +53,15 @@ class ArchiveChecking(Job):
         super().__init__(node)
         self._last = log_pb2.ArchiveCheck()
         self._due = -math.inf
+        self._failed_reads = 0
 
     async def run_once(self) -> float:
         node, location = self.node, self.node.archive.location()
         if location is None or node.settings.node_id not in node.topology.configuration:
             return math.inf
         check = log_pb2.ArchiveCheck(node_id=node.settings.node_id, url=location.url, marker=location.marker)
+        if self._failed_reads != node.archive.failed_reads:
+            self._failed_reads, self._due = node.archive.failed_reads, -math.inf
         if check != self._last or node.clock.monotonic() >= self._due:
             try:
                 await node.archive.check_marker()

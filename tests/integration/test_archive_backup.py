@@ -19,6 +19,7 @@ from holdfast.errors import (
     StorageError,
     UnavailableError,
 )
+from holdfast.rpc.jobs.archiving import ArchiveChecking
 from holdfast.rpc.jobs.retention import Retention
 from holdfast.rpc.services.admin import backup_objects
 from holdfast.v1 import cluster_pb2
@@ -233,3 +234,19 @@ async def test_records_are_restored_whose_objects_came_and_went_between_backups(
         await site.bus.backup(place, full=True)
     backup.prune(place, keep=0)
     assert (copies(tmp_path), backup.verify(place).problems) == ([], ())
+
+
+async def test_an_outage_that_only_a_backup_meets_shows_in_the_status(tmp_path, monkeypatch):
+    monkeypatch.setattr(taking, "_PATIENCE_S", 0)
+    async with archiving(tmp_path) as site:
+        await site.archive()
+        checking = ArchiveChecking(site.node)
+        await checking.run_once()
+        away = (tmp_path / "archive").rename(tmp_path / "away")
+        with pytest.raises(UnavailableError):
+            await site.bus.backup(tmp_path / "backup")
+        await checking.run_once()
+        assert "is missing" in (await site.bus.archive_status()).unconfirmed.get("n1", "")
+        away.rename(tmp_path / "archive")
+        await checking.run_once()
+        assert not (await site.bus.archive_status()).unconfirmed

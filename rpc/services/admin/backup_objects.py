@@ -65,7 +65,9 @@ async def object_parts(
 async def _download(node: Node, row: ObjectRow) -> bytes:
     """Return a checked object, or no bytes if it is gone and the backup's state does not need it."""
     try:
-        data = await _read(node, row.name)
+        data = await node.archive.read(row.name)
+    except MissingObjectError:
+        data = b""
     except UnavailableError as error:
         raise UnavailableError(
             f"the backup cannot copy archived records: {error.message}", metadata={"object": row.name}
@@ -83,12 +85,3 @@ async def _download(node: Node, row: ObjectRow) -> bytes:
         f"the backup would lack records, because archive object {row.name} is "
         f"{'damaged' if data else 'missing'}; `holdfast archive verify` names their offsets"
     )
-
-
-async def _read(node: Node, name: str) -> bytes:
-    try:
-        return await node.archive.bucket().read(name)
-    except MissingObjectError:
-        # If this broker sees an empty mount point, the caller has to try another broker.
-        await node.archive.check_marker()
-        return b""

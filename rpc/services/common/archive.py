@@ -62,6 +62,7 @@ class Archive:
     Attributes:
         writing: held while this node has an open object.
         problems: why each of the leader's jobs fails at present.
+        failed_reads: how often the store was unavailable for a read.
         late_upload_s: how long an object whose upload got no answer keeps its row.
     """
 
@@ -83,6 +84,7 @@ class Archive:
         self.sizes = Sizes()
         self.writing = asyncio.Lock()
         self.problems: dict[str, str] = {}
+        self.failed_reads = 0
         self._damaged: dict[ChunkRow, str] = {}
         self._swept_at = -math.inf
         #: Sweeps are frequent until this time.
@@ -197,6 +199,23 @@ class Archive:
                 f"the file {MARKER} at {location.url} {found}; all brokers must share this location"
             )
 
+    async def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
+        """Return an object or a range of it.
+
+        Raises:
+            MissingObjectError: the archive is there, but lacks the object.
+            UnavailableError: the store fails, or this broker sees, for example, an empty mount point.
+        """
+        try:
+            try:
+                return await self.bucket().read(name, start, length)
+            except MissingObjectError:
+                await self.check_marker()
+                raise
+        except UnavailableError:
+            self.failed_reads += 1
+            raise
+
     async def download(self, chunk: ChunkRow) -> bytes:
         """Return the checked bytes of a chunk, without a cache.
 
@@ -208,10 +227,9 @@ class Archive:
         if holder is None:
             raise UnavailableError(f"{chunk} have left their archive object meanwhile; read them again")
         try:
-            data = await self.bucket().read(holder.name, chunk.position, chunk.length)
+            data = await self.read(holder.name, chunk.position, chunk.length)
             chunks.check(chunk, data)
         except MissingObjectError as error:
-            await self.check_marker()
             raise self._note_damage(chunk, f"the object {holder.name} is missing") from error
         except DamagedChunkError as error:
             raise self._note_damage(
