@@ -100,6 +100,7 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
         erasures: the first and the last number of the erasures that the broker kept.
         objects: the first and the last number of each run of archive objects that hold its records.
         next_object: later states need no other archive object with a lower number.
+        removed_records: the erased and compacted records; 0 in points from before release 0.5.
     """
 
     index: int
@@ -115,6 +116,12 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     erasures: tuple[int, int] = (1, 0)
     objects: tuple[tuple[int, int], ...] = ()
     next_object: int = 0
+    removed_records: int = 0
+
+    @property
+    def records(self) -> int:
+        """Return the number of records in all partitions."""
+        return sum(part.end_offset - part.start_offset for part in self.partitions) - self.removed_records
 
     @property
     def bytes(self) -> int:

@@ -152,6 +152,7 @@ def restore(
                 access.delete_token(w, token_id)
         restored = replace(
             restored,
+            records=_count_records(w),
             erased=erased,
             needs_vacuum=erasures.needs_vacuum(w),
             tokens=access.count_tokens(w),
@@ -225,15 +226,8 @@ class _Restoring:
             self._apply()
         with self._store.read() as r:
             self._archived.check_complete(r, self._index)
-            states = [state for _, _, state in partitions.scan_states(r)]
-        return Restored(
-            self._index,
-            self._time_us,
-            self._checked,
-            len(states),
-            sum(state.next_offset - state.start_offset - state.rewrites.removed for state in states),
-            cluster,
-        )
+            count = sum(1 for _ in partitions.scan_states(r))
+            return Restored(self._index, self._time_us, self._checked, count, _count_records(r), cluster)
 
     def _load(self) -> None:
         """The state of the base: its tables, and the log entries that they refer to."""
@@ -306,6 +300,11 @@ class _Restoring:
     def _tell(self, entry: Entry) -> None:
         if self._report is not None:
             self._report(entry.log_index)
+
+
+def _count_records(r: Reader) -> int:
+    states = (state for _, _, state in partitions.scan_states(r))
+    return sum(state.next_offset - state.start_offset - state.rewrites.removed for state in states)
 
 
 def _check_batches(r: Reader) -> None:

@@ -292,6 +292,7 @@ class Taking:
             erasures=(end.first_erasure or 1, end.last_erasure),
             objects=tuple((run.first, run.last) for run in end.objects.runs),
             next_object=end.next_object,
+            removed_records=end.removed_records,
         )
 
     def _finish(self, catalog: Catalog, point: Point) -> Point:

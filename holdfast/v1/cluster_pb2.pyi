@@ -344,7 +344,7 @@ class LogRow(_message.Message):
     def __init__(self, index: _Optional[int] = ..., row: _Optional[bytes] = ..., time_us: _Optional[int] = ...) -> None: ...
 
 class BackupEnd(_message.Message):
-    __slots__ = ("index", "term", "time_us", "tables", "follows", "partitions", "first_erasure", "last_erasure", "objects", "next_object")
+    __slots__ = ("index", "term", "time_us", "tables", "follows", "partitions", "first_erasure", "last_erasure", "objects", "next_object", "removed_records")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     TIME_US_FIELD_NUMBER: _ClassVar[int]
@@ -355,6 +355,7 @@ class BackupEnd(_message.Message):
     LAST_ERASURE_FIELD_NUMBER: _ClassVar[int]
     OBJECTS_FIELD_NUMBER: _ClassVar[int]
     NEXT_OBJECT_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_RECORDS_FIELD_NUMBER: _ClassVar[int]
     index: int
     term: int
     time_us: int
@@ -365,4 +366,5 @@ class BackupEnd(_message.Message):
     last_erasure: int
     objects: ObjectNumbers
     next_object: int
-    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., time_us: _Optional[int] = ..., tables: bool = ..., follows: bool = ..., partitions: _Optional[_Iterable[_Union[PartitionDigest, _Mapping]]] = ..., first_erasure: _Optional[int] = ..., last_erasure: _Optional[int] = ..., objects: _Optional[_Union[ObjectNumbers, _Mapping]] = ..., next_object: _Optional[int] = ...) -> None: ...
+    removed_records: int
+    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., time_us: _Optional[int] = ..., tables: bool = ..., follows: bool = ..., partitions: _Optional[_Iterable[_Union[PartitionDigest, _Mapping]]] = ..., first_erasure: _Optional[int] = ..., last_erasure: _Optional[int] = ..., objects: _Optional[_Union[ObjectNumbers, _Mapping]] = ..., next_object: _Optional[int] = ..., removed_records: _Optional[int] = ...) -> None: ...

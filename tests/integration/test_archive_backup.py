@@ -236,6 +236,20 @@ async def test_records_are_restored_whose_objects_came_and_went_between_backups(
     assert (copies(tmp_path), backup.verify(place).problems) == ([], ())
 
 
+async def test_a_backup_and_a_restore_count_no_erased_records(tmp_path, capsys):
+    place = tmp_path / "backup"
+    async with archiving(tmp_path) as site:
+        await site.archive()
+        first = await site.bus.backup(place)
+        await site.bus.erase("t", KEY)
+        await site.bus.backup(place)
+    commands.list_points(str(place), as_json=True)
+    before, after = (json.loads(line)["records"] for line in capsys.readouterr().out.splitlines())
+    older = backup.restore(place, tmp_path / "older", index=first.index, archive=tmp_path / "a")
+    newest = backup.restore(place, tmp_path / "newest", archive=tmp_path / "b")
+    assert (older.records, newest.records) == (before - 3, after)
+
+
 async def test_an_outage_that_only_a_backup_meets_shows_in_the_status(tmp_path, monkeypatch):
     monkeypatch.setattr(taking, "_PATIENCE_S", 0)
     async with archiving(tmp_path) as site:

@@ -230,7 +230,7 @@ def list_points(place: Place, as_json: Json = False) -> None:
                 human_bytes(point.bytes),
                 "yes" if point.tables else "",
                 len(point.partitions),
-                sum(part.end_offset - part.start_offset for part in point.partitions),
+                point.records,
             ]
             for point in catalog.points
         ],
@@ -420,7 +420,7 @@ def _as_dict(point: Point) -> dict[str, Any]:
         "bytes": point.bytes,
         "tables": bool(point.tables),
         "partitions": len(point.partitions),
-        "records": sum(part.end_offset - part.start_offset for part in point.partitions),
+        "records": point.records,
     }
 
 
