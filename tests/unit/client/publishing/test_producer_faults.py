@@ -119,11 +119,15 @@ async def test_the_delivery_timeout_ends_with_a_reason() -> None:
         await bus.create_topic("t")
         await bus.publish("t", b"0", timeout=PATIENCE)
         cluster.faults.extend(["overloaded"] * 1000)
-        with pytest.raises(DeadlineExceededError, match="full"):
+        with pytest.raises(DeadlineExceededError, match="full") as caught:
             await bus.publish("t", b"1")
         cluster.faults.clear()
         await bus.publish("t", b"2", timeout=PATIENCE)
-        assert cluster.values("t") == [[b"0", b"2"]]
+        allowed = [[b"0", b"2"]]
+        # A retry that is under way at the deadline can still arrive, and the error must then say so.
+        if "it may be stored" in str(caught.value):
+            allowed.append([b"0", b"1", b"2"])
+        assert cluster.values("t")[0] in allowed
 
 
 async def test_a_short_timeout_ends_the_waiting_only() -> None:
