@@ -8,7 +8,7 @@ READY := $(VENV)/.ready
 JOBS ?= 2
 PYTEST_ARGS ?=
 # What `make test-slow` runs once more on secure brokers: publishing, groups, replays, transactions, a lost leader.
-SECURE_SAMPLE := $(addprefix tests/integration/test_,broker.py groups.py replay.py sdk.py transact.py)
+SECURE_SAMPLE := $(addprefix tests/integration/test_,broker.py erase.py groups.py replay.py sdk.py transact.py)
 
 .DEFAULT_GOAL := help
 .PHONY: help help-all screenshots demo sim sim-sabotages drill drills test test-slow test-secure check types types-macos types-windows format generate proto bench compose-test soak clean

@@ -12,6 +12,8 @@ import struct
 from collections import deque
 from collections.abc import Iterable
 
+from google.protobuf.message import Message
+
 from holdfast.cluster.commands import ENTRY_OVERHEAD, OP_OVERHEAD, decode_entry, encode_entry, encode_op
 from holdfast.errors import StorageError
 from holdfast.storage.journal import ROW_HEADER, EntryKind, JournalRow
@@ -19,6 +21,10 @@ from holdfast.v1 import log_pb2
 
 _INDEX = struct.Struct(">Q")
 _NOTHING = log_pb2.Op()
+#: Compaction finds an entry's batches by these messages, which hold no text of users.
+_PLACES = (log_pb2.AppendOp, log_pb2.BatchRewrite)
+#: The caller's name stays, so that plain publishes stay whole and can repair any peer.
+_PRINCIPAL = log_pb2.Op.DESCRIPTOR.fields_by_name["principal"].full_name
 
 
 def strip(row: JournalRow, wanted: Iterable[tuple[int, int]], applied_index: int) -> JournalRow:
@@ -66,12 +72,26 @@ def stripped_at(kind: int, command: bytes) -> int:
     return int.from_bytes(command[-_INDEX.size :], "big") if kind == EntryKind.STRIPPED else 0
 
 
-def _blank_texts(op: log_pb2.Op) -> bool:
-    """Overwrite texts that may describe another record with as many spaces; tell whether there were any."""
-    retries = [item for flow in op.settle.flows for item in flow.retries if item.error]
-    for retry in retries:
-        retry.error = " " * len(retry.error.encode())
-        retry.traceback = " " * len(retry.traceback.encode())
-    for delay in op.transact.delays:
-        delay.name = " " * len(delay.name.encode())
-    return bool(retries or op.transact.delays)
+def _blank_texts(message: Message) -> bool:
+    """Overwrite the texts and bytes in an operation with as many spaces; tell whether there were any.
+
+    They may quote another record, such as the payload of a schedule or the error of a retry.
+    """
+    if isinstance(message, _PLACES):
+        return False
+    found = False
+    for field, value in message.ListFields():
+        if field.message_type is not None and not field.message_type.GetOptions().map_entry:
+            for inner in value if field.is_repeated else (value,):
+                found |= _blank_texts(inner)
+        elif field.type in (field.TYPE_STRING, field.TYPE_BYTES) and field.full_name != _PRINCIPAL:
+            found = True
+            if field.is_repeated:
+                value[:] = [_spaces(each) for each in value]
+            else:
+                setattr(message, field.name, _spaces(value))
+    return found
+
+
+def _spaces(value: str | bytes) -> str | bytes:
+    return " " * len(value.encode()) if isinstance(value, str) else b" " * len(value)

@@ -8,9 +8,10 @@ import sys
 import pytest
 
 from holdfast.cli.run import run
-from holdfast.cluster.commands import decode_entry, encode_entry, encode_op
+from holdfast.cluster.commands import decode_entry, encode_audited, encode_entry, encode_op
 from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.compaction.reclaiming import Reclaiming
+from holdfast.cluster.erasure.stripping import strip
 from holdfast.cluster.erasure.vacuum import vacuum
 from holdfast.errors import FailedPreconditionError, StorageFullError
 from holdfast.storage import erasures, journal, partitions
@@ -184,6 +185,16 @@ def test_a_vacuum_that_is_killed_loses_nothing_and_can_be_repeated(stopped, at):
     assert (holding(folder, GONE), reopened(folder)) == ([], wanted)
 
 
+def test_a_stripped_entry_keeps_the_places_of_rewritten_batches():
+    rewrite = {"partitions": [{"batches": [{"old_key": b"key", "old_row": b"row", "length": len(KEPT)}]}]}
+    op = log_pb2.Op(erase_step={"rewrite": rewrite, "delayed": [{"name": GONE}]})
+    entry = encode_entry(5, [encode_op(op, [KEPT])])
+    wanted = [(journal.ROW_HEADER + entry.index(KEPT), len(KEPT))]
+    row = strip(journal.JournalRow(2, 1, journal.EntryKind.COMMAND, entry), wanted, 2)
+    assert GONE not in row.command
+    assert decode_entry(row.command)[1][0].op.erase_step.rewrite == op.erase_step.rewrite
+
+
 def test_compaction_can_still_free_a_stripped_entry():
     replica = Replica()
     first, second = replica.topic("a"), replica.topic("b")
@@ -196,6 +207,32 @@ def test_compaction_can_still_free_a_stripped_entry():
     replica.do(Reclaiming(replica.time_us).step(replica.w))
     assert journal.read(replica.w, index) is None
     assert KEPT in partitions.read_batch(replica.w, partitions.index_at(replica.w, second, 0, 0), verify=True)
+
+
+SCHEDULE = {"schedule": {"record": {"key": GONE, "value": GONE, "headers": [{"name": "h", "value": GONE}]}}}
+FAILURE = {"flows": [{"retries": [{"error": f"é {GONE}", "traceback": GONE}]}]}
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"set_schedule": SCHEDULE},
+        {"pause_schedule": SCHEDULE},
+        {"settle": FAILURE},
+        {"transact": {"consume": [FAILURE]}},
+        {"fire": {"delayed": [{"name": GONE}]}},
+        {"route_step": {"counts": {"last_error": GONE}}},
+        {"erase": {"topics": [GONE]}},
+    ],
+    ids=lambda fields: next(iter(fields)),
+)
+def test_a_wanted_batch_keeps_no_text_of_its_operation(fields):
+    entry = encode_entry(5, [encode_audited(log_pb2.Op(**fields), KEPT, 5)])
+    wanted = [(journal.ROW_HEADER + entry.index(KEPT), len(KEPT))]
+    row = strip(journal.JournalRow(2, 1, journal.EntryKind.COMMAND, entry), wanted, 2)
+    assert GONE not in row.command
+    assert row.command.index(KEPT) == entry.index(KEPT)
+    assert strip(row, wanted, 3) is row
 
 
 def test_a_terminal_gets_a_progress_bar(stopped, capsys, monkeypatch):
