@@ -18,6 +18,7 @@ from holdfast.backup.segments import LogWriter
 from holdfast.backup.taking import Taking
 from holdfast.backup.targets import Directory
 from holdfast.chaos.ports import free_ports
+from holdfast.chaos.security import Security
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.errors import DataDirectoryError, FailedPreconditionError, StorageError, StorageFullError
@@ -42,6 +43,11 @@ async def running(data: Path, **settings: object) -> AsyncIterator[tuple[Broker,
             # The last entry that a new cluster writes by itself raises its feature level.
             await eventually(bus.status, lambda status: status.level == LATEST)
             yield broker, bus
+
+
+def published(records: int) -> int:
+    """Return the records of a cluster with one topic, without the audit record that ``--secure`` adds."""
+    return records - (Security.shared() is not None)
 
 
 def state(r: Reader) -> dict[tuple[str, bytes], bytes]:

@@ -31,7 +31,7 @@ from holdfast.rpc.settings import GIB, make
 from holdfast.text.time_text import format_time
 from tests.integration import secure
 from tests.integration.brokers import three
-from tests.integration.test_backup import MIB, Filling, restored_state, running
+from tests.integration.test_backup import MIB, Filling, published, restored_state, running
 
 FOREIGN = ("a.part", "log/film.mkv.part", "log/notes.txt", "tables/prices.csv", "points/.DS_Store")
 
@@ -109,7 +109,7 @@ async def test_verify_names_any_damaged_file_and_the_next_backup_replaces_it(bus
         (place / name).unlink()
         await bus.backup(place)
         assert verify(place).problems == (), name
-        assert restore(place, tmp_path / f"new{number}").records == 2
+        assert published(restore(place, tmp_path / f"new{number}").records) == 2
 
 
 async def test_after_an_interrupted_run_a_restore_gives_the_backup_before(bus, tmp_path):
@@ -119,7 +119,7 @@ async def test_after_an_interrupted_run_a_restore_gives_the_backup_before(bus, t
     with pytest.raises(StorageFullError):
         await Taking(bus._connected, target).run()
     assert len(target.names("log")) == 2
-    assert restore(tmp_path / "backup", tmp_path / "new").records == 1
+    assert published(restore(tmp_path / "backup", tmp_path / "new").records) == 1
 
 
 async def test_a_restore_changes_nothing_but_its_own_files(bus, tmp_path):
@@ -137,7 +137,7 @@ async def test_a_restore_changes_nothing_but_its_own_files(bus, tmp_path):
     with pytest.raises(DataDirectoryError, match="did not end"):
         restored_state(tmp_path / "new")
     put(tmp_path / "new", "thesis.txt", "env-202401/pyvenv.cfg")
-    assert restore(tmp_path / "backup", tmp_path / "new").records == 1
+    assert published(restore(tmp_path / "backup", tmp_path / "new").records) == 1
     assert {"thesis.txt", "env-202401/pyvenv.cfg"} <= set(files(tmp_path / "new"))
     assert files(tmp_path / "backup") == before
 
@@ -166,7 +166,7 @@ async def test_a_time_without_a_zone_is_utc_wherever_the_command_runs(bus, tmp_p
             assert run([*command, "--time", format_time(second.append_time_us).removesuffix("Z")]) == 0
     finally:
         time.tzset()
-    assert json.loads(capsys.readouterr().out)["records"] == 2
+    assert published(json.loads(capsys.readouterr().out)["records"]) == 2
 
 
 async def test_the_copy_comes_from_a_follower_although_the_leader_is_named(tmp_path, monkeypatch):

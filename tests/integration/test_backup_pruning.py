@@ -17,7 +17,7 @@ from holdfast.backup.targets import Directory
 from holdfast.cli.commands import backup as command
 from holdfast.cli.run import run
 from holdfast.errors import StorageError
-from tests.integration.test_backup import now, restored_state, running
+from tests.integration.test_backup import now, published, restored_state, running
 
 
 async def take_history(broker, bus, place):
@@ -140,7 +140,7 @@ async def test_backups_succeed_without_the_right_to_delete(tmp_path, monkeypatch
     assert "AccessDenied" in caplog.text
     assert [len(point.log) for point in points(place)] == [1] * 7
     assert [bool(point.tables) for point in points(place)] == [True, *[False] * 5, True]
-    assert restore(place, tmp_path / "new").records == 7
+    assert published(restore(place, tmp_path / "new").records) == 7
 
 
 async def test_the_commands_prune_and_report_the_age(history, monkeypatch, capsys):

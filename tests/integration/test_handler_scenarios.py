@@ -37,7 +37,7 @@ class OnBroker:
 
     @asynccontextmanager
     async def worker(self, *handlers):
-        async with holdfast.connect(self.address, context="") as worker:
+        async with holdfast.connect(self.address) as worker:
             for handler in handlers:
                 worker.include(handler)
             self.running = asyncio.create_task(worker.run(signals=False))
@@ -60,7 +60,7 @@ async def site(request):
             await bus.create_topic("orders", partitions=2, max_record_bytes=1000)
             yield InMemory(bus, test)
     else:
-        async with embedded_broker() as address, holdfast.connect(address, context="") as bus:
+        async with embedded_broker() as address, holdfast.connect(address) as bus:
             await bus.create_topic("orders", partitions=2, max_record_bytes=1000)
             yield OnBroker(bus, address)
 

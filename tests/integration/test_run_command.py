@@ -14,7 +14,7 @@ from tests.waiting import eventually
 
 APP = """
 import logging, holdfast
-bus = holdfast.{connect}({address!r}, context="")
+bus = holdfast.{connect}({address!r})
 
 @bus.subscriber("orders", group="billing")
 def bill(order: str):
@@ -25,7 +25,7 @@ def bill(order: str):
 @asynccontextmanager
 async def worker(folder, connect, *options):
     """Run a worker until it has handled a record, and yield a client and a reader of the worker's log."""
-    async with embedded_broker() as address, holdfast.connect(address, context="") as bus:
+    async with embedded_broker() as address, holdfast.connect(address) as bus:
         await bus.create_topic("orders")
         await bus.publish("orders", "first")
         (folder / "app.py").write_text(APP.format(connect=connect, address=address))
