@@ -7,7 +7,7 @@ from holdfast.errors import UnknownTopicError
 from holdfast.storage import topics
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.digests import digest_before
-from holdfast.storage.partitions import PartitionState
+from holdfast.storage.partitions import PartitionState, scan_states
 from holdfast.storage.port import Reader
 from holdfast.v1 import cluster_pb2
 
@@ -53,3 +53,8 @@ def _before(r: Reader, topic_id: int, partition: int, state: PartitionState) -> 
         return digest_before(r, topic_id, partition, state)
     except DamagedRowError:
         return b""  # The digest is unknown until the damaged index row is repaired.
+
+
+def live_states(r: Reader) -> list[PartitionState]:
+    """Return the states of the partitions that have digests. A deleted topic's states wait for the purge."""
+    return [state for topic in topics.scan(r) for _, _, state in scan_states(r, topic.id)]

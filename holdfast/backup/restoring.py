@@ -28,7 +28,7 @@ from holdfast.backup.times import index_at
 from holdfast.client.model.times import Time
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.recovery import begin_history
-from holdfast.cluster.state.digest import read_digests
+from holdfast.cluster.state.digest import live_states, read_digests
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import ConfigurationError, DataDirectoryError, StorageError
 from holdfast.storage import access, configuration, delayed, erasures, identity, journal, partitions, snapshot
@@ -226,7 +226,7 @@ class _Restoring:
             self._apply()
         with self._store.read() as r:
             self._archived.check_complete(r, self._index)
-            count = sum(1 for _ in partitions.scan_states(r))
+            count = len(live_states(r))
             return Restored(self._index, self._time_us, self._checked, count, _count_records(r), cluster)
 
     def _load(self) -> None:
@@ -303,8 +303,7 @@ class _Restoring:
 
 
 def _count_records(r: Reader) -> int:
-    states = (state for _, _, state in partitions.scan_states(r))
-    return sum(state.next_offset - state.start_offset - state.rewrites.removed for state in states)
+    return sum(state.next_offset - state.start_offset - state.rewrites.removed for state in live_states(r))
 
 
 def _check_batches(r: Reader) -> None:

@@ -25,7 +25,9 @@ from holdfast.errors import (
     StorageError,
     StorageFullError,
 )
+from holdfast.rpc.jobs.retention import Retention
 from holdfast.rpc.node.caller import Port
+from holdfast.rpc.process import node_services
 from holdfast.rpc.process.wiring import engine_settings
 from holdfast.rpc.settings import GIB, make
 from holdfast.text.time_text import format_time
@@ -210,3 +212,18 @@ def test_brokers_keep_as_many_log_entries_as_the_page_says():
     default, small = (engine_settings(make(**more)) for more in ({}, {"quota_bytes": 1 * GIB}))
     assert (default.keep_entries, default.keep_bytes) == (8_192, 256 * MIB)
     assert small.keep_entries == GIB // (8 * MIB)
+
+
+async def test_a_deleted_topic_that_is_not_purged_yet_is_not_counted(tmp_path, monkeypatch):
+    monkeypatch.setattr(node_services, "JOBS", [job for job in node_services.JOBS if job is not Retention])
+    keys = [f"k{number}" for number in range(300)]
+    async with running(tmp_path / "live") as (_, bus):
+        await bus.create_topic("gone", partitions=40)
+        await bus.publish_many("gone", keys, keys)
+        await bus.erase("gone", keys[:100])
+        await bus.delete_topic("gone")
+        point = await bus.backup(tmp_path / "backup")
+    audit_records = sum(part.end_offset for part in point.partitions)
+    restored = restore(tmp_path / "backup", tmp_path / "new")
+    assert point.records == restored.records == audit_records
+    assert restored.partitions == len(point.partitions)

@@ -19,7 +19,7 @@ from typing import TypeVar
 from holdfast.cluster import commands
 from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.ports import Clock
-from holdfast.cluster.state.digest import read_digests
+from holdfast.cluster.state.digest import live_states, read_digests
 from holdfast.errors import FailedPreconditionError, OverloadedError, StorageError, UnavailableError
 from holdfast.rpc.access.rules import administer
 from holdfast.rpc.node.events import BackupSent
@@ -27,7 +27,7 @@ from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.services.admin.backup_objects import list_objects, object_parts
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
-from holdfast.storage import configuration, erasures, journal, partitions, snapshot
+from holdfast.storage import configuration, erasures, journal, snapshot
 from holdfast.storage.archive import ObjectRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Store, Table
@@ -334,7 +334,7 @@ class _State:
             tables=tables,
             follows=follows,
             partitions=read_digests(r),
-            removed_records=sum(state.rewrites.removed for _, _, state in partitions.scan_states(r)),
+            removed_records=sum(state.rewrites.removed for state in live_states(r)),
             first_erasure=next(erasures.scan_definitions(r), (0, b""))[0],
             last_erasure=erasures.summary(r).last_number,
         )
