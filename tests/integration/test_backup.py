@@ -271,8 +271,15 @@ async def test_backups_taken_under_load_are_whole(tmp_path: Path, monkeypatch: p
         taken = [await bus.backup(tmp_path / "backup", full=bool(number % 2)) for number in range(12)]
         over = True
         await asyncio.gather(*load)
-        await bus.backup(tmp_path / "backup")
-        _, expected = await now(broker)
+
+        async def back_up_at_rest():
+            """Return the state that a backup has copied, or None if maintenance has changed it meanwhile."""
+            _, before = await now(broker)
+            await bus.backup(tmp_path / "backup")
+            _, after = await now(broker)
+            return after if after == before else None
+
+        expected = await eventually(back_up_at_rest)
     assert any(part.start_offset for point in taken for part in point.partitions)
     assert verify(tmp_path / "backup").problems == ()
     for point in taken[::3]:
