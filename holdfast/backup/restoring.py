@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import secrets
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryFile
 from time import time_ns
@@ -136,23 +136,28 @@ def restore(
         history = secrets.token_bytes(16)
         with TemporaryFile(dir=data_dir) as spool:
             archived = ArchivedChunks(catalog, spool)
-            restored = _Restoring(store, catalog, base, index, report, archived).run(cluster)
+            time_us, checked = _Restoring(store, catalog, base, index, report, archived).run()
             if new_archive is None:
                 check_needs_no_archive(store.writer())
-            erased = erase_again(store, copied_erasures, node_id, restored.time_us, archived)
+            erased = erase_again(store, copied_erasures, node_id, time_us, archived)
             if new_archive is None:
-                forget_archive(store.writer(), restored.time_us)
+                forget_archive(store.writer(), time_us)
+                location = ""
             else:
-                restored = replace(
-                    restored, archive=new_archive.fill(store, archived, history, restored.time_us)
-                )
+                location = new_archive.fill(store, archived, history, time_us)
         w = store.writer()
         if not keep_tokens:
             for token_id, _ in list(access.scan_tokens(w)):
                 access.delete_token(w, token_id)
-        restored = replace(
-            restored,
-            records=_count_records(w),
+        states = live_states(w)
+        restored = Restored(
+            index=index,
+            time_us=time_us,
+            checked=checked,
+            partitions=len(states),
+            records=sum(state.next_offset - state.start_offset - state.rewrites.removed for state in states),
+            cluster=cluster,
+            archive=location,
             erased=erased,
             needs_vacuum=erasures.needs_vacuum(w),
             tokens=access.count_tokens(w),
@@ -163,7 +168,7 @@ def restore(
         own = Member(node_id, directory=secrets.token_bytes(16))
         last = journal.read_meta(w).last_index
         # The new cluster continues the log's clock, even if its own wall clock is behind.
-        journal.set_stamp(w, journal.Stamp(last, restored.time_us))
+        journal.set_stamp(w, journal.Stamp(last, time_us))
         # Released clients ignore lower terms than they have seen, also those of an earlier restore, of which
         # the backup knows nothing. The time in seconds grows faster than terms do.
         begin_history(w, own, history, last, min_term=time_ns() // 1_000_000_000)
@@ -217,7 +222,8 @@ class _Restoring:
         self._time_us = base.entry_time_us
         self._checked = base.index
 
-    def run(self, cluster: str) -> Restored:
+    def run(self) -> tuple[int, int]:
+        """Restore the state, and return its time and the log index of the last checked backup point."""
         self._load()
         with self._store.read() as r:
             _check_batches(r)
@@ -226,8 +232,7 @@ class _Restoring:
             self._apply()
         with self._store.read() as r:
             self._archived.check_complete(r, self._index)
-            count = len(live_states(r))
-            return Restored(self._index, self._time_us, self._checked, count, _count_records(r), cluster)
+        return self._time_us, self._checked
 
     def _load(self) -> None:
         """The state of the base: its tables, and the log entries that they refer to."""
@@ -300,10 +305,6 @@ class _Restoring:
     def _tell(self, entry: Entry) -> None:
         if self._report is not None:
             self._report(entry.log_index)
-
-
-def _count_records(r: Reader) -> int:
-    return sum(state.next_offset - state.start_offset - state.rewrites.removed for state in live_states(r))
 
 
 def _check_batches(r: Reader) -> None:
