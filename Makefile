@@ -7,7 +7,7 @@ READY := $(VENV)/.ready
 # Parallel test processes; the tests are written for two cores.
 JOBS ?= 2
 PYTEST_ARGS ?=
-# What `make test-slow` runs once more on secure brokers: publishing, groups, replays, transactions, a lost leader.
+# `make test-slow` repeats these on secure brokers: publishing, erases, groups, replays, transactions, a lost leader.
 SECURE_SAMPLE := $(addprefix tests/integration/test_,broker.py erase.py groups.py replay.py sdk.py transact.py)
 
 .DEFAULT_GOAL := help

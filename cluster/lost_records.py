@@ -78,7 +78,7 @@ class LostRecords:
                 )
 
     def describe(self, chunk: archive.ChunkRow) -> str:
-        """Name a chunk's offsets. Only its bytes could tell at which of them the lost records begin."""
+        """Name a chunk's offsets, and say if the standby got some of its records."""
         topic = topics.read(self._w, chunk.topic_id)
         offsets = chunk.describe(topic.name if topic else "")
         if chunk.first_appended_at > self.shared_index:

@@ -22,8 +22,8 @@ from holdfast.v1 import log_pb2
 _INDEX = struct.Struct(">Q")
 _NOTHING = log_pb2.Op()
 #: Compaction finds an entry's batches by these messages, which hold no text of users.
-_PLACES = (log_pb2.AppendOp, log_pb2.BatchRewrite)
-#: The caller's name stays, so that plain publishes stay whole and can repair any peer.
+_BATCH_MESSAGES = (log_pb2.AppendOp, log_pb2.BatchRewrite)
+#: The caller's name stays, so that entries with only publishes stay whole and can repair any peer.
 _PRINCIPAL = log_pb2.Op.DESCRIPTOR.fields_by_name["principal"].full_name
 
 
@@ -77,7 +77,7 @@ def _blank_texts(message: Message) -> bool:
 
     They may quote another record, such as the payload of a schedule or the error of a retry.
     """
-    if isinstance(message, _PLACES):
+    if isinstance(message, _BATCH_MESSAGES):
         return False
     found = False
     for field, value in message.ListFields():

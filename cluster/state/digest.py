@@ -56,5 +56,5 @@ def _before(r: Reader, topic_id: int, partition: int, state: PartitionState) -> 
 
 
 def live_states(r: Reader) -> list[PartitionState]:
-    """Return the states of the partitions that have digests. A deleted topic's states wait for the purge."""
+    """Return the states of all partitions, except those of deleted topics that are not purged yet."""
     return [state for topic in topics.scan(r) for _, _, state in scan_states(r, topic.id)]

@@ -31,8 +31,8 @@ PAGES = (
 _BLOCK = re.compile(r"^<!-- (walk|prints|save: \S+) -->\n```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _PORT = re.compile(r"\b74\d\d\b")
 _END = "-- end of block"
-#: These lines depend on timing: progress, the shell's note on a killed process, and the entries of whose
-#: commit a survivor had not heard before the kill.
+#: These lines depend on timing: progress, the shell's note on a killed process, and the note of `recover`
+#: on entries that may be uncommitted.
 _BESIDES = re.compile(
     r"^(\w+ catches up|\w+: line \d+: +\d+ Killed .*|the last \d+ of its entries may never .*)\n",
     re.MULTILINE,

@@ -92,8 +92,8 @@ def _print_summary(
 class _Downloads:
     """Reads chunks from the broker's archive, and opens the archive only when a chunk is needed.
 
-    The archive may be gone with the site. An unreadable chunk must not cost the other lost records, so it
-    is reported and reads as a hole.
+    The archive may be gone with the site. An unreadable chunk must not stop the export, so the chunk is
+    reported and yields no records.
 
     Attributes:
         rows: the ``ChunkSource``.
