@@ -44,6 +44,7 @@ LEVELS = (
     Level(3, "0.3.0"),
     Level(4, "0.4.0"),
     Level(5, "0.5.0"),
+    Level(6, "0.6.0"),
 )
 FIRST = LEVELS[0].number
 LATEST = LEVELS[-1].number

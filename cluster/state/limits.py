@@ -103,6 +103,7 @@ _OF_LEVEL: Mapping[int, StateLimits] = {
     3: StateLimits(),
     4: StateLimits(),
     5: StateLimits(),
+    6: StateLimits(),
 }
 
 

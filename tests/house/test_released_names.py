@@ -64,7 +64,9 @@ def public_names(environment=None):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [released.FIRST_RELEASE, released.THIRD_LEVEL, released.FOURTH_LEVEL])
+@pytest.mark.parametrize(
+    "release", [released.FIRST_RELEASE, released.THIRD_LEVEL, released.FOURTH_LEVEL, released.FIFTH_LEVEL]
+)
 def test_exported_classes_keep_their_released_members(release):
     then, now = public_names(released.environment(released.source(release))), public_names()
     assert "Client.publish" in then
