@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 
 from holdfast.chaos.sim.planting import Planted, replaced
 from holdfast.cluster.state import archive_ops
-from holdfast.rpc.services.common.archive import Archive
+from holdfast.rpc.archive.engine import Archive
 
 
 def _evicts_before_upload() -> AbstractContextManager[None]:

@@ -14,7 +14,7 @@ from holdfast.client.client import Client
 from holdfast.cluster.archive.ownership import MARKER
 from holdfast.cluster.archive.planning import waiting
 from holdfast.errors import HoldfastError, StorageError
-from holdfast.rpc.services.common.archive import Archive
+from holdfast.rpc.archive.engine import Archive
 from holdfast.storage import archive, topics
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader

@@ -1,1 +1,1 @@
-"""Connects a broker to the place that holds the archive."""
+"""Runs the archive in a broker: its service, its jobs, its engine, and the access to its store."""

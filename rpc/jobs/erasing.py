@@ -10,8 +10,8 @@ from holdfast.cluster.erasure.search import Search
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.erase import progress_of_erasure
 from holdfast.errors import HoldfastError, UnavailableError
+from holdfast.rpc.archive.purging import purge, uses_archive
 from holdfast.rpc.jobs.leader_jobs import Job
-from holdfast.rpc.jobs.purging import purge, uses_archive
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.steps import CONFLICTS, Pace, Refusals
 from holdfast.storage import archive, erasures

@@ -9,7 +9,8 @@ from typing import TypeVar, cast
 import grpc
 
 from holdfast.rpc.access.rules import GRPC_RULES, Free, Rule
-from holdfast.rpc.jobs.archiving import ArchiveChecking, ArchiveCleaning, Archiving
+from holdfast.rpc.archive.jobs import ArchiveChecking, ArchiveCleaning, Archiving
+from holdfast.rpc.archive.service import ArchiveService
 from holdfast.rpc.jobs.compaction import Compaction
 from holdfast.rpc.jobs.erasing import Erasing
 from holdfast.rpc.jobs.leader_jobs import Job, LeaderJobs
@@ -18,7 +19,6 @@ from holdfast.rpc.jobs.routing import Routing
 from holdfast.rpc.jobs.timers import Timers
 from holdfast.rpc.node.history_check import HistoryCheck
 from holdfast.rpc.services.admin.access import AccessService
-from holdfast.rpc.services.admin.archive import ArchiveService
 from holdfast.rpc.services.admin.backup import BackupService
 from holdfast.rpc.services.admin.cluster import ClusterService
 from holdfast.rpc.services.admin.cluster_changes import MembershipService

@@ -7,8 +7,8 @@ import zstandard
 
 import holdfast
 from holdfast.cluster.archive.planning import Sizes
+from holdfast.rpc.archive.jobs import ArchiveChecking, Archiving
 from holdfast.rpc.broker import Broker
-from holdfast.rpc.jobs.archiving import ArchiveChecking, Archiving
 from holdfast.rpc.process import node_services
 from holdfast.rpc.settings import make
 from holdfast.storage import archive, partitions, topics

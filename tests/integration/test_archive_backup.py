@@ -19,7 +19,7 @@ from holdfast.errors import (
     StorageError,
     UnavailableError,
 )
-from holdfast.rpc.jobs.archiving import ArchiveChecking
+from holdfast.rpc.archive.jobs import ArchiveChecking
 from holdfast.rpc.jobs.retention import Retention
 from holdfast.rpc.services.admin import backup_objects
 from holdfast.v1 import cluster_pb2

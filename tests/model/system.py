@@ -19,7 +19,7 @@ from holdfast.chaos.sim.world import World
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.effects import Effects
 from holdfast.rpc.archive.bucket import MemoryBucket
-from holdfast.rpc.jobs.archiving import ArchiveChecking, Archiving
+from holdfast.rpc.archive.jobs import ArchiveChecking, Archiving
 from holdfast.rpc.node.topology import Topology
 from holdfast.rpc.process.node_services import NodeServices
 from holdfast.rpc.services.common.node import Node

@@ -21,6 +21,7 @@ from holdfast.rpc.access.policy import Need, Policy
 from holdfast.rpc.access.refusals import Refusals
 from holdfast.rpc.archive.bucket import Bucket, open_bucket
 from holdfast.rpc.archive.cache import ChunkCache
+from holdfast.rpc.archive.engine import Archive
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, insecure_channel
 from holdfast.rpc.forwarding.leader_call import LeaderCall
 from holdfast.rpc.node.bridge import EngineBridge, Outcome
@@ -34,7 +35,6 @@ from holdfast.rpc.overload.backlog import Backlogs
 from holdfast.rpc.overload.egress import Egress
 from holdfast.rpc.overload.load_shedding import LoadShedder
 from holdfast.rpc.overload.quotas import Quotas
-from holdfast.rpc.services.common.archive import Archive
 from holdfast.rpc.services.common.compactor import Compactor
 from holdfast.rpc.services.common.coordinator import Coordinator
 from holdfast.rpc.services.common.group_host import GroupHost

@@ -235,7 +235,7 @@ def test_the_cleaning_rests_while_many_dead_objects_wait(cluster, monkeypatch):
     rows = [archive.ObjectRow(n, 1, b"", cluster.leader.bridge.stamp_us(), False, 1) for n in range(10_000)]
     scan = Mock(return_value=(0, rows))
     cluster.leader.archive._delete_after_us = 60_000_000
-    monkeypatch.setattr("holdfast.rpc.services.common.archive._dead_objects", scan)
+    monkeypatch.setattr("holdfast.rpc.archive.engine._dead_objects", scan)
     cluster.sim.run_for(15)
     assert scan.call_count == 2
 
