@@ -101,5 +101,5 @@ def _places_in(reader: Reader, message: Message) -> Iterator[_Place]:
         yield audit.id, 0, None
     for field, value in message.ListFields():
         if field.message_type is not None and not field.message_type.GetOptions().map_entry:
-            for inner in value if field.is_repeated else (value,):
+            for inner in (value,) if isinstance(value, Message) else value:
                 yield from _places_in(reader, inner)

@@ -82,14 +82,14 @@ def _blank_texts(message: Message) -> bool:
     found = False
     for field, value in message.ListFields():
         if field.message_type is not None and not field.message_type.GetOptions().map_entry:
-            for inner in value if field.is_repeated else (value,):
+            for inner in (value,) if isinstance(value, Message) else value:
                 found |= _blank_texts(inner)
         elif field.type in (field.TYPE_STRING, field.TYPE_BYTES) and field.full_name != _PRINCIPAL:
             found = True
-            if field.is_repeated:
-                value[:] = [_spaces(each) for each in value]
-            else:
+            if isinstance(value, str | bytes):
                 setattr(message, field.name, _spaces(value))
+            else:
+                value[:] = [_spaces(each) for each in value]
     return found
 
 

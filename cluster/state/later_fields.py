@@ -138,7 +138,7 @@ def _find(message: Message, later: _Later) -> Iterator[tuple[Message, FieldDescr
         if field.full_name in later.fields:
             yield message, field, value
         elif field.message_type is not None and field.message_type.full_name in later.holders:
-            for inner in value if field.is_repeated else (value,):
+            for inner in (value,) if isinstance(value, Message) else value:
                 yield from _find(inner, later)
 
 

@@ -39,7 +39,7 @@ def test_every_direct_dependency_is_pinned_within_its_range() -> None:
         assert versions[_canonical(requirement.name)] in requirement.specifier, requirement
 
 
-@pytest.mark.parametrize("minor", [37, 46, 60])
+@pytest.mark.parametrize("minor", [32, 46, 60])
 def test_telemetry_packages_of_any_one_day_are_in_range(minor: int) -> None:
     """Packages that instrument libraries need the release of their own day."""
     ranges = {
@@ -50,6 +50,12 @@ def test_telemetry_packages_of_any_one_day_are_in_range(minor: int) -> None:
     assert len(ranges) == 2
     for name, allowed in ranges.items():
         assert allowed.contains(f"1.{minor}.1", prereleases=True), name
+
+
+def test_no_source_reads_attributes_of_fields_that_protobuf_5_lacks() -> None:
+    folders = ("holdfast", "cluster", "rpc", "storage")
+    sources = [path for folder in folders for path in (ROOT / folder).rglob("*.py")]
+    assert [path for path in sources if re.search(r"\.is_(repeated|required)\b", path.read_text())] == []
 
 
 def test_consensus_library_is_the_audited_version() -> None:

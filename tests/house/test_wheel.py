@@ -112,7 +112,7 @@ def test_the_lowest_versions_run_a_broker_and_a_handler(wheel: Path, tmp_path: P
     assert handled == "Order(books=2)\n"
     assert broker.returncode == 0
     assert "Traceback" not in log
-    assert "with grpcio 1.76.0, an overloaded broker" in log
+    assert "with grpcio 1.71.0, an overloaded broker" in log
 
 
 _WORKER = """
