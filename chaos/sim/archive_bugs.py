@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager
 
 from holdfast.chaos.sim.planting import Planted, replaced
 from holdfast.cluster.state import archive_ops
+from holdfast.rpc.archive.cleaning import Cleaner
 from holdfast.rpc.archive.engine import Archive
 
 
@@ -19,7 +20,7 @@ def _evicts_before_upload() -> AbstractContextManager[None]:
     return replaced(Archive, "write_checked", write_checked)
 
 
-async def _no_sweep(self: Archive) -> None:
+async def _no_sweep(self: Cleaner) -> None:
     """Leave the objects that have no row."""
 
 
@@ -38,6 +39,6 @@ PLANTED = (
     Planted(
         "late_upload_stays",
         "an upload that arrives after it was given up is never deleted",
-        lambda: replaced(Archive, "sweep", _no_sweep),
+        lambda: replaced(Cleaner, "sweep", _no_sweep),
     ),
 )

@@ -14,7 +14,7 @@ from holdfast.client.client import Client
 from holdfast.cluster.archive.ownership import MARKER
 from holdfast.cluster.archive.planning import waiting
 from holdfast.errors import HoldfastError, StorageError
-from holdfast.rpc.archive.engine import Archive
+from holdfast.rpc.archive.cleaning import Cleaner
 from holdfast.storage import archive, topics
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
@@ -65,7 +65,7 @@ class ArchiveWatch:
         deadline = cluster.world.now + _FINISH_S
         while (left := self._unfinished()) and cluster.world.now < deadline:
             # A run is too short to wait for the sweep that finds late uploads.
-            with replaced(Archive, "sweep_at", 0.0):
+            with replaced(Cleaner, "sweep_at", 0.0):
                 cluster.run_for(_LOOK_EVERY_S)
         # The cluster's time stands still after a clock was ahead, so nothing may become due.
         for promise, detail in [] if clocks_jumped else left:

@@ -106,11 +106,11 @@ class ArchiveCleaning(_ArchiveJob):
 
     async def work(self) -> float:
         archive = self.node.archive
-        if rest_s := archive.dead_objects // _DEAD_ROWS_PER_S:
+        if rest_s := archive.cleaner.dead_objects // _DEAD_ROWS_PER_S:
             await asyncio.sleep(rest_s)
-        await archive.collect()
-        if self.node.clock.monotonic() >= archive.sweep_at:
-            await archive.sweep()
+        await archive.cleaner.collect()
+        if self.node.clock.monotonic() >= archive.cleaner.sweep_at:
+            await archive.cleaner.sweep()
         return math.inf
 
 

@@ -55,13 +55,13 @@ async def purge(node: Node, topic_ids: Collection[int], clean_from: int) -> None
         DamagedChunkError: a chunk that has to be moved is missing or damaged.
     """
     # This waits for a running upload, which may have read its batches before the erasure changed them.
-    await node.archive.collect(at_once=topic_ids)
+    await node.archive.cleaner.collect(at_once=topic_ids)
     wasteful = await _objects_with_waste(node, topic_ids)
     for topic_id in sorted({each.topic_id for each in wasteful.values() if each.used}):
         for places in await _places_by_object(node, topic_id, wasteful):
             for at in range(0, len(places), MAX_BATCHES):
                 await _move(node, topic_id, places[at : at + MAX_BATCHES])
-    arriving = await node.archive.collect(at_once=topic_ids)
+    arriving = await node.archive.cleaner.collect(at_once=topic_ids)
     with node.store.read() as reader:
         left = [row for number in wasteful if (row := archive.read_object(reader, number)) is not None]
     if any(each.used for each in left):
@@ -69,10 +69,10 @@ async def purge(node: Node, topic_ids: Collection[int], clean_from: int) -> None
     if any(each.number in arriving and each.number < clean_from for each in left):
         raise UnavailableError(
             "an interrupted upload with these records may still reach the archive; the leader deletes it "
-            f"within {node.archive.late_upload_s:.0f} seconds"
+            f"within {node.archive.cleaner.late_upload_s:.0f} seconds"
         )
     kept = [each.name for each in left if each.number not in arriving] or [
-        name for name in await node.archive.sweep() if topic_of(name) in topic_ids
+        name for name in await node.archive.cleaner.sweep() if topic_of(name) in topic_ids
     ]
     if kept:
         raise UnavailableError(

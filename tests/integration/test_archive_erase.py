@@ -227,7 +227,7 @@ async def test_lost_records_in_the_archive_stay_for_the_export(tmp_path, capsys)
         Broker(make(listen="127.0.0.1:0", data_dir=tmp_path / "data", **east)),
     ):
         await eventually(lambda: not site.node.topology.configuration.unfenced)
-        await site.node.archive.sweep()
+        await site.node.archive.cleaner.sweep()
 
     def exported(name):
         return [json.loads(line)["value"] for line in (tmp_path / name / "t.ndjson").read_text().splitlines()]

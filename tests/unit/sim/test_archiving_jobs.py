@@ -34,8 +34,8 @@ class Cluster(Stage):
         for name, process in self.front.processes.items():
             own = process.services.node.archive
             own._open_bucket = lambda url, name=name: self.places.get(name) or self.places[url]
-            own._delete_after_us, own.sizes = 3_000_000, Sizes(chunk_batches=4, object_bytes=2 * MIB)
-            own.late_upload_s = 2.0
+            own.cleaner._delete_after_us, own.sizes = 3_000_000, Sizes(chunk_batches=4, object_bytes=2 * MIB)
+            own.cleaner.late_upload_s = 2.0
         self.client(lambda bus: bus.create_topic("t", partitions=1))
 
     @property
@@ -195,11 +195,11 @@ def test_a_new_leader_goes_on_and_deletes_only_the_late_upload(cluster):
     assert cluster.archived() == VALUES
     cluster.sim.start(deposed)
     cluster.sim.run_for(5)
-    assert cluster.leader.archive.sweep_at <= cluster.leader.clock.monotonic() + 600
+    assert cluster.leader.archive.cleaner.sweep_at <= cluster.leader.clock.monotonic() + 600
     foreign = {"ab/1/000000000009.chunks": b"", f"{min(late)}.txt": b""}
     kept = cluster.bucket.objects | foreign
     cluster.bucket.objects |= late | foreign
-    cluster.at_leader(cluster.leader.archive.sweep())
+    cluster.at_leader(cluster.leader.archive.cleaner.sweep())
     assert cluster.bucket.objects == kept
 
 
@@ -212,7 +212,7 @@ def test_an_erase_outlasts_an_upload_that_was_given_up(cluster, then):
         raise UnavailableError("no answer")
 
     for process in cluster.front.processes.values():
-        process.archive.late_upload_s = 12.0
+        process.archive.cleaner.late_upload_s = 12.0
     cluster.client(lambda bus: bus.publish("t", b"secret", "ada"))
     cluster.set()
     bucket.write = time_out
@@ -234,8 +234,8 @@ def test_the_cleaning_rests_while_many_dead_objects_wait(cluster, monkeypatch):
     cluster.set()
     rows = [archive.ObjectRow(n, 1, b"", cluster.leader.bridge.stamp_us(), False, 1) for n in range(10_000)]
     scan = Mock(return_value=(0, rows))
-    cluster.leader.archive._delete_after_us = 60_000_000
-    monkeypatch.setattr("holdfast.rpc.archive.engine._dead_objects", scan)
+    cluster.leader.archive.cleaner._delete_after_us = 60_000_000
+    monkeypatch.setattr("holdfast.rpc.archive.cleaning._dead_objects", scan)
     cluster.sim.run_for(15)
     assert scan.call_count == 2
 

@@ -1,0 +1,182 @@
+"""Deletes the archive's objects."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Collection, Sequence
+
+from holdfast.cluster.archive import ownership
+from holdfast.cluster.commands import encode_op
+from holdfast.cluster.configuration import applied_configuration
+from holdfast.cluster.ports import Clock
+from holdfast.cluster.results import PeerStatus
+from holdfast.cluster.state.archive_ops import (
+    MAX_SETTLED,
+    expect_location,
+)
+from holdfast.errors import (
+    UnavailableError,
+)
+from holdfast.rpc.archive.location import Location
+from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, StepDriver
+from holdfast.storage import archive, journal
+from holdfast.storage.archive import ObjectRow
+from holdfast.storage.port import Reader
+from holdfast.v1 import log_pb2
+
+logger = logging.getLogger(__name__)
+
+_SWEEP_EVERY_S = 86_400.0
+#: An unanswered upload may arrive this much later: obstore retries for 180 s, and gives a request 30 s.
+_LATE_UPLOAD_S = 300.0
+#: A frozen broker or mount keeps no timeout, so a sweep follows the deletion of an abandoned upload.
+_SWEEP_AGAIN_S = 600.0
+#: A deletion waits this long for connected members to confirm the log, and looks at this interval.
+_CONFIRM_S, _CONFIRM_POLL_S = 2.0, 0.02
+
+
+class Cleaner:
+    """Deletes objects for the leader.
+
+    Attributes:
+        writing: held while this node has an open object.
+        late_upload_s: how long an object whose upload got no answer keeps its row.
+    """
+
+    def __init__(
+        self,
+        location: Location,
+        bridge: EngineBridge,
+        steps: StepDriver,
+        clock: Clock,
+        delete_after_ms: int,
+        peers: Callable[[], Sequence[PeerStatus]],
+    ) -> None:
+        self._location, self._bridge, self._steps, self._clock = location, bridge, steps, clock
+        self._delete_after_us, self._peers = 1_000 * delete_after_ms, peers
+        self.writing = asyncio.Lock()
+        self._swept_at = -math.inf
+        #: Sweeps are frequent until this time.
+        self._late_until = -math.inf
+        #: The log index at which this node first saw each dead object. Even a lagging member reaches it.
+        self._dead_at: dict[int, int] = {}
+        self.late_upload_s = _LATE_UPLOAD_S
+        #: The monotonic time until which an upload may arrive, for each object that has never held a chunk.
+        self.arrives_until: dict[str, float] = {}
+
+    @property
+    def dead_objects(self) -> int:
+        """Return the number of dead objects that the last ``collect`` has found."""
+        return len(self._dead_at)
+
+    @property
+    def sweep_at(self) -> float:
+        """Return the monotonic time at which the next ``sweep`` is due."""
+        return self._swept_at + (_SWEEP_AGAIN_S if self._swept_at < self._late_until else _SWEEP_EVERY_S)
+
+    async def collect(self, at_once: Collection[int] = ()) -> set[int]:
+        """Close abandoned objects, and delete the dead ones that no member and no other history can need.
+
+        Args:
+            at_once: make only the objects of these topics due, regardless of ``archive.delete_after_ms``.
+
+        Returns:
+            The numbers of the dead objects that stay, because their upload may still arrive.
+
+        Raises:
+            UnavailableError: the store fails, or a member's log may still refer to an object that is due.
+        """
+        async with self.writing:
+            abandoned = await self._location.scan(
+                lambda r: [o.number for o in archive.unsettled_objects(r) if o.is_open]
+            )
+            for at in range(0, len(abandoned), MAX_SETTLED):
+                await self.settle(log_pb2.SettleObjectsOp(close=abandoned[at : at + MAX_SETTLED]))
+            index, dead = await self._location.scan(_dead_objects)
+            arriving = self._still_arriving(dead)
+        self._dead_at = dead_at = {o.number: self._dead_at.get(o.number, index) for o in dead}
+        now_us = self._bridge.stamp_us()
+
+        def is_due(row: ObjectRow) -> bool:
+            # A time far ahead stems from a wrong clock, and must not keep the object.
+            return row.topic_id in at_once if at_once else abs(now_us - row.since_us) >= self._delete_after_us
+
+        # No backup needs a failed upload, so its object may go before it is due.
+        wanted = [row for row in dead if (is_due(row) or not row.size) and row.number not in arriving]
+        if not wanted:
+            return arriving
+        reached, node_id = await self._slowest_member(max(dead_at[row.number] for row in wanted))
+        free = [row for row in wanted if dead_at[row.number] <= reached]
+        for at in range(0, len(free), MAX_SETTLED):
+            await self._delete(free[at : at + MAX_SETTLED])
+        if any(is_due(row) and dead_at[row.number] > reached for row in wanted):
+            raise UnavailableError(
+                f"broker {node_id} is behind, and would need old objects of the archive after a promotion or "
+                f"recovery. They stay until it has caught up, or until `holdfast cluster remove {node_id}`"
+            )
+        return arriving
+
+    def _still_arriving(self, dead: Sequence[ObjectRow]) -> set[int]:
+        """Return the objects whose upload may still arrive. The wait begins when this node first sees one."""
+        now, unused = self._clock.monotonic(), [row for row in dead if not row.size]
+        self.arrives_until = {
+            row.name: self.arrives_until.get(row.name, now + self.late_upload_s) for row in unused
+        }
+        return {row.number for row in unused if now < self.arrives_until[row.name]}
+
+    async def _slowest_member(self, index: int) -> tuple[int, str]:
+        """Wait briefly for all logs to reach ``index``, and return the shortest one's end and member."""
+        deadline = self._clock.monotonic() + _CONFIRM_S
+        while True:
+            behind = [p for p in self._peers() if (p.confirmed_index or 0) < index]
+            if not any(peer.connected for peer in behind) or self._clock.monotonic() >= deadline:
+                return min(((p.confirmed_index or 0, p.node_id) for p in behind), default=(index, ""))
+            await asyncio.sleep(_CONFIRM_POLL_S)
+
+    async def _delete(self, rows: Sequence[ObjectRow]) -> None:
+        await self._location.check_marker()
+        for row in rows:
+            await self._location.bucket().delete(row.name)
+        await self.settle(log_pb2.SettleObjectsOp(forget=[row.number for row in rows]))
+        if not all(row.size for row in rows):
+            self._late_until = self._clock.monotonic() + _SWEEP_AGAIN_S
+
+    async def sweep(self) -> list[str]:
+        """Delete the objects that have no row, such as late uploads.
+
+        Returns:
+            The names of those that stay, because an earlier history may need them.
+        """
+        bucket = self._location.bucket()
+        configuration, location = (
+            self._location.query(applied_configuration),
+            self._location.query(expect_location),
+        )
+        names: list[str] = []
+        foreign: list[str] = []
+        await self._location.check_marker()
+        for history in ownership.writers(configuration, location):
+            found = names if ownership.may_sweep(configuration, location, history) else foreign
+            found.extend(await bucket.names(archive.folder_of(history)))
+        # An object is opened before it is written. So after the barrier, a missing row is gone for good.
+        await self._bridge.barrier(STEP_TIMEOUT_S)
+        for name in await self._location.scan(lambda r: ownership.strays(r, names)):
+            await bucket.delete(name)
+            logger.info("deleted the archive object %s, to which the log does not refer", name)
+        self._swept_at = self._clock.monotonic()
+        return await self._location.scan(lambda r: ownership.strays(r, foreign))
+
+    async def settle(self, op: log_pb2.SettleObjectsOp) -> None:
+        """Commit that objects are closed or deleted."""
+        await self._steps.commit(encode_op(log_pb2.Op(settle_objects=op)))
+
+
+def _dead_objects(r: Reader) -> tuple[int, list[ObjectRow]]:
+    """Return the applied index, and the dead objects that no other history can need."""
+    configuration, location = applied_configuration(r), expect_location(r)
+    dead = (row for row in archive.unsettled_objects(r) if row.is_dead)
+    owned = [row for row in dead if ownership.may_delete(configuration, location, row)]
+    return journal.read_meta(r).applied_index, owned
