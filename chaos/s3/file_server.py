@@ -7,7 +7,6 @@ distort a benchmark. It checks no signature. It prints one line for each request
 from __future__ import annotations
 
 import os
-import re
 import sys
 import tempfile
 import time
@@ -57,15 +56,9 @@ class _Handler(BaseHTTPRequestHandler):
             self._begin(status, end - start, f"bytes {start}-{end - 1}/{size}" if first else "")
             self.connection.sendfile(file, start, end - start or None)
 
-    def do_POST(self) -> None:
-        if urlsplit(self.path).query != "delete":
-            self.send_error(HTTPStatus.NOT_IMPLEMENTED)
-            return
-        keys = re.findall("<Key>(.*?)</Key>", self._body().decode())
-        for key in keys:
-            self._file(key).unlink(missing_ok=True)
-        deleted = "".join(f"<Deleted><Key>{key}</Key></Deleted>" for key in keys)
-        self._answer(f"<DeleteResult>{deleted}</DeleteResult>")
+    def do_DELETE(self) -> None:
+        self._file(self._key).unlink(missing_ok=True)
+        self._answer("", HTTPStatus.NO_CONTENT)
 
     def _list(self, prefix: str) -> None:
         names = sorted(path.name for path in self.server.directory.glob(f"{self._file(prefix).name}*"))

@@ -6,17 +6,22 @@ Credentials, region and endpoint come from the environment, under the names that
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from holdfast.backup.targets import Target
 from holdfast.errors import ConfigurationError, StorageError
 
 #: The library retries after 5xx answers, timeouts and broken connections. Only its message says that it did,
-#: or that a connection failed in the middle of an answer.
-_TRANSIENT = re.compile(r"after \d+ retries|HTTP error: (?!builder error)")
+#: or that a connection failed in the middle of an answer. S3 reports a stalled or cut upload and a concurrent
+#: change with a 4xx status, which the library does not retry.
+_TRANSIENT = re.compile(
+    r"after \d+ retries|HTTP error: (?!builder error)"
+    r"|<Code>(RequestTimeout|IncompleteBody|OperationAborted|ConditionalRequestConflict)</Code>"
+)
 _ERROR_CODE = re.compile(r"<Code>(\w+)</Code>")
 #: The library repeats an endpoint's password in its errors. A secret key may contain slashes.
 _PASSWORD = re.compile(r"(://[^/:\s]*:)\S+@")
@@ -40,7 +45,7 @@ class ObjectStore(Target):
         try:
             import obstore  # noqa: PLC0415  (an extra)
             from obstore.exceptions import BaseError  # noqa: PLC0415
-            from obstore.store import from_url  # noqa: PLC0415
+            from obstore.store import GCSStore, S3Store, from_url  # noqa: PLC0415
         except ImportError:
             raise ConfigurationError(f"{self} needs another package: pip install obstore") from None
         self._obstore = obstore
@@ -48,50 +53,54 @@ class ObjectStore(Target):
         self._errors = (BaseError, OSError)
         try:
             self._store: Any = from_url(url)
+            if isinstance(self._store, S3Store):
+                # Some stores lack the bulk call, and their 404 would pass for an object that is already gone.
+                self._store = S3Store.from_url(url, disable_bulk_delete=True)
         except (BaseError, ValueError) as error:
             raise ConfigurationError(f"{self} names no object store: {_brief(error)}") from None
+        # Google gives every object a version, also in a bucket that keeps no old ones.
+        self._tells_versions = not isinstance(self._store, GCSStore)
 
     def __str__(self) -> str:
         return self._shown
 
     def read(self, name: str) -> bytes:
-        try:
-            return bytes(self._obstore.get(self._store, name).bytes())
-        except self._errors as error:
-            raise self._failure("read", name, error) from _safe_cause(error)
+        with self._request("read", name):
+            found = self._obstore.get(self._store, name)
+            self._note_version(found.meta["version"])
+            return bytes(found.bytes())
 
     def read_range(self, name: str, start: int, length: int) -> bytes:
         try:
-            return bytes(self._obstore.get_range(self._store, name, start=start, length=length))
-        except self._errors as error:
-            # A store refuses a range that begins after the object's end, and has no error type for that.
-            if not _TRANSIENT.search(str(error)):
-                return super().read_range(name, start, length)
-            raise self._failure("read", name, error) from _safe_cause(error)
+            with self._request("read", name):
+                return bytes(self._obstore.get_range(self._store, name, start=start, length=length))
+        except StorageError as error:
+            if error.retriable:
+                raise
+        # A store refuses a range that begins after the object's end, and has no error type for that.
+        return super().read_range(name, start, length)
 
     def write(self, name: str, data: bytes) -> None:
-        try:
+        with self._request("write", name):
             # The parts of an interrupted multipart upload stay in the store, where no listing shows them,
             # so neither retention nor an erase could delete their records.
-            self._obstore.put(self._store, name, data, use_multipart=False)
-        except self._errors as error:
-            raise self._failure("write", name, error) from _safe_cause(error)
+            self._note_version(self._obstore.put(self._store, name, data, use_multipart=False)["version"])
 
     def names(self, folder: str = "") -> list[str]:
-        try:
+        with self._request("list", folder):
             pages = self._obstore.list(self._store, folder or None)
             # A folder that somebody created in a web console is an object without a name.
             return sorted(item["path"] for page in pages for item in page if item["path"])
-        except self._errors as error:
-            raise self._failure("list", folder, error) from _safe_cause(error)
 
     def delete(self, name: str) -> None:
-        try:
-            self._obstore.delete(self._store, name)
-        except FileNotFoundError:
-            return  # Only some stores report that the object was already gone.
-        except self._errors as error:
-            raise self._failure("delete", name, error) from _safe_cause(error)
+        with self._request("delete", name):
+            try:
+                self._obstore.delete(self._store, name)
+            except FileNotFoundError:
+                # Some stores answer 404 if the object is gone, and some gateways if they lack the call.
+                with suppress(FileNotFoundError):
+                    self._obstore.head(self._store, name)
+                    raise OSError("the store answers 404, but keeps the object") from None
 
     def remove_unfinished(self) -> None:
         """Do nothing: an object appears only when it is complete."""
@@ -100,12 +109,41 @@ class ObjectStore(Target):
     def writing(self) -> Iterator[bool]:
         yield False
 
+    def _note_version(self, version: str | None) -> None:
+        # S3 gives the version "null" to objects that are written while versioning is off.
+        if self._tells_versions and version not in (None, "", "null"):
+            self.keeps_versions = True
+
+    @contextmanager
+    def _request(self, what: str, name: str) -> Iterator[None]:
+        """Turn the library's errors into ``StorageError``."""
+        try:
+            yield
+        except self._errors as error:
+            raise self._failure(what, name, error) from _safe_cause(error)
+        except BaseException as error:
+            # The class of a panic in Rust cannot be imported, and is no ``Exception``.
+            if type(error).__name__ != "PanicException":
+                raise
+            raise self._failure(what, name, ValueError(_explain_panic(error))) from None
+
     def _failure(self, what: str, name: str, error: BaseException) -> StorageError:
         cause = _brief(error)
         if cause.endswith("builder error"):
             cause += "; an endpoint that begins with http:// needs AWS_ALLOW_HTTP=true"
         kind = StoreUnavailableError if _TRANSIENT.search(str(error)) else StorageError
         return kind(f"cannot {what} {self._shown.rstrip('/')}/{name}: {cause}")
+
+
+def _explain_panic(error: BaseException) -> str:
+    """Name the environment variable from which the library cannot build a request, but not its value."""
+    for name, value in sorted(os.environ.items()):
+        if name.startswith(("AWS_", "AZURE_")):
+            if value != value.strip() or not value.isprintable():
+                return f"{name} contains a line break or a stray space"
+            if name.endswith(("_ENDPOINT", "_ENDPOINT_URL", "_ENDPOINT_URL_S3")) and "://" not in value:
+                return f"{name} must begin with https:// or http://"
+    return f"check the store's URL, endpoint and credentials, because obstore has failed: {error}"
 
 
 def _safe_cause(error: BaseException) -> FileNotFoundError | None:

@@ -39,6 +39,9 @@ _RESOLVE_S = 1.0
 class Target(Protocol):
     """Holds files by name. Several threads may use it at once, but only one may write a given file."""
 
+    #: An answer has shown that the store keeps old versions, so ``delete`` removes no bytes.
+    keeps_versions: bool = False
+
     def read(self, name: str) -> bytes:
         """The content of a file.
 
