@@ -171,6 +171,9 @@ spec:
                 holdfast-2=holdfast-2.holdfast-brokers.$(NAMESPACE).svc:7450/7451
             - name: HOLDFAST_CONFIG
               value: /etc/holdfast/holdfast.toml
+          # This Secret holds the credentials of the archive's object store.
+          envFrom:
+            - secretRef: { name: holdfast-archive, optional: true }
           ports:
             - { name: clients, containerPort: 7450 }
             - { name: peers, containerPort: 7451 }

@@ -16,7 +16,7 @@ from holdfast.errors import RemovedError
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.node.caller import Port
-from holdfast.rpc.process import call_intake, garbage, logs
+from holdfast.rpc.process import call_intake, garbage, logs, systemd
 from holdfast.rpc.process.malloc import give_back, keep_freed_memory
 from holdfast.rpc.settings import Settings, Telemetry
 from holdfast.rpc.telemetry.destinations import endpoint_of
@@ -39,6 +39,7 @@ def run(settings: Settings) -> None:
     keep_freed_memory()
     descriptors.raise_limit()
     logs.configure(settings.log, settings.node_id)
+    systemd.start_keepalives()
     _check_telemetry(settings.telemetry)
     _check_open(settings)
     if not call_intake.SUPPORTED:

@@ -273,3 +273,7 @@ def test_the_console_passes_its_probes_without_brokers(tmp_path):
             client.get("/metrics", headers={"Host": "holdfast-console.shop.svc:7480"}).raise_for_status()
     finally:
         console.kill()
+
+
+def test_brokers_get_the_credentials_of_the_archive_but_not_those_of_the_backups():
+    assert POD["containers"][0]["envFrom"] == [{"secretRef": {"name": "holdfast-archive", "optional": True}}]

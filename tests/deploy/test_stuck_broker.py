@@ -2,6 +2,8 @@
 
 import asyncio
 import re
+import socket
+import tempfile
 
 import pytest
 
@@ -95,7 +97,15 @@ def test_a_broker_that_stays_stuck_exits(start, tmp_path):
     assert broker.terminate(30) == 1
 
 
-def test_native_code_that_keeps_the_interpreter_lock_shows_its_stack(start, tmp_path):
-    start(1)
-    (tmp_path / "n1/native").touch()
-    wait_for_stack(tmp_path / "n1", "most recent call first")
+def test_native_code_that_keeps_the_interpreter_lock_shows_its_stack_and_ends_the_keepalives(start, tmp_path):
+    # The path of a socket must be short.
+    with tempfile.TemporaryDirectory() as folder, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(f"{folder}/notify")
+        start(1, NOTIFY_SOCKET=f"{folder}/notify", WATCHDOG_USEC="200000")
+        systemd.settimeout(30)
+        assert [systemd.recv(64) for _ in range(2)] == [b"WATCHDOG=1"] * 2
+        (tmp_path / "n1/native").touch()
+        wait_for_stack(tmp_path / "n1", "most recent call first")
+        systemd.settimeout(0.2)
+        with pytest.raises(TimeoutError):
+            list(iter(lambda: systemd.recv(64), None))

@@ -31,6 +31,15 @@ def test_systemd_accepts_the_unit(tmp_path):
     assert "holdfast.service" not in done.stderr
 
 
+def test_the_unit_allows_the_archive_that_the_manual_describes():
+    unit = configparser.ConfigParser()
+    unit.read_string(UNIT)
+    manual = (ROOT / "docs/operate/deploy.md").read_text()
+    for path in unit["Service"]["EnvironmentFile"], unit["Service"]["ReadWritePaths"]:
+        assert path.startswith("-"), "a broker without an archive must start too"
+        assert f"`{path[1:]}`" in manual
+
+
 def test_the_settings_suit_each_machine():
     for node_id in ("n1", "n2", "n3"):
         loaded = settings.load(SETTINGS, env={"HOLDFAST_NODE_ID": node_id})
