@@ -20,10 +20,6 @@ def _evicts_before_upload() -> AbstractContextManager[None]:
     return replaced(Archive, "write_checked", write_checked)
 
 
-async def _no_sweep(self: Cleaner) -> None:
-    """Leave the objects that have no row."""
-
-
 PLANTED = (
     Planted("evicts_before_upload", "records leave the disks while their upload runs", _evicts_before_upload),
     Planted(
@@ -39,6 +35,6 @@ PLANTED = (
     Planted(
         "late_upload_stays",
         "an upload that arrives after it was given up is never deleted",
-        lambda: replaced(Cleaner, "sweep", _no_sweep),
+        lambda: replaced(Cleaner, "files_of", lambda self, row: [row.name] if row.size else []),
     ),
 )

@@ -8,13 +8,11 @@ from contextlib import suppress
 
 from holdfast.chaos import compacted_topic
 from holdfast.chaos.sim.actor import Actor
-from holdfast.chaos.sim.planting import replaced
 from holdfast.chaos.sim.services import Front
 from holdfast.client.client import Client
-from holdfast.cluster.archive.ownership import MARKER
+from holdfast.cluster.archive.ownership import MARKER, unknown
 from holdfast.cluster.archive.planning import waiting
 from holdfast.errors import HoldfastError, StorageError
-from holdfast.rpc.archive.cleaning import Cleaner
 from holdfast.storage import archive, topics
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
@@ -64,9 +62,7 @@ class ArchiveWatch:
         cluster = self._cluster
         deadline = cluster.world.now + _FINISH_S
         while (left := self._unfinished()) and cluster.world.now < deadline:
-            # A run is too short to wait for the sweep that finds late uploads.
-            with replaced(Cleaner, "sweep_at", 0.0):
-                cluster.run_for(_LOOK_EVERY_S)
+            cluster.run_for(_LOOK_EVERY_S)
         # The cluster's time stands still after a clock was ahead, so nothing may become due.
         for promise, detail in [] if clocks_jumped else left:
             self._violate(promise, detail)
@@ -74,6 +70,7 @@ class ArchiveWatch:
         self._inspect(self._check_chunks)
 
     def _look(self) -> None:
+        self._inspect(self._delete_unknown)
         self._inspect(self._check_chunks)
         self._cluster.world.at(self._cluster.world.now + _LOOK_EVERY_S, self._look)
 
@@ -85,6 +82,11 @@ class ArchiveWatch:
                     check(reader)
                     return True
         return False
+
+    def _delete_unknown(self, reader: Reader) -> None:
+        """Act as the operator, who deletes the uploads that arrived after their row was gone."""
+        for name in unknown(reader, self._bucket.late):
+            self._bucket.objects.pop(name, None)
 
     def _check_chunks(self, reader: Reader) -> None:
         for chunk in [each for each in archive.scan_chunks(reader) if each not in self._checked]:

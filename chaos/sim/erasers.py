@@ -171,7 +171,7 @@ def read_erasures(cluster: SimCluster, history: History) -> None:
 
 
 def _archived_values(cluster: SimCluster) -> list[str]:
-    """Search all bytes of the objects, except for late uploads, which only a later sweep can find."""
+    """Search all bytes of the objects, except for late uploads, which only a later listing can find."""
     objects, late = cluster.bucket.objects, cluster.bucket.late
     return [value for name, data in objects.items() if name not in late for value in _values_in(data)]
 

@@ -150,7 +150,7 @@ class NodeProcess:
         )
         self.archive = shared.archive
         self.archive.sizes = front.archive_sizes
-        # Some of the store's late uploads take longer, so that sweeps have work too.
+        # Some of the store's late uploads take longer, and become unknown objects.
         self.archive.cleaner.late_upload_s = 1.0
         shared.chunks.max_bytes = front.cache_bytes
         self.services = NodeServices(shared)

@@ -14,7 +14,8 @@ from holdfast.v1 import log_pb2
 
 #: The file that marks a location as one cluster's archive. It holds a token that the log has too.
 MARKER = "holdfast-archive"
-#: In a directory, an interrupted write leaves a file with the suffix ``.part``.
+#: In a directory, an interrupted write leaves a file with this suffix.
+UNFINISHED = ".part"
 _OBJECT_NAME = re.compile(r"([0-9a-f]+/[0-9]+/([0-9]{12})\.chunks)(?:\.part)?")
 _CREDENTIALS = re.compile(r"://([^/]*:.*@|.*\?)")
 
@@ -91,11 +92,6 @@ def may_delete(configuration: Configuration, location: log_pb2.ArchiveLocation, 
     return row.history in owned or location.taken_over_by in owned
 
 
-def writers(configuration: Configuration, location: log_pb2.ArchiveLocation) -> list[bytes]:
-    """List the histories whose folders may hold this cluster's records."""
-    return sorted({configuration.history, *location.histories, *(p.history for p in configuration.parents)})
-
-
 def may_upload(configuration: Configuration, location: log_pb2.ArchiveLocation) -> bool:
     """Tell whether this history, or one from which it was promoted, has set or used the location.
 
@@ -106,12 +102,11 @@ def may_upload(configuration: Configuration, location: log_pb2.ArchiveLocation) 
     )
 
 
-def may_sweep(configuration: Configuration, location: log_pb2.ArchiveLocation, history: bytes) -> bool:
-    """Tell whether a history's objects without a row may be deleted.
-
-    A fence is not enough, because such objects may hold the only copy of records for ``export-lost``.
-    """
-    return configuration.history in (history, location.taken_over_by)
+def protected_folders(configuration: Configuration, location: log_pb2.ArchiveLocation) -> set[str]:
+    """Return the folders of the earlier histories that may still run, and whose objects therefore stay."""
+    owned = _owned_histories(configuration)
+    earlier = {*location.histories, *(p.history for p in configuration.parents)}.difference(owned)
+    return set() if location.taken_over_by in owned else set(map(archive.folder_of, earlier))
 
 
 def topic_of(name: str) -> int:
@@ -119,7 +114,7 @@ def topic_of(name: str) -> int:
     return int(name.split("/")[1])
 
 
-def strays(r: Reader, names: Iterable[str]) -> list[str]:
+def unknown(r: Reader, names: Iterable[str]) -> list[str]:
     """Return the names of objects that have no row. Files with other names are never included."""
     found = []
     for name in names:

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19holdfast/v1/archive.proto\x12\x0bholdfast.v1\"8\n\x11SetArchiveRequest\x12\x10\n\x08location\x18\x01 \x01(\t\x12\x11\n\ttake_over\x18\x02 \x01(\x08\"\x14\n\x12SetArchiveResponse\"\x19\n\x17GetArchiveStatusRequest\"\x9e\x02\n\rArchiveStatus\x12\x10\n\x08location\x18\x01 \x01(\t\x12@\n\x0bunconfirmed\x18\x02 \x03(\x0b\x32+.holdfast.v1.ArchiveStatus.UnconfirmedEntry\x12\x0f\n\x07problem\x18\x03 \x01(\t\x12*\n\x06topics\x18\x04 \x03(\x0b\x32\x1a.holdfast.v1.ArchivedTopic\x12\x17\n\x0f\x65xpired_objects\x18\x05 \x01(\x04\x12\x19\n\x11inherited_objects\x18\x06 \x01(\x04\x12\x14\n\x0cread_problem\x18\x07 \x01(\t\x1a\x32\n\x10UnconfirmedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xb7\x01\n\rArchivedTopic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x18\n\x10\x61rchive_after_ms\x18\x02 \x01(\x03\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\x14\n\x0cstored_bytes\x18\x04 \x01(\x04\x12\x17\n\x0fwaiting_records\x18\x05 \x01(\x04\x12\x15\n\rwaiting_bytes\x18\x06 \x01(\x04\x12\x12\n\nwaiting_ms\x18\x07 \x01(\x03\x12\x13\n\x0bstays_local\x18\x08 \x01(\t\"H\n\x14VerifyArchiveRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x03\"\x9b\x01\n\x15VerifyArchiveResponse\x12\x0c\n\x04\x64one\x18\x01 \x01(\x08\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12\x0f\n\x07records\x18\x04 \x01(\x04\x12\x14\n\x0cstored_bytes\x18\x05 \x01(\x04\x12*\n\x06\x64\x61mage\x18\x06 \x03(\x0b\x32\x1a.holdfast.v1.ArchiveDamage\"r\n\rArchiveDamage\x12\x11\n\tpartition\x18\x01 \x01(\r\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x13\n\x0bobject_name\x18\x04 \x01(\t\x12\x0f\n\x07problem\x18\x05 \x01(\t2\x86\x02\n\x07\x41rchive\x12M\n\nSetArchive\x12\x1e.holdfast.v1.SetArchiveRequest\x1a\x1f.holdfast.v1.SetArchiveResponse\x12T\n\x10GetArchiveStatus\x12$.holdfast.v1.GetArchiveStatusRequest\x1a\x1a.holdfast.v1.ArchiveStatus\x12V\n\rVerifyArchive\x12!.holdfast.v1.VerifyArchiveRequest\x1a\".holdfast.v1.VerifyArchiveResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19holdfast/v1/archive.proto\x12\x0bholdfast.v1\"8\n\x11SetArchiveRequest\x12\x10\n\x08location\x18\x01 \x01(\t\x12\x11\n\ttake_over\x18\x02 \x01(\x08\"\x14\n\x12SetArchiveResponse\"\x19\n\x17GetArchiveStatusRequest\"\xb7\x02\n\rArchiveStatus\x12\x10\n\x08location\x18\x01 \x01(\t\x12@\n\x0bunconfirmed\x18\x02 \x03(\x0b\x32+.holdfast.v1.ArchiveStatus.UnconfirmedEntry\x12\x0f\n\x07problem\x18\x03 \x01(\t\x12*\n\x06topics\x18\x04 \x03(\x0b\x32\x1a.holdfast.v1.ArchivedTopic\x12\x17\n\x0f\x65xpired_objects\x18\x05 \x01(\x04\x12\x19\n\x11inherited_objects\x18\x06 \x01(\x04\x12\x14\n\x0cread_problem\x18\x07 \x01(\t\x12\x17\n\x0funknown_objects\x18\x0e \x01(\x04\x1a\x32\n\x10UnconfirmedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xb7\x01\n\rArchivedTopic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x18\n\x10\x61rchive_after_ms\x18\x02 \x01(\x03\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\x14\n\x0cstored_bytes\x18\x04 \x01(\x04\x12\x17\n\x0fwaiting_records\x18\x05 \x01(\x04\x12\x15\n\rwaiting_bytes\x18\x06 \x01(\x04\x12\x12\n\nwaiting_ms\x18\x07 \x01(\x03\x12\x13\n\x0bstays_local\x18\x08 \x01(\t\"*\n\x19ListUnknownObjectsRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\"9\n\x1aListUnknownObjectsResponse\x12\r\n\x05names\x18\x01 \x03(\t\x12\x0c\n\x04more\x18\x02 \x01(\x08\",\n\x1b\x44\x65leteUnknownObjectsRequest\x12\r\n\x05names\x18\x01 \x03(\t\"\x1e\n\x1c\x44\x65leteUnknownObjectsResponse\"H\n\x14VerifyArchiveRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x03\"\x9b\x01\n\x15VerifyArchiveResponse\x12\x0c\n\x04\x64one\x18\x01 \x01(\x08\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12\x0f\n\x07records\x18\x04 \x01(\x04\x12\x14\n\x0cstored_bytes\x18\x05 \x01(\x04\x12*\n\x06\x64\x61mage\x18\x06 \x03(\x0b\x32\x1a.holdfast.v1.ArchiveDamage\"r\n\rArchiveDamage\x12\x11\n\tpartition\x18\x01 \x01(\r\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x13\n\x0bobject_name\x18\x04 \x01(\t\x12\x0f\n\x07problem\x18\x05 \x01(\t2\xda\x03\n\x07\x41rchive\x12M\n\nSetArchive\x12\x1e.holdfast.v1.SetArchiveRequest\x1a\x1f.holdfast.v1.SetArchiveResponse\x12T\n\x10GetArchiveStatus\x12$.holdfast.v1.GetArchiveStatusRequest\x1a\x1a.holdfast.v1.ArchiveStatus\x12V\n\rVerifyArchive\x12!.holdfast.v1.VerifyArchiveRequest\x1a\".holdfast.v1.VerifyArchiveResponse\x12\x65\n\x12ListUnknownObjects\x12&.holdfast.v1.ListUnknownObjectsRequest\x1a\'.holdfast.v1.ListUnknownObjectsResponse\x12k\n\x14\x44\x65leteUnknownObjects\x12(.holdfast.v1.DeleteUnknownObjectsRequest\x1a).holdfast.v1.DeleteUnknownObjectsResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -41,17 +41,25 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETARCHIVESTATUSREQUEST']._serialized_start=122
   _globals['_GETARCHIVESTATUSREQUEST']._serialized_end=147
   _globals['_ARCHIVESTATUS']._serialized_start=150
-  _globals['_ARCHIVESTATUS']._serialized_end=436
-  _globals['_ARCHIVESTATUS_UNCONFIRMEDENTRY']._serialized_start=386
-  _globals['_ARCHIVESTATUS_UNCONFIRMEDENTRY']._serialized_end=436
-  _globals['_ARCHIVEDTOPIC']._serialized_start=439
-  _globals['_ARCHIVEDTOPIC']._serialized_end=622
-  _globals['_VERIFYARCHIVEREQUEST']._serialized_start=624
-  _globals['_VERIFYARCHIVEREQUEST']._serialized_end=696
-  _globals['_VERIFYARCHIVERESPONSE']._serialized_start=699
-  _globals['_VERIFYARCHIVERESPONSE']._serialized_end=854
-  _globals['_ARCHIVEDAMAGE']._serialized_start=856
-  _globals['_ARCHIVEDAMAGE']._serialized_end=970
-  _globals['_ARCHIVE']._serialized_start=973
-  _globals['_ARCHIVE']._serialized_end=1235
+  _globals['_ARCHIVESTATUS']._serialized_end=461
+  _globals['_ARCHIVESTATUS_UNCONFIRMEDENTRY']._serialized_start=411
+  _globals['_ARCHIVESTATUS_UNCONFIRMEDENTRY']._serialized_end=461
+  _globals['_ARCHIVEDTOPIC']._serialized_start=464
+  _globals['_ARCHIVEDTOPIC']._serialized_end=647
+  _globals['_LISTUNKNOWNOBJECTSREQUEST']._serialized_start=649
+  _globals['_LISTUNKNOWNOBJECTSREQUEST']._serialized_end=691
+  _globals['_LISTUNKNOWNOBJECTSRESPONSE']._serialized_start=693
+  _globals['_LISTUNKNOWNOBJECTSRESPONSE']._serialized_end=750
+  _globals['_DELETEUNKNOWNOBJECTSREQUEST']._serialized_start=752
+  _globals['_DELETEUNKNOWNOBJECTSREQUEST']._serialized_end=796
+  _globals['_DELETEUNKNOWNOBJECTSRESPONSE']._serialized_start=798
+  _globals['_DELETEUNKNOWNOBJECTSRESPONSE']._serialized_end=828
+  _globals['_VERIFYARCHIVEREQUEST']._serialized_start=830
+  _globals['_VERIFYARCHIVEREQUEST']._serialized_end=902
+  _globals['_VERIFYARCHIVERESPONSE']._serialized_start=905
+  _globals['_VERIFYARCHIVERESPONSE']._serialized_end=1060
+  _globals['_ARCHIVEDAMAGE']._serialized_start=1062
+  _globals['_ARCHIVEDAMAGE']._serialized_end=1176
+  _globals['_ARCHIVE']._serialized_start=1179
+  _globals['_ARCHIVE']._serialized_end=1653
 # @@protoc_insertion_point(module_scope)

@@ -22,7 +22,7 @@ class GetArchiveStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ArchiveStatus(_message.Message):
-    __slots__ = ("location", "unconfirmed", "problem", "topics", "expired_objects", "inherited_objects", "read_problem")
+    __slots__ = ("location", "unconfirmed", "problem", "topics", "expired_objects", "inherited_objects", "read_problem", "unknown_objects")
     class UnconfirmedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -37,6 +37,7 @@ class ArchiveStatus(_message.Message):
     EXPIRED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     INHERITED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     READ_PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    UNKNOWN_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     location: str
     unconfirmed: _containers.ScalarMap[str, str]
     problem: str
@@ -44,7 +45,8 @@ class ArchiveStatus(_message.Message):
     expired_objects: int
     inherited_objects: int
     read_problem: str
-    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ..., read_problem: _Optional[str] = ...) -> None: ...
+    unknown_objects: int
+    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ..., read_problem: _Optional[str] = ..., unknown_objects: _Optional[int] = ...) -> None: ...
 
 class ArchivedTopic(_message.Message):
     __slots__ = ("name", "archive_after_ms", "records", "stored_bytes", "waiting_records", "waiting_bytes", "waiting_ms", "stays_local")
@@ -65,6 +67,30 @@ class ArchivedTopic(_message.Message):
     waiting_ms: int
     stays_local: str
     def __init__(self, name: _Optional[str] = ..., archive_after_ms: _Optional[int] = ..., records: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., waiting_records: _Optional[int] = ..., waiting_bytes: _Optional[int] = ..., waiting_ms: _Optional[int] = ..., stays_local: _Optional[str] = ...) -> None: ...
+
+class ListUnknownObjectsRequest(_message.Message):
+    __slots__ = ("after",)
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    after: str
+    def __init__(self, after: _Optional[str] = ...) -> None: ...
+
+class ListUnknownObjectsResponse(_message.Message):
+    __slots__ = ("names", "more")
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    MORE_FIELD_NUMBER: _ClassVar[int]
+    names: _containers.RepeatedScalarFieldContainer[str]
+    more: bool
+    def __init__(self, names: _Optional[_Iterable[str]] = ..., more: bool = ...) -> None: ...
+
+class DeleteUnknownObjectsRequest(_message.Message):
+    __slots__ = ("names",)
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    names: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, names: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class DeleteUnknownObjectsResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class VerifyArchiveRequest(_message.Message):
     __slots__ = ("topic", "partition", "offset")

@@ -50,6 +50,16 @@ class ArchiveStub(object):
                 request_serializer=holdfast_dot_v1_dot_archive__pb2.VerifyArchiveRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_archive__pb2.VerifyArchiveResponse.FromString,
                 _registered_method=True)
+        self.ListUnknownObjects = channel.unary_unary(
+                '/holdfast.v1.Archive/ListUnknownObjects',
+                request_serializer=holdfast_dot_v1_dot_archive__pb2.ListUnknownObjectsRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_archive__pb2.ListUnknownObjectsResponse.FromString,
+                _registered_method=True)
+        self.DeleteUnknownObjects = channel.unary_unary(
+                '/holdfast.v1.Archive/DeleteUnknownObjects',
+                request_serializer=holdfast_dot_v1_dot_archive__pb2.DeleteUnknownObjectsRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_archive__pb2.DeleteUnknownObjectsResponse.FromString,
+                _registered_method=True)
 
 
 class ArchiveServicer(object):
@@ -78,6 +88,21 @@ class ArchiveServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListUnknownObjects(self, request, context):
+        """Lists the location, and returns the objects that the cluster's log does not know. No broker deletes
+        these by itself. Takes `manage` on the cluster.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DeleteUnknownObjects(self, request, context):
+        """Refuses if one of the objects is known, or if another cluster may need it. Takes `manage` on the cluster.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ArchiveServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -95,6 +120,16 @@ def add_ArchiveServicer_to_server(servicer, server):
                     servicer.VerifyArchive,
                     request_deserializer=holdfast_dot_v1_dot_archive__pb2.VerifyArchiveRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_archive__pb2.VerifyArchiveResponse.SerializeToString,
+            ),
+            'ListUnknownObjects': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListUnknownObjects,
+                    request_deserializer=holdfast_dot_v1_dot_archive__pb2.ListUnknownObjectsRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_archive__pb2.ListUnknownObjectsResponse.SerializeToString,
+            ),
+            'DeleteUnknownObjects': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteUnknownObjects,
+                    request_deserializer=holdfast_dot_v1_dot_archive__pb2.DeleteUnknownObjectsRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_archive__pb2.DeleteUnknownObjectsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -179,6 +214,60 @@ class Archive(object):
             '/holdfast.v1.Archive/VerifyArchive',
             holdfast_dot_v1_dot_archive__pb2.VerifyArchiveRequest.SerializeToString,
             holdfast_dot_v1_dot_archive__pb2.VerifyArchiveResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListUnknownObjects(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Archive/ListUnknownObjects',
+            holdfast_dot_v1_dot_archive__pb2.ListUnknownObjectsRequest.SerializeToString,
+            holdfast_dot_v1_dot_archive__pb2.ListUnknownObjectsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteUnknownObjects(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Archive/DeleteUnknownObjects',
+            holdfast_dot_v1_dot_archive__pb2.DeleteUnknownObjectsRequest.SerializeToString,
+            holdfast_dot_v1_dot_archive__pb2.DeleteUnknownObjectsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,4 +1,4 @@
-"""Deletes the archive's objects."""
+"""Deletes the objects that the log has declared dead, and finds those that the log does not know."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from holdfast.cluster.state.archive_ops import (
     expect_location,
 )
 from holdfast.errors import (
+    FailedPreconditionError,
     UnavailableError,
 )
 from holdfast.rpc.archive.location import Location
@@ -29,11 +30,11 @@ from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
 
-_SWEEP_EVERY_S = 86_400.0
+_LIST_EVERY_S = 86_400.0
 #: An unanswered upload may arrive this much later: obstore retries for 180 s, and gives a request 30 s.
 _LATE_UPLOAD_S = 300.0
-#: A frozen broker or mount keeps no timeout, so a sweep follows the deletion of an abandoned upload.
-_SWEEP_AGAIN_S = 600.0
+#: A frozen broker or mount keeps no timeout, so a listing follows the deletion of an abandoned upload.
+_LIST_AGAIN_S = 600.0
 #: A deletion waits this long for connected members to confirm the log, and looks at this interval.
 _CONFIRM_S, _CONFIRM_POLL_S = 2.0, 0.02
 
@@ -44,6 +45,7 @@ class Cleaner:
     Attributes:
         writing: held while this node has an open object.
         late_upload_s: how long an object whose upload got no answer keeps its row.
+        unknown_objects: how many objects without a row the last listing has found.
     """
 
     def __init__(
@@ -58,8 +60,9 @@ class Cleaner:
         self._location, self._bridge, self._steps, self._clock = location, bridge, steps, clock
         self._delete_after_us, self._peers = 1_000 * delete_after_ms, peers
         self.writing = asyncio.Lock()
-        self._swept_at = -math.inf
-        #: Sweeps are frequent until this time.
+        self.unknown_objects = 0
+        self._listed_at = -math.inf
+        #: Listings are frequent until this time.
         self._late_until = -math.inf
         #: The log index at which this node first saw each dead object. Even a lagging member reaches it.
         self._dead_at: dict[int, int] = {}
@@ -73,9 +76,9 @@ class Cleaner:
         return len(self._dead_at)
 
     @property
-    def sweep_at(self) -> float:
-        """Return the monotonic time at which the next ``sweep`` is due."""
-        return self._swept_at + (_SWEEP_AGAIN_S if self._swept_at < self._late_until else _SWEEP_EVERY_S)
+    def listing_at(self) -> float:
+        """Return the monotonic time at which the next ``find_unknown`` is due."""
+        return self._listed_at + (_LIST_AGAIN_S if self._listed_at < self._late_until else _LIST_EVERY_S)
 
     async def collect(self, at_once: Collection[int] = ()) -> set[int]:
         """Close abandoned objects, and delete the dead ones that no member and no other history can need.
@@ -139,35 +142,52 @@ class Cleaner:
     async def _delete(self, rows: Sequence[ObjectRow]) -> None:
         await self._location.check_marker()
         for row in rows:
-            await self._location.bucket().delete(row.name)
+            for name in self.files_of(row):
+                await self._location.bucket().delete(name)
         await self.settle(log_pb2.SettleObjectsOp(forget=[row.number for row in rows]))
         if not all(row.size for row in rows):
-            self._late_until = self._clock.monotonic() + _SWEEP_AGAIN_S
+            self._late_until = self._clock.monotonic() + _LIST_AGAIN_S
 
-    async def sweep(self) -> list[str]:
-        """Delete the objects that have no row, such as late uploads.
+    def files_of(self, row: ObjectRow) -> list[str]:
+        """Return the names to delete for a dead object."""
+        return [row.name] if row.size else [row.name, row.name + ownership.UNFINISHED]
 
-        Returns:
-            The names of those that stay, because an earlier history may need them.
-        """
-        bucket = self._location.bucket()
-        configuration, location = (
-            self._location.query(applied_configuration),
-            self._location.query(expect_location),
-        )
-        names: list[str] = []
-        foreign: list[str] = []
+    async def find_unknown(self) -> list[str]:
+        """List the objects that have no row, in all folders. They may be another cluster's only copy."""
         await self._location.check_marker()
-        for history in ownership.writers(configuration, location):
-            found = names if ownership.may_sweep(configuration, location, history) else foreign
-            found.extend(await bucket.names(archive.folder_of(history)))
-        # An object is opened before it is written. So after the barrier, a missing row is gone for good.
+        unknown = await self._without_row(await self._location.bucket().names())
+        self._listed_at, self.unknown_objects = self._clock.monotonic(), len(unknown)
+        return unknown
+
+    async def delete_unknown(self, names: Sequence[str]) -> None:
+        """Delete objects without a row, which an operator has named.
+
+        Raises:
+            FailedPreconditionError: this or another cluster may need one of them; nothing was deleted.
+        """
+        location = self._location
+        # The lock keeps this leader from giving one of the names to a new object.
+        async with self.writing:
+            await location.check_marker()
+            if others := set(names).difference(await self._without_row(names)):
+                raise FailedPreconditionError(f"{min(others)!r} is not an unknown object of the archive")
+            state = location.query(applied_configuration), location.query(expect_location)
+            folders = {name.partition("/")[0] for name in names}
+            if folders & ownership.protected_folders(*state) or not ownership.may_upload(*state):
+                raise FailedPreconditionError(
+                    "the cluster from before a promotion or recovery may need these objects. If it is gone "
+                    "for good, export its lost records, and run `holdfast archive set LOCATION --take-over`; "
+                    "never do that in a rehearsal"
+                )
+            for name in names:
+                await location.bucket().delete(name)
+                logger.warning("deleted the unknown archive object %s at an operator's request", name)
+        self.unknown_objects, self._listed_at = max(self.unknown_objects - len(names), 0), -math.inf
+
+    async def _without_row(self, names: Sequence[str]) -> list[str]:
+        # An object is opened before it is written, so its row is visible after the barrier.
         await self._bridge.barrier(STEP_TIMEOUT_S)
-        for name in await self._location.scan(lambda r: ownership.strays(r, names)):
-            await bucket.delete(name)
-            logger.info("deleted the archive object %s, to which the log does not refer", name)
-        self._swept_at = self._clock.monotonic()
-        return await self._location.scan(lambda r: ownership.strays(r, foreign))
+        return await self._location.scan(lambda r: ownership.unknown(r, names))
 
     async def settle(self, op: log_pb2.SettleObjectsOp) -> None:
         """Commit that objects are closed or deleted."""

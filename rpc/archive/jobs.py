@@ -109,8 +109,8 @@ class ArchiveCleaning(_ArchiveJob):
         if rest_s := archive.cleaner.dead_objects // _DEAD_ROWS_PER_S:
             await asyncio.sleep(rest_s)
         await archive.cleaner.collect()
-        if self.node.clock.monotonic() >= archive.cleaner.sweep_at:
-            await archive.cleaner.sweep()
+        if self.node.clock.monotonic() >= archive.cleaner.listing_at:
+            await archive.cleaner.find_unknown()
         return math.inf
 
 

@@ -71,15 +71,18 @@ async def purge(node: Node, topic_ids: Collection[int], clean_from: int) -> None
             "an interrupted upload with these records may still reach the archive; the leader deletes it "
             f"within {node.archive.cleaner.late_upload_s:.0f} seconds"
         )
-    kept = [each.name for each in left if each.number not in arriving] or [
-        name for name in await node.archive.cleaner.sweep() if topic_of(name) in topic_ids
-    ]
+    kept = [each.name for each in left if each.number not in arriving]
     if kept:
         raise UnavailableError(
             f"the archive's object {kept[0]} may hold erased records, but it belongs to the cluster "
             "from before a promotion or recovery. If the brokers of that cluster are gone for good, and you "
             "have exported their lost records, run `holdfast archive set LOCATION --take-over`; "
             "never do that in a rehearsal"
+        )
+    if unknown := [name for name in await node.archive.cleaner.find_unknown() if topic_of(name) in topic_ids]:
+        raise UnavailableError(
+            f"the archive's object {unknown[0]} may hold erased records, but this cluster does not know it; "
+            "run `holdfast archive unknown --delete`"
         )
 
 

@@ -23,6 +23,8 @@ from holdfast.v1 import log_pb2
 
 #: One call verifies this many chunks, and all calls together download at most this many at a time.
 _VERIFY_CHUNKS = 8
+#: One call lists or deletes at most this many unknown objects.
+_MAX_LISTED, _MAX_DELETED = 10_000, 100
 #: A store's errors name buckets, accounts and paths.
 _HIDDEN = "(shown to administrators)"
 
@@ -70,11 +72,36 @@ class ArchiveService(Service):
                 status.topics.append(found)
                 await asyncio.sleep(0)
         status.problem, status.read_problem = self._node.archive.problem, self._node.archive_read_problem
+        status.unknown_objects = self._node.archive.cleaner.unknown_objects
         if not self._policy.shows(ADMINISTER):
             status.location, status.problem = _HIDDEN, status.problem and _HIDDEN
             status.read_problem = status.read_problem and _HIDDEN
             status.unconfirmed.update(dict.fromkeys(status.unconfirmed, _HIDDEN))
         return status
+
+    @call("Archive/ListUnknownObjects", administer, leader=True)
+    async def list_unknown(
+        self, request: pb.ListUnknownObjectsRequest, timeout: float
+    ) -> pb.ListUnknownObjectsResponse:
+        """Return a page of the objects that the log does not know."""
+        names = [name for name in await self._node.archive.cleaner.find_unknown() if name > request.after]
+        return pb.ListUnknownObjectsResponse(names=names[:_MAX_LISTED], more=len(names) > _MAX_LISTED)
+
+    @call(
+        "Archive/DeleteUnknownObjects",
+        administer,
+        audit=lambda request: AuditEvent("delete unknown objects", "cluster", request),
+        leader=True,
+    )
+    async def delete_unknown(
+        self, request: pb.DeleteUnknownObjectsRequest, timeout: float, event: AuditEvent
+    ) -> pb.DeleteUnknownObjectsResponse:
+        """Delete the named objects. The errors are those of ``Cleaner.delete_unknown``."""
+        if not 0 < len(request.names) <= _MAX_DELETED:
+            raise invalid("names", f"a call deletes 1 to {_MAX_DELETED} objects")
+        async with self._node.auditor.recording(event):
+            await self._node.archive.cleaner.delete_unknown(list(request.names))
+        return pb.DeleteUnknownObjectsResponse()
 
     @call("Archive/VerifyArchive", on_topic("manage"), leader=True)
     async def verify(self, request: pb.VerifyArchiveRequest, timeout: float) -> pb.VerifyArchiveResponse:

@@ -15,7 +15,12 @@ from holdfast.chaos.ports import free_ports
 from holdfast.cli.commands.export_lost import export_lost
 from holdfast.cli.commands.recover import recover
 from holdfast.cluster.erasure import chunk_draft, search
-from holdfast.errors import DeadlineExceededError, InvalidArgumentError, UnavailableError
+from holdfast.errors import (
+    DeadlineExceededError,
+    FailedPreconditionError,
+    InvalidArgumentError,
+    UnavailableError,
+)
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.jobs.retention import Retention
 from holdfast.rpc.node.caller import Port
@@ -227,7 +232,7 @@ async def test_lost_records_in_the_archive_stay_for_the_export(tmp_path, capsys)
         Broker(make(listen="127.0.0.1:0", data_dir=tmp_path / "data", **east)),
     ):
         await eventually(lambda: not site.node.topology.configuration.unfenced)
-        await site.node.archive.cleaner.sweep()
+        await site.node.archive.cleaner.find_unknown()
 
     def exported(name):
         return [json.loads(line)["value"] for line in (tmp_path / name / "t.ndjson").read_text().splitlines()]
@@ -265,9 +270,13 @@ async def test_a_recovered_copy_erases_old_objects_only_after_its_own_take_over(
     before = files(tmp_path / "archive")
     await asyncio.to_thread(recover, tmp_path / "copy", yes=True)
     async with running(tmp_path / "copy") as site:
-        assert "--take-over" in await waiting_erase(site)
+        assert ("--take-over" if knows_objects else "archive unknown") in await waiting_erase(site)
         assert files(tmp_path / "archive") == before, "the former cluster could not erase a copy's objects"
+        if unknown := await site.bus.unknown_archive_objects():
+            with pytest.raises(FailedPreconditionError, match="--take-over"):
+                await site.bus.delete_unknown_archive_objects(unknown)
         await site.set_archive(tmp_path / "archive", take_over=True)
+        await site.bus.delete_unknown_archive_objects(unknown)
         await site.bus.erase("t", KEY)
     assert not holds_key(tmp_path)
 

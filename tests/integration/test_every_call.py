@@ -163,6 +163,8 @@ CALLS: dict[str, Call] = {
     "Quotas/RemoveQuota": Call(quotas_pb2.RemoveQuotaRequest(identity="x"), ADMINISTER),
     "Quotas/ListQuotas": Call(quotas_pb2.ListQuotasRequest(), ADMINISTER),
     "Archive/SetArchive": Call(archive_pb2.SetArchiveRequest(), ADMINISTER),
+    "Archive/ListUnknownObjects": Call(archive_pb2.ListUnknownObjectsRequest(), ADMINISTER),
+    "Archive/DeleteUnknownObjects": Call(archive_pb2.DeleteUnknownObjectsRequest(), ADMINISTER),
     "Archive/GetArchiveStatus": Call(archive_pb2.GetArchiveStatusRequest(), free="known"),
     "Archive/VerifyArchive": Call(archive_pb2.VerifyArchiveRequest(topic="out"), ("manage out",)),
     "Schemas/SetSchema": Call(

@@ -34,7 +34,7 @@ def set_archive(
         typer.Option(
             "--take-over",
             help="After a recovery, declare that the former cluster is gone. This cluster then deletes "
-            "all objects that it does not need itself. Not for rehearsals.",
+            "the objects that it inherited, once it does not need them. Not for rehearsals.",
         ),
     ] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
@@ -103,6 +103,41 @@ def _row(topic: ArchivedTopic) -> list[object]:
     if topic.waiting_records:
         waiting = f"{counted(topic.waiting_records, 'record')} for {duration(topic.waiting_seconds)}"
     return [topic.name, after, topic.records, human_bytes(topic.stored_bytes), waiting]
+
+
+@app.command("unknown")
+def unknown(
+    prefix: Annotated[
+        str | None, typer.Argument(metavar="[NAME]", help="One folder or object. Default: the whole archive.")
+    ] = None,
+    delete: Annotated[bool, typer.Option("--delete", help="Delete the listed objects for good.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    endpoints: Endpoints = DEFAULT_ENDPOINTS,
+    timeout: Timeout = 120.0,
+    as_json: Json = False,
+) -> None:
+    """List the objects that this cluster does not know, or delete them.
+
+    They come from interrupted uploads, from a former site, or from a copy of the cluster.
+    """
+    from holdfast.cli.framework.confirming import check_given, confirm
+    from holdfast.cli.framework.session import with_client
+
+    check_given(prefix, "NAME", "the whole archive")
+    found = with_client(endpoints, lambda bus: bus.unknown_archive_objects(timeout=timeout))
+    names = [name for name in found if prefix is None or f"{name}/".startswith(f"{prefix.rstrip('/')}/")]
+    objects = counted(len(names), "unknown object")
+    if delete or not as_json:
+        for name in names:
+            (note if as_json else say)(name)
+    if delete and names:
+        risk = f"{objects} may hold the only copy of another cluster's records, or of records for export-lost"
+        confirm(yes, risk, f"{risk}. Delete for good?", "nothing was deleted")
+        with_client(endpoints, lambda bus: bus.delete_unknown_archive_objects(names, timeout=timeout))
+    if as_json:
+        print_json({"objects": names, "deleted": delete})
+    else:
+        note(f"{'deleted' if delete else 'found'} {objects}")
 
 
 @app.command("verify")

@@ -515,6 +515,20 @@ class BlockingCalls:
         """
         self._inner.run(self._client.delete_topic(name, timeout=timeout))
 
+    def delete_unknown_archive_objects(
+        self, names: Sequence[str], *, timeout: Duration | None = None
+    ) -> None:
+        """Delete objects that ``unknown_archive_objects`` has listed. Their records are lost for good.
+
+        Args:
+            timeout: for each step of 50 objects. An error does not undo the earlier steps.
+
+        Raises:
+            FailedPreconditionError: this or another cluster may need one of the objects.
+            PermissionDeniedError: the caller is not an administrator.
+        """
+        self._inner.run(self._client.delete_unknown_archive_objects(names, timeout=timeout))
+
     def diagnose_group(self, name: str, *, timeout: Duration | None = None) -> GroupDiagnosis:
         """Find out whether more workers would help a group that is behind, or what else holds it up.
 
@@ -1595,6 +1609,10 @@ class BlockingCalls:
             FailedPreconditionError: the broker does not vote yet.
         """
         return self._inner.run(self._client.transfer_leadership(node_id, timeout=timeout))
+
+    def unknown_archive_objects(self, *, timeout: Duration | None = None) -> list[str]:
+        """List the archive's objects that this cluster does not know, and so never deletes by itself."""
+        return self._inner.run(self._client.unknown_archive_objects(timeout=timeout))
 
     @deprecated("use change_topic, which keeps the settings that are not named", category=None)
     def update_topic(

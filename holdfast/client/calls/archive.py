@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.archive import ArchiveDamage, ArchiveReport, ArchiveStatus, from_status
@@ -26,6 +26,13 @@ _STATUS: Method[pb.GetArchiveStatusRequest, pb.ArchiveStatus] = Method(
 _VERIFY: Method[pb.VerifyArchiveRequest, pb.VerifyArchiveResponse] = Method(
     "Archive", "VerifyArchive", pb.VerifyArchiveResponse
 )
+_LIST_UNKNOWN: Method[pb.ListUnknownObjectsRequest, pb.ListUnknownObjectsResponse] = Method(
+    "Archive", "ListUnknownObjects", pb.ListUnknownObjectsResponse
+)
+_DELETE_UNKNOWN: Method[pb.DeleteUnknownObjectsRequest, pb.DeleteUnknownObjectsResponse] = Method(
+    "Archive", "DeleteUnknownObjects", pb.DeleteUnknownObjectsResponse
+)
+_DELETE_STEP = 50
 _POLL_S = 0.1
 _MAX_DAMAGE = 1_000
 
@@ -76,6 +83,33 @@ class ArchiveCalls(Calls):
     async def archive_status(self, *, timeout: Duration | None = None) -> ArchiveStatus:
         """Return what is archived, what waits and what fails. The brokers download nothing for this call."""
         return from_status(await self._connected.call(_STATUS, pb.GetArchiveStatusRequest(), timeout))
+
+    async def unknown_archive_objects(self, *, timeout: Duration | None = None) -> list[str]:
+        """List the archive's objects that this cluster does not know, and so never deletes by itself."""
+        names: list[str] = []
+        while True:
+            request = pb.ListUnknownObjectsRequest(after=names[-1] if names else "")
+            page = await self._connected.call(_LIST_UNKNOWN, request, timeout)
+            names += page.names
+            if not page.more:
+                return names
+
+    async def delete_unknown_archive_objects(
+        self, names: Sequence[str], *, timeout: Duration | None = None
+    ) -> None:
+        """Delete objects that ``unknown_archive_objects`` has listed. Their records are lost for good.
+
+        Args:
+            timeout: for each step of 50 objects. An error does not undo the earlier steps.
+
+        Raises:
+            FailedPreconditionError: this or another cluster may need one of the objects.
+            PermissionDeniedError: the caller is not an administrator.
+        """
+        names = [to_key(name, "names").decode() for name in ([names] if isinstance(names, str) else names)]
+        for at in range(0, len(names), _DELETE_STEP):
+            request = pb.DeleteUnknownObjectsRequest(names=names[at : at + _DELETE_STEP])
+            await self._connected.call(_DELETE_UNKNOWN, request, timeout)
 
     async def verify_archive(
         self,

@@ -45,6 +45,7 @@ class ArchiveStatus:
         expired_objects: the number of objects that are no longer needed, and that the leader will delete.
         inherited_objects: the number of unneeded objects from before a recovery, which stay until
             ``set_archive`` is called with ``take_over``.
+        unknown_objects: the number of objects that the cluster does not know, as of its last listing.
     """
 
     location: str
@@ -54,6 +55,7 @@ class ArchiveStatus:
     topics: tuple[ArchivedTopic, ...]
     expired_objects: int
     inherited_objects: int
+    unknown_objects: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,4 +120,5 @@ def from_status(status: pb.ArchiveStatus) -> ArchiveStatus:
         topics,
         status.expired_objects,
         status.inherited_objects,
+        status.unknown_objects,
     )

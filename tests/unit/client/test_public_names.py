@@ -188,6 +188,8 @@ def test_what_a_client_can_do() -> None:
         "set_schema",
         "set_archive",
         "archive_status",
+        "unknown_archive_objects",
+        "delete_unknown_archive_objects",
         "verify_archive",
         "seek_route",
         "wait_for_route",

@@ -178,7 +178,7 @@ def test_objects_stay_until_every_member_knows_that_they_are_dead(cluster):
     cluster.wait(lambda: not cluster.objects() and not cluster.leader.archive.problem)
 
 
-def test_a_new_leader_goes_on_and_deletes_only_the_late_upload(cluster):
+def test_a_new_leader_goes_on_and_only_reports_a_very_late_upload(cluster):
     late = {}
 
     async def hang(name, data):
@@ -195,11 +195,14 @@ def test_a_new_leader_goes_on_and_deletes_only_the_late_upload(cluster):
     assert cluster.archived() == VALUES
     cluster.sim.start(deposed)
     cluster.sim.run_for(5)
-    assert cluster.leader.archive.cleaner.sweep_at <= cluster.leader.clock.monotonic() + 600
+    assert cluster.leader.archive.cleaner.listing_at <= cluster.leader.clock.monotonic() + 600
     foreign = {"ab/1/000000000009.chunks": b"", f"{min(late)}.txt": b""}
     kept = cluster.bucket.objects | foreign
     cluster.bucket.objects |= late | foreign
-    cluster.at_leader(cluster.leader.archive.cleaner.sweep())
+    found = cluster.client(lambda bus: bus.unknown_archive_objects())
+    assert found == sorted([*late, "ab/1/000000000009.chunks"])
+    assert cluster.bucket.objects == kept | late
+    cluster.client(lambda bus: bus.delete_unknown_archive_objects(list(late)))
     assert cluster.bucket.objects == kept
 
 

@@ -167,6 +167,8 @@ async def cluster(test, bus):
     await bus.transfer_leadership()
     await bus.rewind_clock()
     assert await bus.set_archive("/archive") == await bus.archive_status()
+    assert await bus.unknown_archive_objects() == []
+    await bus.delete_unknown_archive_objects(["ab/1/000000000001.chunks"])
     assert (await bus.verify_archive()).ok
     with pytest.raises(FailedPreconditionError):
         await bus.switch_site("west")
