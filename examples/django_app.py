@@ -26,7 +26,7 @@ settings.configure(
     }
 )
 django.setup()
-bus = holdfast.connect_sync(os.environ.get("HOLDFAST_ENDPOINTS", "127.0.0.1:7450"))
+bus = holdfast.connect_sync(os.environ.get("HOLDFAST_ENDPOINTS", "127.0.0.1:7450"), lazy=True)
 
 
 class Order(models.Model):

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 from asyncio import _get_running_loop  # without an exception where there is none
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import timedelta
 from types import TracebackType
 from typing import Literal
@@ -36,7 +36,9 @@ from holdfast.client.calls.topics import TopicCalls
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.host import HandlerHost
+from holdfast.client.handlers.scope import Scope
 from holdfast.client.handlers.starting import Starter
+from holdfast.client.handlers.subscriber import Around
 from holdfast.client.model.clock import Clock
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.health import ClientHealth
@@ -96,6 +98,7 @@ class Client(
         self.options = options
         #: ``clock.sleep`` and ``clock.now`` go by real time, and by virtual time under a ``TestBus``.
         self.clock = Clock()
+        self.lifespan: Callable[[Client], AbstractAsyncContextManager[object]] | None = None
         self._session: Session | None = None
         self._subscriptions: set[Subscription | Membership] = set()
         self._host = HandlerHost(
@@ -106,6 +109,7 @@ class Client(
                 self.transaction,
                 lambda: self._effects.wall_us(),  # noqa: PLW0108 (a TestBus replaces the effects later)
                 links=self.options.trace_context == "links",
+                scope=Scope(self),
             )
         )
         self._closed = False
@@ -428,6 +432,8 @@ def connect(
     credentials: grpc.ChannelCredentials | None = None,
     name: str = "",
     zone: str | None = None,
+    lifespan: Callable[[Client], AbstractAsyncContextManager[object]] | None = None,
+    around: Around | None = None,
 ) -> Client:
     """Create a client: ``async with holdfast.connect("host:7450") as bus``.
 
@@ -443,6 +449,10 @@ def connect(
             default is ``HOLDFAST_CONTEXT`` or, if no address is known, the context of ``holdfast context
             use``. With an empty string, the client ignores contexts and the environment.
         zone: the client's zone. The default is ``HOLDFAST_ZONE``.
+        lifespan: a function that takes the client and returns a context manager. ``run`` enters it before the
+            handlers start, and leaves it after they have stopped. Handlers get its value as
+            ``Context.state``. A test can assign another function to the client's attribute ``lifespan``.
+        around: as in ``subscriber``, but for all handlers of the client. It encloses a handler's own.
 
     Raises:
         InvalidArgumentError: an endpoint or option is invalid.
@@ -475,4 +485,6 @@ def connect(
         name=name,
         zone=zone or "",
     )
-    return Client(target.endpoints or "", options)
+    client = Client(target.endpoints or "", options)
+    client.lifespan, client._host.starter.scope.around = lifespan, around
+    return client

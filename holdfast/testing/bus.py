@@ -14,11 +14,12 @@ import asyncio
 import logging
 import time
 from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property
 from itertools import count
-from types import TracebackType
+from types import ModuleType, TracebackType
 from typing import Any, ClassVar
 
 from holdfast.client.calls import dead_letter_requests as dead_letters
@@ -34,7 +35,9 @@ from holdfast.client.calls.topics import new_topic_limits, warn_of_kept_settings
 from holdfast.client.client import Client
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.combining import combine
+from holdfast.client.handlers.context import NO_STATE
 from holdfast.client.handlers.host import failure_of
+from holdfast.client.handlers.including import handlers_in
 from holdfast.client.handlers.job import Job
 from holdfast.client.handlers.starting import dead_letter_bytes
 from holdfast.client.handlers.subscriber import Handler, Options, Subscribe, subscriber
@@ -116,6 +119,8 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         patience: the real seconds to wait for a call that is blocked on something other than this bus. After
             that, the test continues without it.
         start: the initial virtual time, as a datetime with a time zone.
+        state: what handlers get as ``Context.state``; the client's lifespan then does not run. By default,
+            the lifespan is open for the whole block.
 
     Attributes:
         clock: the virtual clock.
@@ -125,11 +130,17 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
     __test__: ClassVar[bool] = False
 
     def __init__(
-        self, client: Client | None = None, *, patience: Duration = 1.0, start: datetime | str = EPOCH
+        self,
+        client: Client | None = None,
+        *,
+        patience: Duration = 1.0,
+        start: datetime | str = EPOCH,
+        state: object = NO_STATE,
     ) -> None:
         if not isinstance(client, Client | None):
             raise InvalidArgumentError(
-                f"client must be one of holdfast.connect(), not a {type(client).__name__}",
+                f"client must be one of holdfast.connect(), not a {type(client).__name__}; "
+                "test a synchronous client with embedded_sync(client=...)",
                 metadata={"field": "client"},
             )
         self.clock = VirtualClock(start)
@@ -139,7 +150,12 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         self._bare = client is None
         self._client = client or Client("testbus:1", ClientOptions())
         self.options, self._effects = self._client.options, replace(REAL, wall_us=self.clock.wall_us)
-        self._stand_in = StandIn(self._client, self._broker, self._include_handlers, self._stop_all)
+        self._stand_in = StandIn(
+            self._client, self._broker, self._include_handlers, self._stop_all, self._joined
+        )
+        self._scope, self._state = self._client._host.starter.scope, state
+        #: It is None until the lifespan has opened.
+        self._lifespan: AsyncExitStack | None = None
         self._numbers = count(1)
         self._open: bool | None = None
         self._included: list[tuple[str, Handler[Any, Any]]] = []
@@ -163,6 +179,16 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         for handler in self._pending.values():
             self._make_topics(handler.options)
         await self._connect()
+        stack = AsyncExitStack()
+        try:
+            if self._state is NO_STATE:
+                await stack.enter_async_context(self._scope.open(self._client.lifespan))
+            else:
+                stack.enter_context(self._scope.holding(self._state))
+        except BaseException as error:
+            await self.__aexit__(type(error), error, None)
+            raise
+        self._lifespan = stack
         return self
 
     async def _connect(self) -> None:
@@ -175,29 +201,34 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         self._open = False
         for name in list(self._running):
             self.kill(name)
-        try:
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(self._node.close)
+            stack.push_async_callback(self._stand_in.leave, failed=kind is not None)
+            if self._lifespan is not None:
+                stack.push_async_callback(self._lifespan.aclose)
             await asyncio.gather(*[each.task for each in self._running.values()], return_exceptions=True)
-            await self._stand_in.leave(failed=kind is not None)
-        finally:
-            await self._node.close()
+            if self._client.lifespan is not None:
+                # A web application has closed the client by now, and the lifespan may still need it.
+                await self._client.start()
 
     # -- handlers ----------------------------------------------------------------------
 
-    def include(self, handler: Handler[Any, Any]) -> str:
-        """Start a handler. Including it again adds another member to its group.
+    def include(self, handler: Handler[Any, Any] | ModuleType) -> str:
+        """Start a handler, or a module's handlers. Including one again adds another member to its group.
 
         The topics that it names and its dead-letter topic are created.
 
         Returns:
-            The member's id, for ``kill``.
+            The member's id, for ``kill``. For a module, it is the id of the first handler.
 
         Raises:
             InvalidArgumentError: it was not decorated with ``subscriber``.
         """
-        if not isinstance(handler, Handler):
-            raise InvalidArgumentError(
-                f"{handler!r} is no handler: decorate it with subscriber()", metadata={"field": "handler"}
-            )
+        names = [self._include(each) for each in handlers_in(handler)]
+        return names[0]
+
+    def _include(self, handler: Handler[Any, Any]) -> str:
+        self._scope.check(handler)
         name = f"{handler.options.group}-{next(self._numbers)}"
         self._included.append((name, handler))
         self._pending[name] = handler
@@ -240,10 +271,16 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
 
     def _include_handlers(self) -> None:
         """Include the handlers of the client that are not included yet."""
+        if self._lifespan is None:
+            return  # The lifespan may still create their topics.
         included = [handler for _, handler in self._included]
         for handler in self._stand_in.handlers:
             if handler not in included:
                 self.include(handler)
+
+    def _joined(self) -> bool:
+        living = [each.runners[0] for each in list(self._running.values()) if not each.task.done()]
+        return bool(living) and all(runner.joined for runner in living)
 
     def _stop_all(self, grace: float) -> None:
         for runner in self._living():

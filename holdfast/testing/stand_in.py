@@ -32,6 +32,7 @@ class StandIn:
         broker: answers it.
         start: has the client's handlers run; called when they have to.
         stop: ends them, given seconds of grace.
+        joined: tells whether they have joined their groups.
     """
 
     def __init__(
@@ -40,12 +41,14 @@ class StandIn:
         broker: LocalBroker,
         start: Callable[[], None],
         stop: Callable[[float], None],
+        joined: Callable[[], bool],
     ) -> None:
         self.client = client
         self._broker = broker
         self._start = start
         self._effects, self._host, self._clock = client._effects, client._host, client.clock
         self._stop = stop
+        self._joined = joined
 
     @property
     def handlers(self) -> list[Handler[Any, Any]]:
@@ -72,9 +75,9 @@ class StandIn:
             return node.channel(self._called, on_request)
 
         client._effects = replace(
-            self._effects, channel=connect, credentials=_no_credentials, wall_us=self._broker.times.wall_us
+            self._effects, channel=connect, credentials=no_credentials, wall_us=self._broker.times.wall_us
         )
-        client._host = _Host(self._host, self._stop)
+        client._host = _Host(self._host, self._stop, self._joined)
         client.clock = clock
         await client.start()
 
@@ -98,12 +101,17 @@ class StandIn:
 class _Host(HandlerHost):
     """In place of the client's: ``run`` waits for ``stop``, for the handlers run already."""
 
-    def __init__(self, real: HandlerHost, stop: Callable[[float], None]) -> None:
+    def __init__(self, real: HandlerHost, stop: Callable[[float], None], joined: Callable[[], bool]) -> None:
         super().__init__(real.starter)
         self.handlers = real.handlers
         self._end = stop
+        self._joined = joined
         self._over = asyncio.Event()
         self._loop, self._thread = asyncio.get_running_loop(), threading.current_thread()
+
+    @property
+    def ready(self) -> bool:
+        return not self._over.is_set() and self._joined()
 
     async def run(
         self,
@@ -112,6 +120,7 @@ class _Host(HandlerHost):
         signals: bool,
         member_id: str | None = None,
         static_grace: float | None = None,
+        lifespan: Callable[[Any], Any] | None = None,
     ) -> None:
         self.check()
         self._running = True
@@ -128,6 +137,6 @@ class _Host(HandlerHost):
             self._loop.call_soon_threadsafe(self.stop, grace)
 
 
-def _no_credentials(_: ClientOptions) -> Credentials:
+def no_credentials(_: ClientOptions) -> Credentials:
     """Where no broker is there is nobody to trust: the files need not be there, either."""
     return Credentials(ClientOptions())

@@ -34,7 +34,7 @@ SUBJECTS = (
         "handlers",
         "Handlers",
         "handlers handler_errors retry",
-        "subscriber Client.subscriber Client.include Client.run Client.stop Record",
+        "subscriber Client.subscriber Client.include Client.run Client.ready Client.stop Record",
     ),
     Subject(
         "connecting",

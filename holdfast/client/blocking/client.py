@@ -5,9 +5,12 @@ from __future__ import annotations
 import signal
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from types import TracebackType, UnionType
-from typing import Any, TypeVar, overload
+from types import ModuleType, TracebackType, UnionType
+from typing import Any, Literal, TypeVar, overload
+
+import grpc
 
 from holdfast.client.blocking.bundles import Bundler
 from holdfast.client.blocking.consumer import SyncConsumer
@@ -19,16 +22,17 @@ from holdfast.client.blocking.threaded import ThreadedClient
 from holdfast.client.blocking.transaction import SyncTransaction
 from holdfast.client.client import Client, connect
 from holdfast.client.consuming.consumer import NOTHING, Subscription
+from holdfast.client.handlers.context import NO_STATE
 from holdfast.client.handlers.host import SIGNALS
-from holdfast.client.handlers.subscriber import Handler, Subscribe
+from holdfast.client.handlers.subscriber import Around, Handler, Subscribe, check_manager
 from holdfast.client.model.encoding import Value, to_value, to_values
 from holdfast.client.model.events import Assigned, Disconnected, SubscriptionEvent
 from holdfast.client.model.groups import GroupDefinition
 from holdfast.client.model.health import ClientHealth
 from holdfast.client.model.inputs import HeadersInput, Key
-from holdfast.client.model.parameters import like_function, like_method
+from holdfast.client.model.parameters import like_method
 from holdfast.client.model.payloads import chosen_decoder
-from holdfast.client.model.times import Duration, Time, seconds_of, to_wait
+from holdfast.client.model.times import Duration, Milliseconds, Time, seconds_of, to_wait
 from holdfast.client.model.typed_record import records_of
 from holdfast.client.model.types import (
     Ack,
@@ -36,6 +40,7 @@ from holdfast.client.model.types import (
     Record,
 )
 from holdfast.client.publishing.transaction import Transaction
+from holdfast.common.target import FileName
 
 _T = TypeVar("_T")
 _C = TypeVar("_C", bound=SyncConsumer[Any])
@@ -53,10 +58,13 @@ class SyncClient(BlockingCalls):
     all others are generated.
     """
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, *, lazy: bool = False) -> None:
         self._client = client
         self.clock = client.clock
-        self._inner = ThreadedClient(client)
+        self.lifespan: Callable[[SyncClient], AbstractContextManager[object]] | None = None
+        self._stopped = False
+        client._host.starter.scope.sync_client = self
+        self._inner = ThreadedClient(client, lazy=lazy)
 
     def close(self) -> None:
         """Close the client and end its thread. See ``Client.close``."""
@@ -248,14 +256,31 @@ class SyncClient(BlockingCalls):
         """Return a decorator that adds a handler; plain ones run in threads. See ``Client.subscriber``."""
         return self._client.subscriber(*topics, **options)
 
-    def include(self, handler: Handler[Any, Any]) -> None:
-        """Add a handler to this client. See ``Client.include``."""
+    def include(self, handler: Handler[Any, Any] | ModuleType) -> None:
+        """Add a handler, or a module's handlers, to this client. See ``Client.include``."""
         self._client.include(handler)
+
+    @property
+    def ready(self) -> bool:
+        """Tell whether all handlers have joined their groups. See ``Client.ready``."""
+        return self._client.ready
 
     @like_method(Client.run)
     def run(self, *, grace: Duration = 30.0, signals: bool = True, **options: Any) -> None:
         """Run the handlers until a signal, or ``stop`` from any thread. See ``Client.run``."""
         grace = to_wait(grace, "grace")
+        host, self._stopped = self._client._host, False
+        host.check()
+        check_manager("lifespan", self.lifespan, plain="the client")
+        self._inner.check_open()
+        self._inner.open()
+        # The lifespan runs in the caller's thread, where it can make blocking calls of this client.
+        lifespan = nullcontext(NO_STATE) if self.lifespan is None else self.lifespan(self)
+        with lifespan as state, host.starter.scope.holding(state):
+            if not self._stopped:
+                self._run_handlers(grace, signals, options)
+
+    def _run_handlers(self, grace: float, signals: bool, options: dict[str, Any]) -> None:
         caught = signals and threading.current_thread() is threading.main_thread()
         before = {number: signal.getsignal(number) for number in SIGNALS} if caught else {}
         for number in before:
@@ -268,7 +293,9 @@ class SyncClient(BlockingCalls):
 
     def stop(self, grace: Duration = 30.0) -> None:
         """Stop the handlers. See ``Client.stop``."""
-        self._loop.call(self._client.stop, seconds_of(grace, "grace"))
+        self._stopped = True
+        if self._inner.loop is not None:
+            self._loop.call(self._client.stop, seconds_of(grace, "grace"))
 
     # -- the thread ----------------------------------------------------------------------
 
@@ -324,14 +351,50 @@ async def _open(make: Callable[[_Listener], _C], on_event: _Listener | None) -> 
     return consumer
 
 
-@like_function(connect)
-def connect_sync(endpoints: str | Sequence[str] | None = None, **options: Any) -> SyncClient:
+def connect_sync(
+    endpoints: str | Sequence[str] | None = None,
+    *,
+    context: str | None = None,
+    linger_ms: float | Milliseconds = 3.0,
+    batch_bytes: int = 1 << 20,
+    max_in_flight: int = 5,
+    max_buffered_bytes: int = 64 << 20,
+    delivery_timeout: Duration = 30.0,
+    when_refused: Literal["wait", "fail"] = "wait",
+    retry_budget: float = 0.2,
+    breaker_failures: int = 5,
+    timeout: Duration = 10.0,
+    connect_timeout: Duration = 10.0,
+    compression: Literal["none", "zstd"] = "none",
+    trace_context: bool | Literal["links"] = True,
+    propagate_unsampled: bool = True,
+    discover: bool = True,
+    ca: FileName | None = None,
+    cert: FileName | None = None,
+    key: FileName | None = None,
+    token: str | None = None,
+    token_file: FileName | None = None,
+    credentials: grpc.ChannelCredentials | None = None,
+    name: str = "",
+    zone: str | None = None,
+    lifespan: Callable[[SyncClient], AbstractContextManager[object]] | None = None,
+    around: Around | None = None,
+    lazy: bool = False,
+) -> SyncClient:
     """Make a client that needs no event loop: ``with holdfast.connect_sync("host:7450") as bus``.
 
-    Arguments are those of ``connect``.
+    The other arguments are those of ``connect``.
+
+    Args:
+        lifespan: as in ``connect``, but not asynchronous. It runs in the thread that calls ``run``.
+        lazy: connect at the first call or ``with``, so that a module can create the client without brokers.
+            If that call finds no broker, it raises ``UnavailableError``, and the next call tries again.
 
     Raises:
         UnavailableError: no broker answers.
         InvalidArgumentError: an endpoint or option is invalid.
     """
-    return SyncClient(connect(endpoints, **options))
+    shared = {option: value for option, value in locals().items() if option not in ("lifespan", "lazy")}
+    client = SyncClient(connect(**shared), lazy=lazy)
+    client.lifespan = lifespan
+    return client

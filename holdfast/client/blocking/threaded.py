@@ -33,16 +33,20 @@ class ThreadedClient:
         HoldfastError: as ``Client.start``.
     """
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, *, lazy: bool = False) -> None:
         self.client = client
         self._reset()
-        self.open()
+        if lazy:
+            FORKS.add_client(self)
+        else:
+            self.open()
 
     def _reset(self) -> None:
         self.closed = False
-        #: The thread is None in a forked process until the first call opens the client there.
+        #: The thread is None in a lazy client and in a forked process, until the first call opens the client.
         self._thread: LoopThread | None = None
         self._opening = threading.RLock()
+        self._open_error: HoldfastError | None = None
         self._handed: deque[_Sent] = deque()
         #: Records that found the client's buffer full, by topic. Only the loop's thread changes them.
         self._blocked: dict[str, deque[_Sent]] = {}
@@ -58,14 +62,19 @@ class ThreadedClient:
         Raises:
             HoldfastError: as ``Client.start``.
         """
+        earlier_error = self._open_error
         with self._opening:
             if self._thread is not None and not self.closed:
                 return self._thread
+            if self._open_error is not None and self._open_error is not earlier_error:
+                # Threads that waited for a failed attempt must not each add a timeout of their own.
+                raise self._open_error.copy()
             check_threads()
             thread = LoopThread()
             try:
                 thread.run(self.client.start())
-            except BaseException:
+            except BaseException as error:
+                self._open_error = error.copy() if isinstance(error, HoldfastError) else None
                 thread.stop()
                 raise
             self._thread, self.closed = thread, False
@@ -100,10 +109,13 @@ class ThreadedClient:
         Raises:
             ClosedError: the client has been closed.
         """
-        if self.closed:
-            work.close()
+        try:
             self.check_open()
-        return self.thread.run(work)
+            thread = self.thread
+        except BaseException:
+            work.close()
+            raise
+        return thread.run(work)
 
     def iterate(self, items: AsyncGenerator[_T, None]) -> Iterator[_T]:
         """Yield the items of a generator that runs on the client's thread, and close the generator."""
@@ -116,7 +128,7 @@ class ThreadedClient:
             while (item := self.run(take())) is not None:
                 yield item
         finally:
-            if self.thread.running:
+            if self._thread is not None and self._thread.running:
                 self.thread.run(items.aclose())
 
     def close(self, *, failed: bool) -> None:
@@ -189,11 +201,12 @@ class ThreadedClient:
     def send(self, topic: str, *arguments: Any, **options: Any) -> None:
         """Hand a record over; waits only while the buffer is full. See ``Client.send``."""
         self.check_open()
+        thread = self.thread  # If no broker answers, the record must not stay behind.
         self._handed.append(((topic, *arguments), options))
         with self._lock:
             if not self._handing:
                 self._handing = True
-                self.thread.call(self._hand_over)
+                thread.call(self._hand_over)
         if len(self._handed) + len(self._blocked.get(str(topic), ())) > _HANDED:
             self.run(self.settle_sent(topic))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from types import ModuleType
 from typing import Any
 
 from holdfast.client.calls.base import Calls
@@ -10,6 +11,7 @@ from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.host import HandlerHost
+from holdfast.client.handlers.including import handlers_in
 from holdfast.client.handlers.subscriber import Handler, Subscribe, subscriber
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.groups import GroupDefinition, to_definition
@@ -29,6 +31,7 @@ class MemberCalls(Calls):
 
     _subscriptions: set[Subscription | Membership]
     _host: HandlerHost
+    lifespan: Callable[[Any], Any] | None
 
     def join(
         self,
@@ -187,12 +190,28 @@ class MemberCalls(Calls):
         """
         return subscriber(*topics, **options).then(self.include)
 
-    def include(self, handler: Handler[Any, Any]) -> None:
-        """Register a handler that was decorated with ``holdfast.subscriber``, to be called by ``run``.
+    def include(self, handler: Handler[Any, Any] | ModuleType) -> None:
+        """Register a handler of ``holdfast.subscriber``, or a module's handlers, to be called by ``run``.
+
+        A module's handlers are those that it defines at its top level. A package also has the handlers that
+        it imports from its own modules.
 
         A function that is defined again for the same group, as in a notebook, replaces its earlier version.
+
+        Raises:
+            InvalidArgumentError: there is no handler, or this client cannot call it.
         """
-        self._host.add(handler)
+        for each in handlers_in(handler):
+            if each is handler or each not in self._host.handlers:
+                self._host.add(each)
+
+    @property
+    def ready(self) -> bool:
+        """Tell whether all handlers have joined their groups. Any thread may ask, and no broker is called.
+
+        It is False before ``run``, while a handler waits for a topic or for the brokers, and after ``stop``.
+        """
+        return self._host.ready
 
     async def run(
         self,
@@ -206,7 +225,7 @@ class MemberCalls(Calls):
 
         Then no new calls begin, running ones may finish, their records are settled, and the groups are left.
         A handler waits for topics that do not exist yet, and updates its group if its options have changed.
-        An error that ends the run is also logged.
+        An error that ends the run is also logged. The client's ``lifespan`` encloses all of this.
 
         Args:
             grace: seconds for running calls to finish; then they are cancelled and their records released.
@@ -221,7 +240,13 @@ class MemberCalls(Calls):
         """
         grace, static_grace = to_wait(grace, "grace"), seconds_of(static_grace, "static_grace")
         _check_place(member_id, static_grace)
-        await self._host.run(grace=grace, signals=signals, member_id=member_id, static_grace=static_grace)
+        await self._host.run(
+            grace=grace,
+            signals=signals,
+            member_id=member_id,
+            static_grace=static_grace,
+            lifespan=self.lifespan,
+        )
 
     def stop(self, grace: Duration = 30.0) -> None:
         """Make ``run`` return, giving running handlers ``grace`` seconds to finish.

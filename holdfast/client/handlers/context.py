@@ -3,10 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import Any, Generic, Protocol
+
+from typing_extensions import TypeVar
 
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
+from holdfast.errors import FailedPreconditionError
+
+State_co = TypeVar("State_co", covariant=True, default=Any)
+
+#: The state of a worker without a lifespan. None is a state that a lifespan can yield.
+NO_STATE: Any = object()
 
 
 class Work(Protocol):
@@ -27,21 +35,37 @@ class Work(Protocol):
         ...
 
 
-class Context:
+class Context(Generic[State_co]):
     """Shows the state of a handler's call. Ask for it with a parameter annotated ``Context``, or named so.
 
-    May be used from any thread.
+    ``Context[Resources]`` gives ``state`` the type ``Resources``. Any thread may use a context.
 
     Attributes:
         group: whose record it is.
     """
 
-    __slots__ = ("_extend", "_work", "group")
+    __slots__ = ("_extend", "_state", "_work", "group")
 
-    def __init__(self, group: str, work: Work, extend: Callable[[float], object]) -> None:
+    def __init__(
+        self, group: str, work: Work, extend: Callable[[float], object], state: State_co = NO_STATE
+    ) -> None:
         self.group = group
         self._work = work
         self._extend = extend
+        self._state = state
+
+    @property
+    def state(self) -> State_co:
+        """Return what the worker's lifespan has yielded.
+
+        Raises:
+            FailedPreconditionError: the worker has no lifespan.
+        """
+        if self._state is NO_STATE:
+            raise FailedPreconditionError(
+                "the worker has no state: pass lifespan= to connect or connect_sync, or state= to TestBus"
+            )
+        return self._state
 
     @property
     def record(self) -> Record:

@@ -8,6 +8,7 @@ import signal
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -67,11 +68,18 @@ class HandlerHost:
 
     def add(self, handler: Handler[Any, Any]) -> None:
         """Register a handler in place of its earlier definitions. Any thread may call this."""
+        self.starter.scope.check(handler)
         kept = [other for other in self.handlers if not replaces(handler, other)]
         has_replaced = len(kept) < len(self.handlers)
         self.handlers[:] = [*kept, handler]
         if has_replaced and self._running and self._loop is not None:
             self._loop.call_soon_threadsafe(self._restart)
+
+    @property
+    def ready(self) -> bool:
+        """Tell whether every handler is a member of its group. Any thread may ask."""
+        runners = self._runners
+        return bool(runners) and not self._stopped and all(runner.joined for runner in runners)
 
     def _restart(self) -> None:
         self._restarts = bool(self._runners)
@@ -85,6 +93,7 @@ class HandlerHost:
         signals: bool,
         member_id: str | None = None,
         static_grace: float | None = None,
+        lifespan: Callable[[Any], Any] | None = None,
     ) -> None:
         """Handle records until ``stop``, or a signal; then drain, settle and leave.
 
@@ -94,20 +103,30 @@ class HandlerHost:
             SystemExit, KeyboardInterrupt: a handler did; the others were stopped.
         """
         try:
-            await self._run(grace, signals, member_id, static_grace)
+            with self._claim(grace):
+                async with self.starter.scope.open(lifespan):
+                    await self._run(grace, signals, member_id, static_grace)
         except Exception as error:
             # A web server awaits this task only at shutdown, so the error would be unseen until then.
             unexpected = None if isinstance(error, HoldfastError) else error
             logger.error("run() ends with an error: %s", plain(str(error)), exc_info=unexpected)
             raise
 
-    async def _run(
-        self, grace: float, signals: bool, member_id: str | None, static_grace: float | None
-    ) -> None:
+    @contextmanager
+    def _claim(self, grace: float) -> Iterator[None]:
+        """Mark the handlers as running, so that ``stop`` counts and a second run is refused."""
         self.check()
         self._grace = grace
         self._loop, self._thread = asyncio.get_running_loop(), threading.current_thread()
         self._running, self._stopped, self._signalled = True, False, False
+        try:
+            yield
+        finally:
+            self._running = False
+
+    async def _run(
+        self, grace: float, signals: bool, member_id: str | None, static_grace: float | None
+    ) -> None:
         undo: list[Callable[[], object]] = []
         try:
             for handler in self.handlers:
@@ -123,7 +142,7 @@ class HandlerHost:
                 ]
                 await self._all(grace)
         finally:
-            self._running, self._runners = False, []
+            self._runners = []
             for each in undo:
                 each()
 

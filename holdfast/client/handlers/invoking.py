@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, ExitStack
 from functools import partial
 from typing import Any, TypeAlias, cast
 
 from holdfast.client.handlers.context import Context
 from holdfast.client.handlers.group_connection import GroupConnection
 from holdfast.client.handlers.job import Job
+from holdfast.client.handlers.scope import Scope, enter
 from holdfast.client.handlers.signature import CONTEXT, Values
 from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.model.handler_errors import CommitFailed, PayloadError, RecordTaken, check_delay
@@ -42,15 +43,21 @@ class Invoking:
     """
 
     def __init__(
-        self, handler: Handler[Any, Any], connection: GroupConnection, transaction: OpenTransaction | None
+        self,
+        handler: Handler[Any, Any],
+        connection: GroupConnection,
+        transaction: OpenTransaction | None,
+        scope: Scope,
     ) -> None:
         self._handler = handler
         self._connection = connection
         self._transaction = transaction
         self._batches = handler.options.batch is not None
         self._in_order = handler.options.ordering == "partition"
-        self._around = handler.options.around
-        self._wants_context = handler.signature.takes(CONTEXT) or self._around is not None
+        self._scope = scope
+        self._client = scope.client if handler.signature.is_async else scope.sync_client
+        self._arounds = [each for each in (scope.around, handler.options.around) if each is not None]
+        self._wants_context = handler.signature.takes(CONTEXT) or bool(self._arounds)
         self._loop = asyncio.get_running_loop()
 
     async def call(self, job: Job, apart: Apart) -> None:
@@ -105,10 +112,12 @@ class Invoking:
         values, _ = self._values(job, apart)
         if values is None:
             return
-        if self._around is None:
+        if not self._arounds:
             self._call_in_thread(values)
             return
-        with cast(AbstractContextManager[Any], self._around(cast(Context, values.context))):
+        with ExitStack() as stack:
+            for around in self._arounds:
+                stack.enter_context(cast(AbstractContextManager[Any], around(cast(Context, values.context))))
             self._call_in_thread(values)
 
     def _call_in_thread(self, values: Values) -> None:
@@ -121,16 +130,14 @@ class Invoking:
 
     def _begin(self, values: Values) -> Any:
         """Return the coroutine of an asynchronous handler's call, inside ``around`` if there is one."""
-        if self._around is None:
+        if not self._arounds:
             return self._handler.signature.call(self._handler.function, values)
-        return self._call_inside(self._around(cast(Context, values.context)), values)
+        return self._call_inside(values)
 
-    async def _call_inside(self, manager: Any, values: Values) -> None:
+    async def _call_inside(self, values: Values) -> None:
         async with AsyncExitStack() as stack:
-            if isinstance(manager, AbstractAsyncContextManager):
-                await stack.enter_async_context(manager)
-            else:
-                stack.enter_context(manager)
+            for around in self._arounds:
+                await enter(stack, around(cast(Context, values.context)))
             await self._done(await self._handler.signature.call(self._handler.function, values))
 
     async def _done(self, returned: object) -> None:
@@ -170,12 +177,12 @@ class Invoking:
                     continue
                 handled.append(each.record)
             done.append(each.record)
-        return Values(payloads, handled, self._context_of(job)) if handled else None, done
+        return Values(payloads, handled, self._context_of(job), None, self._client) if handled else None, done
 
     def _values_of_one(self, job: Job) -> Values:
         record = job.record
         payload = self._handler.decode(record.value) if record.value else self._empty(job)
-        return Values(payload, record, self._context_of(job))
+        return Values(payload, record, self._context_of(job), None, self._client)
 
     def _empty(self, job: Job) -> Any:
         """Return the payload of a record with an empty value."""
@@ -189,7 +196,7 @@ class Invoking:
         if not self._wants_context:
             return None
         records = [each.record for each in job.batch]
-        return Context(self._handler.options.group, job, partial(self._extend, records))
+        return Context(self._handler.options.group, job, partial(self._extend, records), self._scope.state)
 
     def _extend(self, records: Sequence[Record], seconds: float) -> None:
         check_delay(seconds, "seconds")  # here, where the handler hears of it

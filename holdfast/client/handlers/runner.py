@@ -35,6 +35,7 @@ from holdfast.client.handlers.job import (
 )
 from holdfast.client.handlers.pruning import Pruning
 from holdfast.client.handlers.replaying import LEAVE_GRACE, Replaying
+from holdfast.client.handlers.scope import Scope
 from holdfast.client.handlers.spans import Spans
 from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.handlers.threads import Threads
@@ -74,8 +75,10 @@ class Runner:
         links: see ``Spans``.
         join_replay: makes the runner of a named replay; None: this runner joins no replay.
         live: the runner of the live records, if this one runs a replay beside it.
+        scope: what the handlers of the worker share.
 
     Attributes:
+        joined: the group has accepted this member, and the connection has not failed since.
         replays: joins and leaves the replays that the group offers.
 
     Raises:
@@ -92,8 +95,10 @@ class Runner:
         links: bool = False,
         join_replay: Callable[[ReplayOffered], Runner] | None = None,
         live: Runner | None = None,
+        scope: Scope | None = None,
     ) -> None:
         self.handler = handler
+        self.joined = False
         self._connection = connection
         self._once = handler.options.semantics == "exactly_once"
         if self._once and transaction is None:
@@ -117,7 +122,7 @@ class Runner:
         self._loop = asyncio.get_running_loop()
         self._from_threads = FromThreads(connection, self._loop.call_soon_threadsafe)
         self._invoking = {
-            each: Invoking(each, connection, transaction if self._once else None)
+            each: Invoking(each, connection, transaction if self._once else None, scope or Scope())
             for each in {handler, *handler.parts}
         }
         self._timers: Timers = timers or self._loop
@@ -248,6 +253,7 @@ class Runner:
 
     def welcomed(self) -> None:
         """Adopt the group's retry and dead-letter policy after joining."""
+        self.joined = True
         if self._connection.definition is not None:
             self._core.policy.learn(self._connection.definition)
 

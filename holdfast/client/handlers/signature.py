@@ -1,4 +1,4 @@
-"""Reads a handler's parameters, once: which is the payload, the record, the context, the transaction."""
+"""Reads a handler's parameters, once: which is the payload, the record, the context, and so on."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if sys.version_info >= (3, 14):
     import annotationlib
 
 #: What a parameter may be, as places in the values of a call.
-PAYLOAD, RECORD, CONTEXT, TRANSACTION = range(4)
+PAYLOAD, RECORD, CONTEXT, TRANSACTION, CLIENT = range(5)
 
 _BY_NAME = {
     "record": RECORD,
@@ -31,11 +31,19 @@ _BY_NAME = {
 }
 #: Of annotations that are only imported for type checkers.
 _BY_WRITTEN = {"Record": RECORD, "Context": CONTEXT, "Transaction": TRANSACTION}
-_TEXT = {PAYLOAD: "payload", RECORD: "record", CONTEXT: "context", TRANSACTION: "transaction"}
+_TEXT = {
+    PAYLOAD: "payload",
+    RECORD: "record",
+    CONTEXT: "context",
+    TRANSACTION: "transaction",
+    CLIENT: "client",
+}
 #: What several may come as.
 _LISTS = (list, collections.abc.Sequence, collections.abc.Collection, collections.abc.Iterable)
 #: By name, so that a handler without one does not pay for it.
 _TRANSACTION_CLASS = ("holdfast.client.publishing.transaction", "Transaction")
+#: The clients are known by name, because they import this module.
+_CLIENT_MODULES = {"Client": "holdfast.client.client", "SyncClient": "holdfast.client.blocking.client"}
 _TAKES = (
     "the payload, or the record, or both",
     "a list of payloads, or of records, or both",
@@ -44,7 +52,7 @@ _VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
 
 
 class Values(NamedTuple):
-    """Holds the possible arguments of a handler, indexed by PAYLOAD, RECORD, CONTEXT and TRANSACTION.
+    """Holds the possible arguments of a handler, indexed by PAYLOAD, RECORD and the other places.
 
     Attributes:
         payload: of a batch, a list of them.
@@ -55,6 +63,7 @@ class Values(NamedTuple):
     record: Any
     context: Context | None = None
     transaction: Any = None
+    client: Any = None
 
 
 class Signature(NamedTuple):
@@ -91,7 +100,8 @@ def read(function: Callable[..., Any], *, payload_given: bool = False, batch: bo
     A parameter annotated ``Record``, ``Context`` or ``Transaction`` is given that; without an annotation
     its name decides (``record``, ``context`` or ``ctx``, ``transaction`` or ``tx``). The one that is left is
     given the payload. Any others must have defaults, and keep them. With batches it is ``list[Record]`` or
-    ``records``, and the payload is annotated as a list.
+    ``records``, and the payload is annotated as a list. A parameter without a default that is annotated
+    ``Client`` or ``SyncClient`` is given the worker's client.
 
     Args:
         payload_given: the payload's type was said apart from the signature.
@@ -117,8 +127,14 @@ def read(function: Callable[..., Any], *, payload_given: bool = False, batch: bo
         )
     hints = _hints(called)
     names: dict[int, str] = {}
+    is_async = inspect.iscoroutinefunction(called)
     for parameter in parameters:
         place = _place(function, parameter, hints.get(parameter.name), batch=batch)
+        may_be_payload = payload_given and PAYLOAD not in names
+        if place == PAYLOAD and (kind := _client_kind(hints.get(parameter.name), may_be_payload)):
+            if is_async != (kind == "Client"):
+                raise _wrong(function, "an async handler takes a Client, and a plain one takes a SyncClient")
+            place = CLIENT
         if place is None:
             continue
         if place not in names:
@@ -127,7 +143,7 @@ def read(function: Callable[..., Any], *, payload_given: bool = False, batch: bo
             raise _wrong(
                 function,
                 f"{names[place]!r} and {parameter.name!r} could both be the payload: annotate the others as "
-                "Record, Context or Transaction, or give them defaults",
+                "Record, Context, Transaction or Client, or give them defaults",
             )
         else:
             raise _wrong(function, f"{parameter.name!r} asks for the {_TEXT[place]} a second time")
@@ -143,7 +159,18 @@ def read(function: Callable[..., Any], *, payload_given: bool = False, batch: bo
             "define the type in the module, or give payload=",
         )
     positional, keyword = _plan(parameters, {name: place for place, name in names.items()})
-    return Signature(positional, keyword, payload, inspect.iscoroutinefunction(called))
+    return Signature(positional, keyword, payload, is_async)
+
+
+def _client_kind(hint: Any, may_be_payload: bool) -> str | None:
+    """Return the name of the client's class that an annotation means, or None."""
+    for name, module in _CLIENT_MODULES.items():
+        if (getattr(hint, "__module__", ""), getattr(hint, "__qualname__", "")) == (module, name):
+            return name
+        # An application may have a payload type of its own that is called Client.
+        if hint == f"holdfast.{name}" or (hint == name and not may_be_payload):
+            return name
+    return None
 
 
 def _place(function: object, parameter: inspect.Parameter, hint: Any, *, batch: bool) -> int | None:
@@ -159,7 +186,7 @@ def _place(function: object, parameter: inspect.Parameter, hint: Any, *, batch: 
         raise _wrong(function, text)
     if several or hint is Record:
         return RECORD
-    if hint is Context:
+    if Context in (hint, typing.get_origin(hint)):
         return CONTEXT
     if (getattr(hint, "__module__", ""), getattr(hint, "__qualname__", "")) == _TRANSACTION_CLASS:
         return TRANSACTION
@@ -168,7 +195,7 @@ def _place(function: object, parameter: inspect.Parameter, hint: Any, *, batch: 
         place = _BY_NAME.get(named)
     elif isinstance(hint, str):
         written = hint.removeprefix("list[").removesuffix("]") if batch else hint
-        place = _BY_WRITTEN.get(written.rpartition(".")[2])
+        place = _BY_WRITTEN.get(written.partition("[")[0].rpartition(".")[2])
     else:
         place = None
     if place is None and parameter.default is inspect.Parameter.empty:

@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from holdfast.client.consuming.membership import Membership
@@ -19,8 +19,17 @@ from holdfast.client.handlers.group_setup import (
     poll_pause,
 )
 from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.scope import Scope
 from holdfast.client.handlers.subscriber import Handler, Options
-from holdfast.client.model.events import Assigned, Lost, ReplayOffered, Revoking, SubscriptionEvent, Welcomed
+from holdfast.client.model.events import (
+    Assigned,
+    Disconnected,
+    Lost,
+    ReplayOffered,
+    Revoking,
+    SubscriptionEvent,
+    Welcomed,
+)
 from holdfast.client.model.types import Record, TopicInfo
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.transport.effects import REAL
@@ -60,6 +69,7 @@ class Starter:
     links: bool = False
     make_runner: Callable[..., Runner] = Runner
     pause: Callable[[IsBlocked], Awaitable[None]] = poll_pause
+    scope: Scope = field(default_factory=Scope)
 
     def start(
         self,
@@ -119,6 +129,7 @@ class Starter:
             links=self.links,
             join_replay=join_replay if handler.for_replays else None,
             live=live,
+            scope=self.scope,
         )
         return runner
 
@@ -179,6 +190,8 @@ def _pass_on(event: SubscriptionEvent, runner: Runner) -> None:
         runner.assigned(event.fences)
     elif isinstance(event, Welcomed):
         runner.welcomed()
+    elif isinstance(event, Disconnected):
+        runner.joined = False
     elif isinstance(event, ReplayOffered):
         runner.offered(event)
     elif isinstance(event, Revoking):

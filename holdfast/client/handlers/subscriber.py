@@ -283,6 +283,7 @@ class Handler(Generic[P, R]):
         signature: what it takes.
         decode: from a record's value to the payload; raises PayloadError.
         name: for logs.
+        stacked_on: the handlers that the decorators below this one made of the same function.
         for_replays: the handler of replayed records. With None, it gets none.
 
     Raises:
@@ -292,6 +293,9 @@ class Handler(Generic[P, R]):
     def __init__(self, function: Callable[P, R], options: Options) -> None:
         # Several subscribers on one function are so many handlers of it.
         self.function: Callable[P, R] = function.function if isinstance(function, Handler) else function
+        self.stacked_on: tuple[AnyHandler, ...] = (
+            (*function.stacked_on, function) if isinstance(function, Handler) else ()
+        )
         function = self.function
         self.options = options
         self.signature = signature.read(
@@ -308,8 +312,7 @@ class Handler(Generic[P, R]):
         elif self.signature.takes(signature.TRANSACTION):
             text = 'takes a transaction: give semantics="exactly_once", or open one with bus.transaction()'
             _require(False, "handler", text)
-        if options.around is not None:
-            _check_around(options.around, is_async=self.signature.is_async)
+        check_manager("around", options.around, plain="" if self.signature.is_async else "the handler")
         #: A ``Dispatcher`` sets this. It returns a record's handler.
         self.choose: Callable[[Record], AnyHandler] | None = None
         self.for_replays = self._replay_handler()
@@ -560,12 +563,16 @@ def _check_hook(field: str, hook: Callable[..., Any] | None, given: str) -> None
         pass  # not to be seen; it is called as it is
 
 
-def _check_around(around: Around, *, is_async: bool) -> None:
-    bare = inspect.isgeneratorfunction(around) or inspect.isasyncgenfunction(around)
+def check_manager(field: str, function: Callable[..., Any] | None, *, plain: str = "") -> None:
+    """Check an ``around`` or a ``lifespan``. ``plain`` names its user, if that user is not asynchronous."""
+    if function is None:
+        return
+    _check_hook(field, function, "the client" if field == "lifespan" else "the Context of the call")
+    bare = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
     text = "must return a context manager: use @contextmanager or @asynccontextmanager"
-    _require(not bare and not inspect.iscoroutinefunction(around), "around", text)
-    if inspect.isasyncgenfunction(inspect.unwrap(around)):
-        _require(is_async, "around", "is asynchronous, and the handler is not: use @contextmanager")
+    _require(not bare and not inspect.iscoroutinefunction(function), field, text)
+    if inspect.isasyncgenfunction(inspect.unwrap(function)):
+        _require(not plain, field, f"is asynchronous, and {plain} is not: use @contextmanager")
 
 
 def _is_name(name: object) -> bool:

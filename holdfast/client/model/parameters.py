@@ -11,15 +11,6 @@ R = TypeVar("R")
 S = TypeVar("S")
 
 
-def like_function(source: Callable[P, object]) -> Callable[[Callable[..., R]], Callable[P, R]]:
-    """Give a function the parameters of another one."""
-
-    def decorate(target: Callable[..., R]) -> Callable[P, R]:
-        return _signed(target, list(inspect.signature(source).parameters.values()))
-
-    return decorate
-
-
 def like_method(
     source: Callable[Concatenate[Any, P], object],
 ) -> Callable[[Callable[Concatenate[S, ...], R]], Callable[Concatenate[S, P], R]]:
