@@ -13,14 +13,19 @@ A single node with its data in a temporary directory, on a free port.
 from __future__ import annotations
 
 import tempfile
-from collections.abc import AsyncIterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from holdfast.client.blocking.client import SyncClient, connect_sync
+from holdfast.client.blocking.loop_thread import LoopThread
 from holdfast.client.client import Client, connect
 from holdfast.common.portability import require_broker_system
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.rpc.settings import load
+from holdfast.testing.stand_in import no_credentials
 
 
 @asynccontextmanager
@@ -65,3 +70,59 @@ async def embedded(
     options = {"context": ""} | options
     async with embedded_broker(data_dir, settings) as address, connect(address, **options) as bus:
         yield bus
+
+
+@contextmanager
+def embedded_broker_sync(
+    data_dir: Path | None = None, settings: Mapping[str, Any] | None = None
+) -> Iterator[str]:
+    """Run a single broker on a thread of its own, and yield its ``host:port``. See ``embedded_broker``."""
+    thread, stack = LoopThread(), AsyncExitStack()
+    try:
+        yield thread.run(stack.enter_async_context(embedded_broker(data_dir, settings)))
+    finally:
+        try:
+            thread.run(stack.aclose())
+        finally:
+            thread.stop()
+
+
+@contextmanager
+def embedded_sync(
+    data_dir: Path | None = None,
+    settings: Mapping[str, Any] | None = None,
+    *,
+    client: SyncClient | None = None,
+    **options: Any,
+) -> Iterator[SyncClient]:
+    """Run a single broker on a thread of its own, and yield a synchronous client. See ``embedded``.
+
+    Args:
+        client: the program's own client from ``connect_sync(lazy=True)``. Until the block ends, it uses this
+            broker instead of its own. The default is a new client with ``options``.
+
+    Raises:
+        FailedPreconditionError: that client has already connected.
+    """
+    if isinstance(data_dir, SyncClient) or (client and (options or not isinstance(client, SyncClient))):
+        text = "pass a client of connect_sync as client=, and give it no further options"
+        raise InvalidArgumentError(text, metadata={"field": "client"})
+    with embedded_broker_sync(data_dir, settings) as address:
+        options = {"context": ""} | options
+        with connect_sync(address, **options) if client is None else _redirected(client, address) as bus:
+            yield bus
+
+
+@contextmanager
+def _redirected(client: SyncClient, address: str) -> Iterator[SyncClient]:
+    """Open a client at another address. It stays closed afterwards, so a stray call reaches no broker."""
+    inner = client._client
+    if inner._session is not None:
+        raise FailedPreconditionError("the client is open: create it with connect_sync(lazy=True)")
+    before = inner._endpoints, inner._effects
+    inner._endpoints, inner._effects = address, replace(inner._effects, credentials=no_credentials)
+    try:
+        with client:
+            yield client
+    finally:
+        inner._endpoints, inner._effects = before

@@ -1,0 +1,27 @@
+"""Defines fixtures for pytest. Load them with ``pytest_plugins = ["holdfast.testing.fixtures"]``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from holdfast.client.blocking.client import SyncClient, connect_sync
+from holdfast.testing.embedded import embedded_broker_sync
+
+
+@pytest.fixture
+def holdfast_broker(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """Yield the address of an empty broker, which is also the default of clients that the test creates."""
+    with embedded_broker_sync() as address:
+        for name in ("CONTEXT", "CA", "CERT", "KEY", "TOKEN", "TOKEN_FILE"):
+            monkeypatch.delenv(f"HOLDFAST_{name}", raising=False)
+        monkeypatch.setenv("HOLDFAST_ENDPOINTS", address)
+        yield address
+
+
+@pytest.fixture
+def holdfast_bus(holdfast_broker: str) -> Iterator[SyncClient]:
+    """Yield a synchronous client of ``holdfast_broker``."""
+    with connect_sync(holdfast_broker) as bus:
+        yield bus

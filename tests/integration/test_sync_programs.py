@@ -1,0 +1,100 @@
+"""Synchronous programs: a lazy client, a lifespan, and the broker for their tests."""
+
+import inspect
+import os
+import subprocess
+import sys
+from contextlib import contextmanager
+
+import pytest
+
+from holdfast import Context, SyncClient, connect, connect_sync
+from holdfast.chaos.ports import free_ports
+from holdfast.errors import ClosedError, FailedPreconditionError, UnavailableError
+from holdfast.testing import embedded_broker_sync, embedded_sync
+
+pytestmark = pytest.mark.not_with_secure("the test broker has no certificates")
+
+
+def test_connect_sync_has_the_parameters_of_connect():
+    ours, theirs = (dict(inspect.signature(each).parameters) for each in (connect_sync, connect))
+    del ours["lazy"], ours["lifespan"], theirs["lifespan"]
+    assert ours == theirs
+
+
+@pytest.mark.slow
+def test_a_lazy_client_tries_again_and_keeps_nothing_of_a_failed_call():
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    bus = connect_sync(address, lazy=True, connect_timeout=1)
+    bus.stop()
+    assert not bus.ready
+    for call in (bus.send, bus.publish):
+        with pytest.raises(UnavailableError):
+            call("orders", "refused")
+    with embedded_broker_sync(settings={"listen": address}):
+        bus.create_topic("orders")
+        bus.send("orders", "sent")
+        bus.flush()
+        assert [record.value for record in bus.replay("orders")] == [b"sent"]
+        bus.close()
+
+
+def test_a_programs_own_client_runs_its_lifespan_on_an_empty_broker_each_time():
+    @contextmanager
+    def lifespan(bus):
+        bus.create_topic("orders")
+        bus.create_topic("invoices", partitions=1)
+        bus.publish("orders", "book")
+        yield "euros"
+        bus.publish("invoices", f"ready: {bus.ready}")
+
+    own = connect_sync("127.0.0.1:1", token_file="missing.token", lazy=True, lifespan=lifespan)
+
+    @own.subscriber("orders", group="billing")
+    def bill(order: str, context: Context[str], bus: SyncClient):
+        bus.publish("invoices", f"{order} in {context.state}, ready: {bus.ready}")
+        bus.stop()
+
+    for _ in range(2):
+        with embedded_sync(client=own):
+            own.run()
+            values = [record.value for record in own.replay("invoices")]
+        assert values == [b"book in euros, ready: True", b"ready: False"]
+    with pytest.raises(ClosedError):
+        own.topics()
+
+
+def test_a_stop_during_the_lifespan_counts():
+    @contextmanager
+    def lifespan(bus):
+        bus.stop()
+        yield
+
+    with embedded_sync(lifespan=lifespan) as bus:
+        bus.create_topic("orders")
+        bus.subscriber("orders", group="billing")(lambda order: None)
+        bus.run()
+        assert bus.groups() == []
+        with pytest.raises(FailedPreconditionError, match="lazy=True"), embedded_sync(client=bus):
+            pass
+
+
+USERS_TEST = """
+import holdfast, pytest
+pytest_plugins = ["holdfast.testing.fixtures"]
+
+@pytest.mark.parametrize("again", range(2))
+def test_it(holdfast_bus, again):
+    holdfast_bus.create_topic("orders")
+    with holdfast.connect_sync() as own:
+        assert own.publish("orders", "book").offset == 0
+"""
+
+
+@pytest.mark.slow
+def test_the_fixtures_replace_the_brokers_of_the_environment(tmp_path):
+    (tmp_path / "test_it.py").write_text(USERS_TEST)
+    env = os.environ | {"HOLDFAST_CONTEXT": "production", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", "-Werror"]
+    done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
+    assert "2 passed" in done.stdout, done.stdout + done.stderr
