@@ -216,6 +216,7 @@ def test_what_a_client_can_do() -> None:
         "retry_record",
         "dead_letter_record",
         "discard_record",
+        "ready",
         "start",
         "status",
         "stop",
