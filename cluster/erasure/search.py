@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from hashlib import sha256
 from itertools import islice
 
@@ -10,6 +11,7 @@ from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, append_op, column
 from holdfast.cluster.erasure.chunk_draft import ChunkDraft
 from holdfast.cluster.erasure.copies import is_copy_of_removed
+from holdfast.cluster.erasure.object_order import ObjectOrder
 from holdfast.cluster.state.archive_ops import store_op
 from holdfast.cluster.state.erase import (
     DELAYED_PASS,
@@ -50,6 +52,7 @@ class Search:
         step: the operation so far.
         topic: the name of the topic in which the step has found something; empty: it has found nothing.
         chunks: the archived chunks that the step changes. Upload them and call ``swap`` before ``encode``.
+        objects: knows the archived offsets that the main pass need not search again.
     """
 
     def __init__(
@@ -60,6 +63,7 @@ class Search:
         self.step = log_pb2.EraseStepOp(number=number, revision=progress.revision, next=progress.cursor)
         self.topic = ""
         self.chunks = ChunkDraft()
+        self.objects = ObjectOrder(number)
         self._draft = RewriteDraft()
         #: The partition and the key of each tombstone. A dictionary keeps their order.
         self._tombstones: dict[tuple[int, bytes], None] = {}
@@ -115,6 +119,25 @@ class Search:
         self.step.ClearField("next")
         return True
 
+    def advance_through(self, reader: Reader, rows: Iterator[IndexRow]) -> bool:
+        """Search one slice of these archived rows without moving the cursor, and tell whether they ended."""
+        self._budget = SLICE_RECORDS
+        for row in rows:
+            topic = topics.read(reader, row.topic_id)
+            if topic is not None and not row.is_hole and row.appended_at <= self._progress.until_index:
+                self._search_batch(reader, topic, row)
+            self.step.searched += row.count
+            if self._budget <= 0:
+                return False
+        return True
+
+    def stop_before_end(self) -> bool:
+        """Make a last step only move the cursor behind all topics, unless the cursor is already there."""
+        end = self._progress.topic_ids[-1] + 1
+        if self._progress.cursor.topic_id != end:
+            self.step.next.topic_id = end
+        return self.step.HasField("next")
+
     def swap(self, uploaded: list[ChunkRow]) -> None:
         """Make the step replace the changed chunks by these, which fill one object."""
         size = sum(chunk.length for chunk in uploaded)
@@ -159,6 +182,10 @@ class Search:
             while cursor.offset < state.next_offset:
                 if self._budget <= 0 or self._draft.full:
                     return False
+                searched = self.objects.searched_until(topic.id, number, cursor.offset)
+                if progress.pass_number == MAIN_PASS and searched > cursor.offset:
+                    cursor.offset = searched
+                    continue
                 row = partitions.index_at(reader, topic.id, number, cursor.offset)
                 if row is None:
                     raise partitions.missing_batch(reader, topic.id, number, cursor.offset)
@@ -168,7 +195,6 @@ class Search:
                     if row.appended_at > progress.until_index:
                         break
                     self._search_batch(reader, topic, row)
-                    self._budget -= _ROW_COST + row.count + row.length // _BYTES_PER_RECORD
                 if row.chunk is not None and row.next_offset == row.chunk.next_offset:
                     self._budget -= _CHUNK_COST
                 self.step.searched += row.next_offset - cursor.offset
@@ -181,6 +207,7 @@ class Search:
 
     def _search_batch(self, reader: Reader, topic: TopicRow, row: IndexRow) -> None:
         batch = decode_batch(partitions.read_batch(reader, row, verify=True))
+        self._budget -= _ROW_COST + row.count + row.length // _BYTES_PER_RECORD
         keys = {key for key in set(batch.keys) if self._is_erased(key)}
         if not keys:
             return

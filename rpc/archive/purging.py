@@ -8,32 +8,42 @@ of such an object to a new object, and deletes the old one.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 from itertools import islice
 
 from holdfast.cluster.archive.ownership import topic_of
 from holdfast.cluster.commands import encode_op
+from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.state.archive_ops import MAX_BATCHES, store_op
-from holdfast.errors import FailedPreconditionError, UnavailableError
+from holdfast.errors import UnavailableError
+from holdfast.rpc.archive.bucket import MissingObjectError
 from holdfast.rpc.services.common.node import Node
-from holdfast.storage import archive, topics
-from holdfast.storage.archive import ObjectRow
-from holdfast.storage.chunks import Packed
+from holdfast.storage import archive, chunks, topics
+from holdfast.storage.archive import ChunkRow, ObjectRow
+from holdfast.storage.chunks import DamagedChunkError, Packed
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
 
+logger = logging.getLogger(__name__)
+
 #: The number of rows that one read covers before other tasks get the event loop.
 _PAGE_ROWS = 1_000
+#: An error names this many objects.
+_SHOWN = 5
+#: An erasure of topics that do not use the archive waits this long for a listing.
+_LISTING_S = 5.0
+#: Each attempt lists the whole location, so a purge that needs an operator is repeated slowly.
+_OPERATOR_MS = 10_000
 
 #: The partition and the base offset of a chunk.
 _Place = tuple[int, int]
 
 
-def uses_archive(r: Reader, topic_ids: Collection[int]) -> bool:
-    """Tell whether the archive may hold bytes of these topics."""
-    if archive.read_location(r) is None:
-        return False
+def _uses_archive(r: Reader, topic_ids: Collection[int]) -> bool:
+    """Tell whether this cluster may have put bytes of these topics into the archive."""
     existing = (topic for topic_id in topic_ids if (topic := topics.read(r, topic_id)) is not None)
     return (
         any(topic.archive_after_ms for topic in existing)
@@ -42,8 +52,15 @@ def uses_archive(r: Reader, topic_ids: Collection[int]) -> bool:
     )
 
 
-async def purge(node: Node, topic_ids: Collection[int], clean_from: int) -> None:
+def _deleted_topics(r: Reader) -> set[int]:
+    """Return the ids of the deleted topics that still have objects."""
+    return {each.topic_id for each in archive.scan_objects(r)} - {topic.id for topic in topics.scan(r)}
+
+
+async def purge(node: Node, covered: Collection[int], clean_from: int) -> None:
     """Delete all bytes of these topics from the archive that no chunk's row refers to.
+
+    The objects of all deleted topics go too, because the log no longer knows the names of these topics.
 
     Args:
         clean_from: the objects from this number on were opened after the erasure's last change.
@@ -54,36 +71,81 @@ async def purge(node: Node, topic_ids: Collection[int], clean_from: int) -> None
         FailedPreconditionError: a chunk has changed meanwhile; call this function again.
         DamagedChunkError: a chunk that has to be moved is missing or damaged.
     """
+    topic_ids = {*covered, *await node.archive.scan(_deleted_topics)}
+    if node.archive.query(lambda r: _uses_archive(r, topic_ids)):
+        await _purge_known(node, topic_ids, clean_from)
+        unknown = await _unknown_objects(node, topic_ids)
+    else:
+        unknown = await _archived_by_others(node, topic_ids)
+    if unknown:
+        raise _remaining(
+            unknown,
+            "This cluster does not know them. To remove them, run `holdfast archive unknown --delete`",
+        )
+
+
+async def _purge_known(node: Node, topic_ids: Collection[int], clean_from: int) -> None:
     # This waits for a running upload, which may have read its batches before the erasure changed them.
-    await node.archive.cleaner.collect(at_once=topic_ids)
+    await _collect(node, topic_ids)
     wasteful = await _objects_with_waste(node, topic_ids)
     for topic_id in sorted({each.topic_id for each in wasteful.values() if each.used}):
         for places in await _places_by_object(node, topic_id, wasteful):
             for at in range(0, len(places), MAX_BATCHES):
                 await _move(node, topic_id, places[at : at + MAX_BATCHES])
-    arriving = await node.archive.cleaner.collect(at_once=topic_ids)
+    arriving = await _collect(node, topic_ids)
     with node.store.read() as reader:
         left = [row for number in wasteful if (row := archive.read_object(reader, number)) is not None]
     if any(each.used for each in left):
-        raise FailedPreconditionError("a topic was deleted while its archived records were being moved")
+        raise UnavailableError("the leader is still removing the archived records of a deleted topic")
     if any(each.number in arriving and each.number < clean_from for each in left):
         raise UnavailableError(
             "an interrupted upload with these records may still reach the archive; the leader deletes it "
             f"within {node.archive.cleaner.late_upload_s:.0f} seconds"
         )
-    kept = [each.name for each in left if each.number not in arriving]
-    if kept:
-        raise UnavailableError(
-            f"the archive's object {kept[0]} may hold erased records, but it belongs to the cluster "
-            "from before a promotion or recovery. If the brokers of that cluster are gone for good, and you "
-            "have exported their lost records, run `holdfast archive set LOCATION --take-over`; "
-            "never do that in a rehearsal"
+    if kept := [each.name for each in left if each.number not in arriving]:
+        raise _remaining(
+            kept,
+            "They belong to the cluster from before a promotion or recovery. If the brokers of that cluster "
+            "are gone for good, and you have exported their lost records, run "
+            "`holdfast archive set LOCATION --take-over`; never do that in a rehearsal",
         )
-    if unknown := [name for name in await node.archive.cleaner.find_unknown() if topic_of(name) in topic_ids]:
-        raise UnavailableError(
-            f"the archive's object {unknown[0]} may hold erased records, but this cluster does not know it; "
-            "run `holdfast archive unknown --delete`"
-        )
+
+
+async def _collect(node: Node, topic_ids: Collection[int]) -> set[int]:
+    """Delete the dead objects of these topics, and name those that stay if that fails."""
+    try:
+        return await node.archive.cleaner.collect(at_once=topic_ids)
+    except UnavailableError as error:
+        if left := [each.name for each in (await _objects_with_waste(node, topic_ids)).values()]:
+            raise _remaining(left, f"They stay because {error.message}", error.retry_after_ms) from error
+        raise
+
+
+async def _unknown_objects(node: Node, topic_ids: Collection[int]) -> list[str]:
+    """List the unknown objects that may hold these topics. Another history may give a topic another id."""
+    names = await node.archive.cleaner.find_unknown()
+    with node.store.read() as reader:
+        own = archive.folder_of(applied_configuration(reader).history)
+        harmless = {f"{own}/{topic.id}" for topic in topics.scan(reader) if topic.id not in topic_ids}
+    return [name for name in names if name.rpartition("/")[0] not in harmless]
+
+
+async def _archived_by_others(node: Node, topic_ids: Collection[int]) -> list[str]:
+    """List the unknown objects of local topics. An outage of the store must not stop their erasure."""
+    try:
+        async with asyncio.timeout(_LISTING_S):
+            return [name for name in await node.archive.cleaner.find_unknown() if topic_of(name) in topic_ids]
+    except (UnavailableError, TimeoutError) as error:
+        logger.warning("an erase of local topics could not check the archive for unknown objects: %r", error)
+        return []
+
+
+def _remaining(names: Sequence[str], reason: str, retry_after_ms: int = _OPERATOR_MS) -> UnavailableError:
+    shown = ", ".join(names[:_SHOWN]) + f" and {len(names) - _SHOWN:,} more" * (len(names) > _SHOWN)
+    return UnavailableError(
+        f"objects in the archive may still hold erased records: {shown}. {reason}",
+        retry_after_ms=retry_after_ms,
+    )
 
 
 async def _objects_with_waste(node: Node, topic_ids: Collection[int]) -> dict[int, ObjectRow]:
@@ -92,11 +154,13 @@ async def _objects_with_waste(node: Node, topic_ids: Collection[int]) -> dict[in
     while True:
         with node.store.read() as reader:
             page = list(islice(archive.scan_objects(reader, after), _PAGE_ROWS))
+            deleted = {each.topic_id for each in page if topics.read(reader, each.topic_id) is None}
         if not page:
             return found
         for each in page:
+            must_go = each.has_waste or each.is_dead or each.topic_id in deleted
             # An object that is open now was begun after the erasure's last change.
-            if each.topic_id in topic_ids and not each.is_open and (each.has_waste or each.is_dead):
+            if each.topic_id in topic_ids and not each.is_open and must_go:
                 found[each.number] = each
         after = page[-1].number
         await asyncio.sleep(0)
@@ -128,9 +192,25 @@ async def _move(node: Node, topic_id: int, places: list[_Place]) -> None:
         old = [chunk for place in places if (chunk := archive.chunk_at(reader, topic_id, *place))]
     if not old:
         return
-    packed = [Packed(chunk, await node.archive.download(chunk)) for chunk in old]
+    packed = await download_together(node, old)
     async with node.archive.new_object(topic_id) as target:
         new = await node.archive.upload(target, packed)
         op = store_op(new, sum(chunk.length for chunk in new), old)
         await node.steps.commit(encode_op(log_pb2.Op(store_chunks=op)))
     node.purged_objects += 1
+
+
+async def download_together(node: Node, rows: Sequence[ChunkRow]) -> list[Packed]:
+    """Download chunks of one object in one request. The errors are those of ``Archive.download``."""
+    if holder := node.archive.query(lambda r: archive.read_object(r, rows[0].object_number)):
+        start, end = min(row.position for row in rows), max(row.position + row.length for row in rows)
+        with suppress(MissingObjectError, DamagedChunkError):
+            data = await node.archive.read(holder.name, start, end - start)
+            found = [
+                Packed(row, data[row.position - start : row.position - start + row.length]) for row in rows
+            ]
+            for each in found:
+                chunks.check(*each)
+            return found
+    # A single download names the damage, and reports it to the status.
+    return [Packed(row, await node.archive.download(row)) for row in rows]

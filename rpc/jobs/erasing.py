@@ -6,11 +6,13 @@ import logging
 import math
 
 from holdfast.cluster.erasure.events import RecordsErased
+from holdfast.cluster.erasure.object_order import ObjectOrder
 from holdfast.cluster.erasure.search import Search
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.erase import progress_of_erasure
 from holdfast.errors import HoldfastError, UnavailableError
-from holdfast.rpc.archive.purging import purge, uses_archive
+from holdfast.rpc.archive.object_search import ObjectSearch
+from holdfast.rpc.archive.purging import purge
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.steps import CONFLICTS, Pace, Refusals
@@ -30,8 +32,8 @@ class _NextStep:
         needs_archive: the step is ready but not proposed, because the archive has to be changed first.
     """
 
-    def __init__(self, number: int, clock: Clock) -> None:
-        self._number, self._clock = number, clock
+    def __init__(self, number: int, clock: Clock, objects: ObjectOrder) -> None:
+        self._number, self._clock, self._objects = number, clock, objects
         self.search: Search | None = None
         self.done = self.needs_archive = False
 
@@ -42,9 +44,12 @@ class _NextStep:
                 self.done = True
                 return None
             self.search = Search.of_stored(reader, self._number)
+            self.search.objects = self._objects
         if not self.search.advance(reader):
             return None
-        if self.search.chunks or uses_archive(reader, self.search.finished_topics):
+        purges = self.search.finished_topics and archive.read_location(reader) is not None
+        # The end of the search is stored first, so that nobody repeats the search while the purge waits.
+        if self.search.chunks or (purges and not self.search.stop_before_end()):
             self.done = self.needs_archive = True
             return None
         return self.search.encode(self._clock.wall_us())
@@ -66,6 +71,7 @@ class Erasing(Job):
         #: The archive's next object at the first attempt of each purge, by erasure and term. Without this
         #: bound, uploads that keep failing would hold up an erasure for ever.
         self._clean_from: dict[tuple[int, int], int] = {}
+        self._objects: dict[int, ObjectSearch] = {}
 
     async def run_once(self) -> float:
         """Run the erasures. One that fails does not hold up the others; its error is raised at the end."""
@@ -79,6 +85,9 @@ class Erasing(Job):
                     self.node.waiting_erasures[number] = error.message
                 else:
                     self.node.waiting_erasures.pop(number, None)
+        self._objects = {number: each for number, each in self._objects.items() if number in failed}
+        # A step whose outcome was unknown may have finished an erasure.
+        self.node.waiting_erasures = {number: error.message for number, error in failed.items()}
         if failed:
             raise next(iter(failed.values()))
         return math.inf
@@ -86,6 +95,7 @@ class Erasing(Job):
     def follow(self) -> None:
         self.node.waiting_erasures.clear()
         self._clean_from.clear()
+        self._objects.clear()
 
     def _running(self) -> list[int]:
         if not self.node.leader.leads:
@@ -95,8 +105,15 @@ class Erasing(Job):
 
     async def _step(self, number: int) -> None:
         refusals, term = Refusals(), self.node.bridge.progress.term
+        objects = self._objects.setdefault(number, ObjectSearch(self.node, number, _PACE, self._report))
+        try:
+            if await objects.advance(term):
+                return
+        except (HoldfastError, TimeoutError) as error:
+            # The step below removes what it can reach, and then fails if the cause lasts.
+            logger.debug("erasure %d takes a step without whole objects: %r", number, error)
         while True:
-            work = _NextStep(number, self.node.clock)
+            work = _NextStep(number, self.node.clock, objects.order)
             await self.node.steps.drive(work, _PACE)
             if work.search is None:
                 return

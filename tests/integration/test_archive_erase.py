@@ -4,7 +4,8 @@ import asyncio
 import json
 import os
 import shutil
-from unittest.mock import patch
+from collections import Counter
+from unittest.mock import AsyncMock, patch
 
 import grpc
 import pytest
@@ -14,17 +15,19 @@ from holdfast.backup.targets import Directory
 from holdfast.chaos.ports import free_ports
 from holdfast.cli.commands.export_lost import export_lost
 from holdfast.cli.commands.recover import recover
-from holdfast.cluster.erasure import chunk_draft, search
+from holdfast.cluster.erasure import chunk_draft, object_order, search
 from holdfast.errors import (
     DeadlineExceededError,
     FailedPreconditionError,
     InvalidArgumentError,
     UnavailableError,
 )
+from holdfast.rpc.archive.object_search import ObjectSearch
 from holdfast.rpc.broker import Broker
 from holdfast.rpc.jobs.retention import Retention
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.settings import make
+from holdfast.storage import erasures, topics
 from holdfast.storage.archive import scan_chunks
 from holdfast.storage.partitions import scan_states
 from tests.waiting import eventually
@@ -33,12 +36,12 @@ from .archived import KEY, SECRET, archiving, files, holds_key, running
 from .brokers import Client
 
 
-async def waiting_erase(site):
+async def waiting_erase(site, topic="t"):
     """Begin an erase that cannot finish, and return the error that its caller gets."""
 
     async def attempt():
         with pytest.raises(DeadlineExceededError) as caught:
-            await site.bus.erase("t", KEY, timeout=next(timeouts))
+            await site.bus.erase(topic, KEY, timeout=next(timeouts))
         return str(caught.value)
 
     timeouts = iter((0.3, 1, 3, 10, 30))
@@ -48,9 +51,13 @@ async def waiting_erase(site):
 @pytest.mark.parametrize(
     ("partitions", "slice_records", "step_chunks"), [(1, 4000, 64), (3, 1, 64), (2, 50, 1)]
 )
+@pytest.mark.parametrize("whole_objects", [True, False])
 async def test_an_erase_leaves_no_byte_in_the_archive(
-    tmp_path, monkeypatch, partitions, slice_records, step_chunks
+    tmp_path, monkeypatch, partitions, slice_records, step_chunks, whole_objects
 ):
+    if not whole_objects:
+        monkeypatch.setattr(ObjectSearch, "advance", AsyncMock(side_effect=TimeoutError))
+    monkeypatch.setattr(object_order, "MAX_BATCHES", step_chunks)
     monkeypatch.setattr(search, "SLICE_RECORDS", slice_records)
     monkeypatch.setattr(chunk_draft, "_MAX_CHUNKS", step_chunks)
     async with archiving(tmp_path, partitions) as site:
@@ -75,6 +82,70 @@ async def test_an_erase_leaves_no_byte_in_the_archive(
         assert counted == sum(
             [len(row.data) for each in chunks for row in await site.node.archive.load(each)]
         )
+
+
+async def test_an_erase_fetches_each_object_once(tmp_path, monkeypatch):
+    monkeypatch.setattr(object_order, "_MAX_OBJECTS", 2)
+    async with archiving(tmp_path, partitions=8) as site:
+        for turn in range(5):
+            keys = [f"{turn}-{number}" for number in range(12)]
+            await site.bus.publish_many("t", keys, keys)
+            await site.archive()
+        # Each erase gives an early object a late number.
+        for key, records in (KEY, 3), ("2-0", 1), ("nobody", 0):
+            before = files(tmp_path / "archive")
+            with patch.object(site.node.archive, "read", wraps=site.node.archive.read) as read:
+                assert (await site.bus.erase("t", key)).records == records
+            assert Counter(call.args[0] for call in read.call_args_list) == dict.fromkeys(before, 1)
+        assert len(await site.records()) == 65
+
+
+@pytest.mark.slow
+async def test_an_erase_goes_past_a_missing_object_and_searches_it_when_it_is_back(tmp_path):
+    async with archiving(tmp_path) as site:
+        await site.archive()
+        lost = tmp_path / "archive" / site.objects()[0].name
+        await site.publish()
+        await site.archive()
+        lost.rename(tmp_path / "away")
+        assert lost.name in await waiting_erase(site)
+        assert KEY not in [each.key async for each in site.bus.replay("t", start=9)]
+        (tmp_path / "away").rename(lost)
+        await eventually(lambda: not site.node.archive.query(erasures.running))
+        assert not holds_key(tmp_path)
+        assert len(await site.records()) == 12
+
+
+@pytest.mark.parametrize("partitions", [1, pytest.param(64, marks=pytest.mark.slow)])
+async def test_an_erase_deletes_the_objects_of_a_deleted_topic(tmp_path, partitions):
+    async with archiving(tmp_path, partitions) as site:
+        await site.bus.publish_many("t", [b"v"] * 300, [str(number) for number in range(300)])
+        await site.archive()
+        await site.bus.delete_topic("t")
+        await site.bus.create_topic("t")
+        if partitions > 1:
+            assert "of a deleted topic" in await waiting_erase(site)
+            await Retention(site.node).run_once()
+        await site.bus.erase("t", KEY)
+        assert not files(tmp_path / "archive")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("topic", "id_shift"), [("t", 0), ("t", 1), ("local", 0)])
+async def test_an_erase_fails_with_the_objects_of_an_unknown_history(tmp_path, topic, id_shift):
+    async with archiving(tmp_path) as site:
+        await site.archive()
+        await site.bus.create_topic("local")
+        topic_id = site.node.archive.query(lambda r: topics.find(r, topic).id) + id_shift
+        names = [f"abcd/{topic_id}/{number:012}.chunks" for number in range(1, 8)]
+        for name in names:
+            Directory(tmp_path / "archive").write(name, b"")
+        told = await waiting_erase(site, topic)
+        assert f"{', '.join(names[:5])} and 2 more" in told
+        assert "holdfast archive unknown --delete" in told
+        assert holds_key(tmp_path) == (topic != "t"), "the erase has removed what it may"
+        await site.bus.delete_unknown_archive_objects(names)
+        await site.bus.erase(topic, KEY)
 
 
 async def test_bytes_that_retention_has_left_in_an_object_are_erased(tmp_path):

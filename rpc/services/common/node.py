@@ -106,7 +106,7 @@ class Node:
         self.waiting_routes: dict[str, str] = {}
         #: The reason for each erasure that waits, by its number.
         self.waiting_erasures: dict[int, str] = {}
-        #: The number of archive objects that this node has rewritten for erasures.
+        #: The number of archive objects that this node has searched or rewritten for erasures.
         self.purged_objects = 0
         #: The one budget for the conditions of all filters, named replays and routes.
         self.pacer = Pacer()
