@@ -18,7 +18,7 @@ logger = logging.getLogger(__name__)
 #: A member has one value of these options: that of the first handler which sets the option.
 _FIRST = (
     *("retry", "dead_letter", "ack_timeout", "start", "max_unacked", "on_filter_error", "breaker"),
-    *("fair_by", "tenant_rate", "tenant_concurrency"),
+    *("fair_by", "tenant_rate", "tenant_concurrency", "on_unknown_type"),
 )
 #: Brokers would refuse one of two members that differ in these options.
 _EQUAL = ("semantics", "ordering", "where")

@@ -52,6 +52,7 @@ class RunnerCore:
         live: the core of the live records, if this one runs a named replay beside it. The two share their
             slots, and live records go first.
         choose: returns the handler of a record if the member has several.
+        skips: tells whether a record is acknowledged without a call.
 
     Attributes:
         beside: the core that shares the slots with this one, while there is one.
@@ -66,8 +67,10 @@ class RunnerCore:
         threaded: bool,
         live: RunnerCore | None = None,
         choose: Callable[[Record], AnyHandler] | None = None,
+        skips: Callable[[Record], bool] | None = None,
     ) -> None:
         self._choose = choose
+        self._skips = skips
         self._options = options
         self._live = self.beside = live
         #: The next batch could begin, but waits to be filled.
@@ -175,7 +178,7 @@ class RunnerCore:
             if self._choose is not None:
                 job.handler = self._choose(record)
                 job.most = min(most, job.options(self._options).batch or 1)
-            if (
+            if (self._skips is not None and self._skips(record)) or (
                 not selected
                 and record.headers
                 and not is_for(self._options.group, record.topic, record.headers)

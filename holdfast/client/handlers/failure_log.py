@@ -13,6 +13,7 @@ from functools import partial
 from holdfast.client.handlers.classify import Outcome, Verdict, describe, explicit
 from holdfast.client.handlers.job import Decision, Job, Settle, Why
 from holdfast.client.handlers.subscriber import Options
+from holdfast.client.handlers.unknown_types import UnknownTypes
 from holdfast.client.handlers.verdicts import Policy
 from holdfast.client.model.handler_errors import CommitFailed, RecordTaken
 from holdfast.client.model.times import Duration, seconds_of
@@ -28,11 +29,14 @@ class FailureLog:
         name: the handler's.
     """
 
-    def __init__(self, log: logging.Logger, name: str, options: Options, policy: Policy) -> None:
+    def __init__(
+        self, log: logging.Logger, name: str, options: Options, policy: Policy, unknown: UnknownTypes
+    ) -> None:
         self._log = log
         self._name = name
         self._options = options
         self._policy = policy
+        self._unknown = unknown
 
     def warn(self, text: str, records: Sequence[Record], call: Job | None) -> None:
         """Log a warning of the runner's core.
@@ -62,6 +66,10 @@ class FailureLog:
         fate = self._fate(job.record, verdict)
         if job.record.key and not job.record.value:
             fate += ", unless the group skips it as a deletion"
+        if tags := self._unknown.describe(job.record):
+            text = '%s has no handler for %s, and %s; on_unknown_type="skip" skips such records'
+            self._say(logging.WARNING, call, [job.record], text, job.place, tags, fate)
+            return
         text = "%s does not parse, and %s: %s"
         self._say(logging.WARNING, call, [job.record], text, job.place, fate, error)
 

@@ -40,6 +40,7 @@ from holdfast.client.handlers.spans import Spans
 from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.handlers.threads import Threads
 from holdfast.client.handlers.timers import Timer, Timers
+from holdfast.client.handlers.unknown_types import UnknownTypes
 from holdfast.client.model.events import ReplayOffered
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.types import Record
@@ -107,11 +108,13 @@ class Runner:
         self._live = live
         #: The runner that shares the slots with this one, while there is one.
         self._beside = live
+        unknown = UnknownTypes(handler)
         self._core: RunnerCore = RunnerCore(
             handler.options,
             threaded=not handler.signature.is_async,
             live=None if live is None else live._core,
             choose=handler.choose,
+            skips=unknown.skips if handler.options.on_unknown_type == "skip" else None,
         )
         self._threads: Threads = (
             live._threads
@@ -126,7 +129,7 @@ class Runner:
             for each in {handler, *handler.parts}
         }
         self._timers: Timers = timers or self._loop
-        self._failure_log = FailureLog(logger, handler.name, handler.options, self._core.policy)
+        self._failure_log = FailureLog(logger, handler.name, handler.options, self._core.policy, unknown)
         self._calls = Calls(handler.name, self._timers)
         self._hooks = Hooks(
             handler.options.on_assigned,

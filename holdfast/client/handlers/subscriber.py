@@ -38,6 +38,7 @@ R = TypeVar("R")
 
 Ordering: TypeAlias = Literal["partition", "key", "none"]
 Semantics: TypeAlias = Literal["at_least_once", "at_most_once", "exactly_once"]
+OnUnknownType: TypeAlias = Literal["reject", "skip"]
 OnReplay: TypeAlias = Literal["run"] | Callable[..., Any]
 Around: TypeAlias = Callable[[Context], AbstractContextManager[Any] | AbstractAsyncContextManager[Any]]
 
@@ -105,6 +106,7 @@ class Options:
     where: str | Condition | None = None
     on_replay: OnReplay | None = None
     on_filter_error: OnFilterError | None = None
+    on_unknown_type: OnUnknownType | None = None
 
     def __post_init__(self) -> None:
         _require(bool(self.topics) and all(_is_name(t) for t in self.topics), "topics", "must name topics")
@@ -112,6 +114,9 @@ class Options:
         _require(self.semantics in _SEMANTICS, "semantics", f"must be one of {', '.join(_SEMANTICS)}")
         _require(self.ordering in _ORDERINGS, "ordering", f"must be one of {', '.join(_ORDERINGS)}")
         _require(_is_count(self.concurrency), "concurrency", f"must be 1 to {_MAX_CONCURRENCY}")
+        _require(
+            self.on_unknown_type in (None, "reject", "skip"), "on_unknown_type", "must be reject or skip"
+        )
         self._check_batch()
         if self.prefetch is not None:
             text = f"must be {self.at_once} to {_MAX_PREFETCH}: what is called at once has to fit"
@@ -436,6 +441,7 @@ def subscriber(
     tenant_concurrency: int | None = None,
     where: str | Condition | None = None,
     on_filter_error: OnFilterError | None = None,
+    on_unknown_type: OnUnknownType | None = None,
     on_replay: OnReplay | None = None,
     on_made: Callable[[Handler[Any, Any]], None] | None = None,
 ) -> Subscribe:
@@ -493,6 +499,8 @@ def subscriber(
         where: the group's filter, such as ``"headers.region == 'eu'"``. An empty string means no filter.
         on_filter_error: what happens to a record on which the filter fails: "skip" (default) or
             "dead_letter", which needs ``dead_letter``. With None the group keeps its choice.
+        on_unknown_type: what happens to a record whose tag suits none of this worker's handlers of the group.
+            "reject" (default) makes it a dead letter or parks it, and "skip" acknowledges it.
         on_replay: "run" passes the records of named replays to the handler. A function receives them instead
             of the handler. With None, the worker gets no replayed records.
         on_made: called with the new handler.
@@ -533,6 +541,7 @@ def subscriber(
         tenant_concurrency=tenant_concurrency,
         where=where,
         on_filter_error=on_filter_error,
+        on_unknown_type=on_unknown_type,
         on_replay=on_replay,
     )
     check_name(group, "group")

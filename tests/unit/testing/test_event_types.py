@@ -55,6 +55,10 @@ async def test(bus):
         yield test
 
 
+async def lag(bus):
+    return (await bus.summary()).groups[0].lag
+
+
 async def run(test, handlers, values=()):
     for key, value in enumerate(values):
         await test.publish("t", value, key)
@@ -231,3 +235,49 @@ def test_a_secret_that_becomes_stars_gets_one_warning(caplog):
         to_value({"mail": Reset(codes=["481516"])})
     assert caplog.text.count("stored as stars") == 1
     assert "481516" not in caplog.text
+
+
+@pytest.mark.parametrize("kinds", [[Paid], [Paid, Cancelled], [Paid | Cancelled]])
+@pytest.mark.parametrize("options", [{}, {"ordering": "key"}, {"semantics": "exactly_once"}])
+async def test_unknown_types_can_be_skipped_but_broken_records_cannot(test, bus, kinds, options, caplog):
+    caplog.set_level("INFO")
+    seen, broken = [], [{"type": "paid", "cents": "many"}, {"type": None}, b"[", b""]
+    handlers = [taking(kind, seen, dead_letter="dead", on_unknown_type="skip", **options) for kind in kinds]
+    await run(test, handlers, [Shipped(), *broken, Paid(), Shipped()])
+    assert (seen, len(test.dead_letters("dead"))) == ([Paid()], len(broken))
+    assert await lag(bus) == 0
+    assert caplog.text.count("records with type='shipped' have no handler") == 1
+
+
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+@pytest.mark.parametrize("semantics", ["at_least_once", "exactly_once"])
+async def test_skipping_does_not_acknowledge_an_earlier_record_that_fails(test, bus, ordering, semantics):
+    seen = []
+
+    @subscriber("t", group="g", on_unknown_type="skip", batch=3, ordering=ordering, semantics=semantics)
+    async def handle(events: list[Paid], records: list[holdfast.Record]):
+        if any(each.attempt == 1 for each in records):
+            raise OSError
+        seen.extend(each.cents for each in events)
+
+    await run(test, [handle], [Paid(cents=1), Shipped(), Paid(cents=2), Shipped()])
+    await test.advance(10)
+    assert (sorted(seen), await lag(bus)) == ([1, 2], 0)
+
+
+async def test_an_old_tag_that_the_decoder_translates_is_not_skipped(test):
+    def upgrade(value):
+        return Paid.model_validate_json(value.replace(b"payed", b"paid"))
+
+    seen = []
+    await run(
+        test, [taking(Paid, seen, decode=upgrade, on_unknown_type="skip")], [Shipped(), {"type": "payed"}]
+    )
+    assert seen == [Paid()]
+
+
+@pytest.mark.parametrize("kinds", [[Paid], [Paid, Cancelled]])
+async def test_the_warning_about_an_unknown_type_names_the_option(test, kinds, caplog):
+    handlers = [taking(kind, dead_letter="dead") for kind in kinds]
+    await run(test, handlers, [Shipped(), {"type": "paid", "cents": "many"}])
+    assert caplog.text.count('on_unknown_type="skip"') == 1
