@@ -19,7 +19,7 @@ from holdfast.cli.output.printing import note, print_json, print_result, print_t
 app = typer.Typer(no_args_is_help=True, help="Keep invalid records out of a topic.")
 
 Topic = Annotated[str, typer.Argument(metavar="TOPIC", help="The topic's name.")]
-_SCHEMA_HELP = "A Python type as module:attribute, or a file with a JSON Schema."
+_SCHEMA_HELP = "A Python type as module:attribute, or a JSON Schema in a JSON or YAML file."
 _TIMEOUT = 10.0
 
 
@@ -146,16 +146,20 @@ def delete(
 
 def _load(argument: str) -> Any:
     """Return the Python object or the JSON document that an argument names."""
-    if ":" in argument and not argument.lower().endswith(".json"):
+    from holdfast.cli.input.schema_files import SUFFIXES, read_schema
+
+    if "://" in argument:
+        raise typer.BadParameter("URLs are not fetched; save the schema in a file")
+    if ":" in argument and not argument.lower().endswith(SUFFIXES):
         return load_object(argument)
     try:
-        return json.loads(Path(argument).read_bytes())  # From bytes, the parser detects the encoding.
+        return read_schema(Path(argument))
     except OSError as error:
         raise typer.BadParameter(
-            f"cannot read {argument}: {error.strerror}; name a JSON file or module:attribute"
+            f"cannot read {argument}: {error.strerror}; name a file or module:attribute"
         ) from None
-    except (ValueError, RecursionError) as error:
-        raise typer.BadParameter(f"{argument} is not JSON: {error}") from None
+    except ValueError as error:
+        raise typer.BadParameter(str(error)) from None
 
 
 def _summary(info: holdfast.SchemaInfo) -> str:
