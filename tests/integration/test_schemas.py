@@ -65,6 +65,19 @@ def test_the_commands_and_the_synchronous_client(holdfast, endpoint, tmp_path):
             assert dict(table) == {"a": 2}
 
 
+def test_a_schema_from_files_types_the_cells_of_a_csv_file(holdfast, endpoint, tmp_path):
+    (tmp_path / "sale.yaml").write_text("properties: {kilos: {$ref: kilos.json}}")
+    (tmp_path / "kilos.json").write_text('{"type": "number"}')
+    (tmp_path / "sales.csv").write_text("shop;kilos\n007;1,250\nnorth;many\n")
+    with hf.connect_sync(endpoint) as bus:
+        bus.create_topic("cells", partitions=1)
+        holdfast("schema", "set", "cells", "sale.yaml")
+        error = holdfast("publish", "cells", "-f", "sales.csv", "--decimal-mark", ",", status=1).stderr
+        assert "line 3" in error
+        assert "/kilos" in error
+        assert [each.value for each in bus.replay("cells")] == [b'{"shop":"007","kilos":1.250}']
+
+
 @pytest.mark.parametrize("release", [released.FIRST_RELEASE, released.FOURTH_LEVEL])
 def test_a_released_client_loses_only_its_invalid_records(endpoint, release):
     if Security.shared():

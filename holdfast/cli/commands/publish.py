@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
@@ -124,6 +125,10 @@ def publish(
             help="The CSV field separator. Default: detected from the header line.",
         ),
     ] = None,
+    decimal_mark: Annotated[
+        Literal[".", ","] | None,
+        typer.Option("--decimal-mark", help="The decimal mark of ambiguous CSV numbers, such as 1,250."),
+    ] = None,
     title_lines: Annotated[
         int,
         typer.Option(
@@ -161,8 +166,10 @@ def publish(
     """Publish records from arguments, a file or standard input.
 
     The command returns when a majority of the brokers has the records on disk. Each CSV row becomes a JSON
-    object. If a record is refused, the records before it are published and the records after it are not.
+    object, with the types of the topic's schema. If a record is refused, the records before it are published
+    and the records after it are not.
     """
+    from holdfast import Client
     from holdfast.cli.actions.delaying import When, delay_all
     from holdfast.cli.actions.publishing import Wishes, publish_all
     from holdfast.cli.framework.session import with_client
@@ -170,9 +177,10 @@ def publish(
     from holdfast.cli.input.events import Fields
     from holdfast.cli.input.formats import Reading
     from holdfast.cli.input.sources import open_source
+    from holdfast.errors import FailedPreconditionError, UnknownTopicError
 
     try:
-        layout = Layout(None if separator is None else parse_separator(separator), title_lines)
+        layout = Layout(None if separator is None else parse_separator(separator), title_lines, decimal_mark)
     except ValueError as error:
         raise typer.BadParameter(f"{error}.", param_hint="'--separator'") from None
     wishes = Wishes(timeout, skip, tuple([parse_header(text) for text in headers or ()]), partition, priority)
@@ -183,12 +191,18 @@ def publish(
             "a delayed record takes no --timestamp, --idempotency-key, -p or --priority."
         )
     with open_source(values or [], file, kind, fields, Reading(encoding, layout)) as source:
-        if when:
-            events = source.events
-            with_client(endpoints, lambda bus: delay_all(bus, topic, events, when, wishes, as_json=as_json))
-            return
-        published = with_client(endpoints, lambda bus: publish_all(bus, topic, source, wishes))
-    published.show(as_json=as_json)
+
+        async def send(bus: Client) -> None:
+            # Older brokers have no schemas, and publishing deals with a missing topic.
+            with suppress(FailedPreconditionError, UnknownTopicError):
+                if source.is_csv and (info := await bus.schema(topic, timeout=timeout)):
+                    source.schema = info.document
+            if when:
+                await delay_all(bus, topic, source.events, when, wishes, as_json=as_json)
+            else:
+                (await publish_all(bus, topic, source, wishes)).show(as_json=as_json)
+
+        with_client(endpoints, send)
 
 
 def parse_header(text: str) -> tuple[str, bytes]:

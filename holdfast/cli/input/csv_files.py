@@ -31,10 +31,12 @@ class Layout:
     Attributes:
         separator: between its fields; None: the one that its header has.
         title_lines: so many lines stand above the column names.
+        decimal_mark: stands before the fraction of a number. With None, an ambiguous number stays text.
     """
 
     separator: str | None = None
     title_lines: int = 0
+    decimal_mark: str | None = None
 
 
 def parse_separator(text: str) -> str:
@@ -54,6 +56,7 @@ class Table:
 
     columns: list[str]
     rows: Iterator[tuple[int, list[str]]]
+    separator: str
 
 
 def read_table(lines: Iterator[bytes], name: str, layout: Layout, *, live: bool = False) -> Table:
@@ -100,7 +103,7 @@ def read_table(lines: Iterator[bytes], name: str, layout: Layout, *, live: bool 
     rows = _rows(reader, len(columns), name, skipped)
     if not live or len(columns) == 1:  # a title has no separators
         rows = itertools.chain(list(itertools.islice(rows, _EARLY)), rows)
-    return Table(columns, rows)
+    return Table(columns, rows, separator)
 
 
 def _text(lines: Iterator[bytes], name: str) -> Iterator[str]:

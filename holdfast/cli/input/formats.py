@@ -5,11 +5,12 @@ Everything is read as it is needed: the size of a file does not matter.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
+
+import msgspec
 
 from holdfast.cli.input.csv_files import Layout, read_table
 from holdfast.cli.input.events import Event, Fields, constants, find_field, picked
@@ -28,12 +29,14 @@ class Reading:
         encoding: where no byte-order mark tells; None: UTF-8.
         live: a pipe, on which events may arrive slowly.
         stated: its format was given, not assumed.
+        schema: returns the topic's JSON Schema or None. It is called when the first CSV row is wanted.
     """
 
     encoding: str | None = None
     layout: Layout = field(default_factory=Layout)
     live: bool = False
     stated: bool = True
+    schema: Callable[[], Any] | None = None
 
 
 _FORMATS = {
@@ -116,7 +119,11 @@ def _csv(lines: Iterator[bytes], fields: Fields, name: str, how: Reading) -> Ite
         for wanted in (fields.key, fields.timestamp, fields.idempotency_key)
     )
     found = Fields(key, timestamp, token, fields.written)
+    encode: Callable[[dict[str, str]], bytes] = msgspec.json.encode
+    if how.schema is not None and (schema := how.schema()):
+        from holdfast.cli.input.csv_cells import CellTypes  # The validator's library is slow to import.
+
+        encode = CellTypes(schema, table.separator, how.layout.decimal_mark).encode
     for number, row in table.rows:
         record = dict(zip(table.columns, row, strict=True))
-        value = json.dumps(record, ensure_ascii=False, separators=(",", ":")).encode()
-        yield picked(value, record, found, f"{name} line {number}", number)
+        yield picked(encode(record), record, found, f"{name} line {number}", number)

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import typer
 
@@ -26,6 +26,9 @@ class Source:
     name: str = ""
     total: int | None = None
     bytes_read: int = 0
+    is_csv: bool = False
+    #: The JSON Schema that gives CSV cells their types. Set it before the first event is read.
+    schema: Any = None
 
     def advance(self, count: int) -> None:
         self.bytes_read += count
@@ -80,7 +83,8 @@ def sized(stream: BinaryIO, name: str) -> Source:
 
 def _source(stream: BinaryIO, name: str, kind: InputFormat, fields: Fields, how: Reading) -> Source:
     source = sized(stream, name)
-    how = replace(how, live=source.total is None)
+    source.is_csv = kind is InputFormat.CSV
+    how = replace(how, live=source.total is None, schema=lambda: source.schema)
     source.events = from_stream(stream, kind, fields, name, source.advance, how)
     return source
 

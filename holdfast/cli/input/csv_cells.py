@@ -1,0 +1,107 @@
+"""Gives CSV cells the types of a topic's schema. The validator's errors say where text does not suit."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from decimal import Decimal
+from typing import Any
+
+import jsonschema_rs
+import msgspec
+
+from holdfast.cli.output.printing import note
+from holdfast.schemas.validator import OPTIONS
+
+_NUMBER = re.compile(r"[-+]?(?:\d+|\d*([.,])\d+)(?:[eE][-+]?\d{1,2})?", re.ASCII)
+_MAYBE_THOUSANDS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}")
+_BOOLEANS = dict.fromkeys(("true", "t", "yes", "1"), True) | dict.fromkeys(("false", "f", "no", "0"), False)
+_LEFT_OUT = object()
+
+_encode = msgspec.json.Encoder(decimal_format="number").encode
+_decode = msgspec.json.Decoder(float_hook=Decimal).decode
+
+
+class CellTypes:
+    """Converts the rows of one table. A cell that fits no type stays text, and the broker judges its row."""
+
+    def __init__(self, schema: Any, separator: str, decimal_mark: str | None) -> None:
+        self._validator = jsonschema_rs.validator_for(schema, **OPTIONS)
+        self._separator = separator
+        self._mark = decimal_mark
+        self._has_warned = False
+
+    def encode(self, cells: dict[str, str]) -> bytes:
+        """Return a row as a JSON object."""
+        row: dict[str, Any] = cells
+        # A typed cell can bring further rules into force. Each round leaves fewer cells of text.
+        while changes := self._changes(row, self._validator.iter_errors(row))[1]:
+            row = {name: cell for name, cell in (row | changes).items() if cell is not _LEFT_OUT}
+        return _encode(row)
+
+    def _changes(
+        self, row: dict[str, Any], errors: Iterable[jsonschema_rs.ValidationError]
+    ) -> tuple[float, dict[str, Any]]:
+        """Return the weight of the errors that no conversion cures, and the converted cells."""
+        left, changes = 0.0, dict[str, Any]()
+        for error in errors:
+            kind, path = error.kind, error.instance_path
+            if members := getattr(kind, "context", None):
+                weight, found = min((self._changes(row, each) for each in members), key=lambda it: it[0])
+                left, changes = left + weight, changes | found
+            elif len(path) == 1 and isinstance(text := row[name := str(path[0])], str):
+                if values := self._readings(text.strip(), kind):
+                    changes[name] = values[0]
+                elif text.strip():
+                    left += 1
+                else:
+                    left, changes[name] = left + 0.001, _LEFT_OUT  # A member that takes null is better.
+            elif not path and (extra := getattr(kind, "unexpected", None)):
+                changes |= {name: _LEFT_OUT for name in extra if row[name] == ""}
+                left += sum(row[name] != "" for name in extra)
+            else:
+                left += 1
+        return left, changes
+
+    def _readings(self, text: str, kind: Any) -> list[Any]:
+        """Return what a text can mean under the rule that has refused it."""
+        if kind.name == "type":
+            return [value for name in kind.types for value in self._as_type(text, name)]
+        allowed = (
+            kind.options if kind.name == "enum" else [kind.expected_value] if kind.name == "const" else []
+        )
+        names = {bool: "boolean", int: "integer", float: "number", type(None): "null"}
+        return [
+            each
+            for each in allowed
+            for value in self._as_type(text, names.get(type(each), ""))
+            if each == (float(value) if isinstance(value, Decimal) else value)
+        ]
+
+    def _as_type(self, text: str, name: str) -> list[Any]:
+        if name == "null" and text.lower() in ("", "null"):
+            return [None]
+        if name == "boolean" and text.lower() in _BOOLEANS:
+            return [_BOOLEANS[text.lower()]]
+        if (name, text[:1]) in (("array", "["), ("object", "{")):
+            with suppress(msgspec.DecodeError, RecursionError):
+                return [_decode(text)]
+        if name in ("integer", "number") and len(text) <= 100 and (match := _NUMBER.fullmatch(text)):
+            number = Decimal(text.replace(",", "."))
+            if not match[1] or self._is_decimal_mark(match[1], text, name):
+                if name == "number":
+                    return [number]
+                # A spreadsheet that writes a long id as 1.23457E+15 has lost its last digits.
+                return [int(number)] if number == int(number) and "e" not in text.lower() else []
+        return []
+
+    def _is_decimal_mark(self, mark: str, text: str, name: str) -> bool:
+        if self._mark:
+            return mark == self._mark
+        if not _MAYBE_THOUSANDS.fullmatch(text) or (mark, self._separator, name) == (".", ",", "number"):
+            return True
+        if not self._has_warned:
+            self._has_warned = True
+            note(f"warning: {text} is ambiguous; remove thousands separators, or pass --decimal-mark {mark}")
+        return False

@@ -1,0 +1,48 @@
+"""CSV cells take the types of a schema, but only where it refuses their text."""
+
+from typing import Literal
+
+import msgspec
+import pytest
+
+from holdfast.cli.input.csv_cells import CellTypes
+from holdfast.schemas.python_types import document_of
+
+
+def convert(kind, text, separator=",", mark=None):
+    schema = document_of(msgspec.defstruct("Row", [("a", kind, None)]))
+    return CellTypes(schema, separator, mark).encode({"a": text}).decode()[1:-1].removeprefix('"a":')
+
+
+@pytest.mark.parametrize(
+    ("kind", "cells"),
+    [
+        (str, {"007": '"007"', "": '""', " true": '" true"'}),
+        (int | str | None, {"7": '"7"', "": '""'}),
+        (int, {" 007 ": "7", "900.0": "900", "9007199254740993": "9007199254740993", "": "", "1.5": '"1.5"'}),
+        (int, {"1.000": '"1.000"', "1,000": '"1,000"', "1_0": '"1_0"', "1.23457E+15": '"1.23457E+15"'}),
+        (int | None, {"": "null", "NULL": "null", "-3": "-3", "x": '"x"'}),
+        (float, {"12,50": "12.50", "1.250": "1.250", "1,250": '"1,250"', "nan": '"nan"', "1e-3": "0.001"}),
+        (bool, {"TRUE": "true", "0": "false", "maybe": '"maybe"'}),
+        (Literal[1, 2], {"2": "2", "3": '"3"'}),
+        (list[int], {"[1, 2]": "[1,2]", "[": '"["', '["a"]': '["a"]'}),
+    ],
+)
+def test_a_cell_takes_the_type_of_its_field(kind, cells):
+    assert {text: convert(kind, text) for text in cells} == cells
+
+
+def test_an_ambiguous_number_needs_the_decimal_mark(capsys):
+    assert convert(float, "1.250", ";") == '"1.250"'
+    assert "--decimal-mark" in capsys.readouterr().err
+    assert [convert(float, text, ";", ",") for text in ("1,250", "1.250")] == ["1.250", '"1.250"']
+
+
+@pytest.mark.parametrize("tags", [("paid", "sent"), (1, 2)])
+def test_each_row_takes_the_types_of_its_member_of_a_union(tags):
+    paid = msgspec.defstruct("Paid", [("id", int), ("cents", int)], tag=tags[0])
+    sent = msgspec.defstruct("Sent", [("id", str)], tag=tags[1], forbid_unknown_fields=True)
+    cells = CellTypes(msgspec.to_builtins(document_of(paid | sent), str_keys=True), ",", None)
+    for tag, cents, expected in ((tags[0], "9", paid(7, 9)), (tags[1], "", sent("007"))):
+        value = cells.encode({"type": str(tag), "id": "007", "cents": cents})
+        assert msgspec.json.decode(value, type=paid | sent) == expected
