@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import sys
 import uuid
 from dataclasses import dataclass, field, make_dataclass
@@ -287,3 +288,30 @@ def test_parquet_holds_the_replay_in_bounded_row_groups(bus, topic, endpoint, tm
     assert run([*export, "--format", "parquet", "-f", str(tmp_path / "c.parquet")]) == 1
     assert "pip install '.[arrow]' [FAILED_PRECONDITION]" in capsys.readouterr().err
     assert not (tmp_path / "c.parquet").exists()
+
+
+def test_duckdb_reads_the_fields_of_a_json_export(bus, topic, endpoint, tmp_path, capsys):
+    import duckdb
+
+    bus.publish_many(topic, [{"shop": "Köln"}, b""], keys=["a", "a"])
+    export = ["export", topic, "-e", endpoint, "--format", "parquet", "--values", "json", "-f"]
+    assert run([*export, str(tmp_path / "a.parquet")]) == 0
+    assert duckdb.sql(f"select value->>'shop' from '{tmp_path}/a.parquet'").fetchall() == [("Köln",), (None,)]
+
+    bus.publish(topic, b"{", "a")
+    assert run([*export, str(tmp_path / "b.parquet")]) == 1
+    assert re.search("@2: .*--values binary", capsys.readouterr().err)
+    assert not (tmp_path / "b.parquet").exists()
+
+
+def test_the_recipe_for_pandas_keeps_large_integers_beside_nulls(bus, topic):
+    import pandas
+    import pyarrow as pa
+
+    bus.publish_many(topic, [{"id": 2**53 + 1}, {"id": None}], keys=["a", "a"])
+    sales = scan(bus, topic, value=msgspec.defstruct("Sale", [("id", int | None)]))
+    recipe = re.search(
+        "`([^`]*to_pandas[^`]*)`", (Path(__file__).parents[2] / "docs/build/arrow.md").read_text()
+    )
+    frame = eval(recipe[1], {"pyarrow": pa, "pandas": pandas, "sales": sales})
+    assert int(frame["value.id"][0]) == 2**53 + 1

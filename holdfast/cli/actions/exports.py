@@ -99,18 +99,19 @@ async def export_records(
 
 
 async def export_parquet(
-    bus: holdfast.Client, request: ReplayRequest, file: BinaryIO, bar: ProgressBar
+    bus: holdfast.Client, request: ReplayRequest, file: BinaryIO, bar: ProgressBar, *, as_json: bool = False
 ) -> Exported:
     """Write all records that the request names as Parquet, one row group at a time."""
     with needs_extra("arrow"):
         from pyarrow.parquet import ParquetWriter
 
         from holdfast.integrations.arrow.rows import Rows
+        from holdfast.integrations.arrow.values import BINARY, JSON
 
     assert isinstance(request.topic, str), "an export has one topic"
     count = copies = 0
     lacks_delayed = request.end is None and await _has_delayed(bus, request.topic)
-    rows = Rows(headers=True)
+    rows = Rows(JSON if as_json else BINARY, headers=True, advice="--values binary exports any value")
     with ParquetWriter(file, rows.schema, compression="zstd") as writer:
         async with aclosing(
             bus.replay_batches(request.topic, join=True, **replay_options(request, bar))

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import sys
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
@@ -36,6 +37,12 @@ def export_topic(
             "--format",
             case_sensitive=False,
             help="Lines of JSON for `holdfast import` (the default), or Parquet for analysis.",
+        ),
+    ] = None,
+    values: Annotated[
+        Literal["binary", "json"] | None,
+        typer.Option(
+            "--values", case_sensitive=False, help="The type of Parquet's value column. Default: binary."
         ),
     ] = None,
     start: Annotated[
@@ -76,7 +83,9 @@ def export_topic(
         # On a pipe, a failed export would end with Parquet's footer and look complete.
         if file is None or file.suffix == ".gz":
             raise typer.BadParameter("Parquet needs --file, with a name that does not end in .gz.")
-        export = export_parquet
+        export = partial(export_parquet, as_json=values == "json")
+    elif values is not None:
+        raise typer.BadParameter("--values needs --format parquet.")
     elif file_format is None and file is not None and file.suffix.lower() == ".parquet":
         note(f"warning: {file} gets lines of JSON; pass --format parquet to write Parquet")
     request = ReplayRequest(
@@ -102,6 +111,8 @@ def export_topic(
             print_json({"topic": topic, "exported": done.records, "file": str(file)})
     if not as_json:
         note(f"exported {counted(done.records, 'record')} of {topic}")
+        if file_format is ExportFormat.PARQUET and values is None:
+            note("the values are binary; to query their fields, use --values json or DuckDB's decode(value)")
     if done.copies:
         note(
             f"holdfast: the export has {counted(done.copies, 'redriven record')}, which may repeat other "

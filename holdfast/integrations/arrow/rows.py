@@ -30,7 +30,14 @@ class Rows:
         first_error: the place and the fault of the first such value.
     """
 
-    def __init__(self, values: Converter = BINARY, *, headers: bool, on_error: OnError = "raise") -> None:
+    def __init__(
+        self,
+        values: Converter = BINARY,
+        *,
+        headers: bool,
+        on_error: OnError = "raise",
+        advice: str = 'on_error="null" reads past such values',
+    ) -> None:
         self.schema = pa.schema(
             [
                 ("topic", pa.string()),
@@ -47,6 +54,7 @@ class Rows:
         self._values = values
         self._has_headers = headers
         self._on_error = on_error
+        self._advice = advice
         self._columns: dict[str, list[Any]] = defaultdict(list)
         self._bytes = 0
 
@@ -106,7 +114,7 @@ class Rows:
             return
         place = format_place(*(self._columns[name][first] for name in ("topic", "partition", "offset")))
         if self._on_error == "raise":
-            raise PayloadError(f'{place}: {fault}; on_error="null" reads past such values')
+            raise PayloadError(f"{place}: {fault}; {self._advice}")
         self.errors += 1
         self.first_error = self.first_error or f"{place}: {fault}"
         yield pa.nulls(1, self._values.type)

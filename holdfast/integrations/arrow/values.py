@@ -45,6 +45,10 @@ class Converter(NamedTuple):
 
 
 BINARY = Converter(pa.binary(), partial(pa.array, type=pa.binary()))
+JSON = Converter(
+    pa.json_(),
+    lambda values: pa.array([str(_check_json(v), "utf-8") if v else None for v in values], pa.json_()),
+)
 
 
 def converter_for(kind: Any) -> Converter:
