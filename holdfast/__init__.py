@@ -41,7 +41,13 @@ if TYPE_CHECKING:
     from holdfast.client.handlers.context import Context
     from holdfast.client.handlers.subscriber import Handler, subscriber
     from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
-    from holdfast.client.model.archive import ArchiveDamage, ArchivedTopic, ArchiveReport, ArchiveStatus
+    from holdfast.client.model.archive import (
+        ArchiveDamage,
+        ArchivedTopic,
+        ArchiveGap,
+        ArchiveReport,
+        ArchiveStatus,
+    )
     from holdfast.client.model.backlog import BacklogLimit, GroupBacklog
     from holdfast.client.model.bookmark import Bookmark
     from holdfast.client.model.cluster_health import BrokerHealth, ClusterHealth
@@ -177,7 +183,13 @@ _HOMES = {
     "client.model.replays": ("ReplayInfo",),
     "client.model.erasure": ("Erased",),
     "client.model.routes": ("RecordInRoute", "RouteInfo", "RouteTrial", "RouteVerdict"),
-    "client.model.archive": ("ArchiveDamage", "ArchiveReport", "ArchiveStatus", "ArchivedTopic"),
+    "client.model.archive": (
+        "ArchiveDamage",
+        "ArchiveGap",
+        "ArchiveReport",
+        "ArchiveStatus",
+        "ArchivedTopic",
+    ),
     "client.model.schemas": ("SchemaInfo", "SchemaProblem", "SchemaReport"),
     "client.blocking.client": ("SyncClient", "SyncSubscription", "connect_sync"),
     "client.blocking.transaction": ("SyncTransaction",),
@@ -209,6 +221,7 @@ __all__ = [
     "ActivitySample",
     "Appender",
     "ArchiveDamage",
+    "ArchiveGap",
     "ArchiveReport",
     "ArchiveStatus",
     "ArchivedTopic",

@@ -1,6 +1,7 @@
 """Stores what the archive holds: its location, its objects, and the chunks in these objects.
 
 A *chunk* is a run of one partition's batches. An offset is in a chunk or in the local index, never in both.
+A *gap* is the row of a chunk whose records were given up. It has no object, and reads as one hole.
 """
 
 from __future__ import annotations
@@ -25,6 +26,9 @@ _LAST_OFFSET = (1 << 64) - 1
 _LOCATION, _NEXT_NUMBER = b"l", b"n"
 _OBJECT, _AFTER_OBJECTS = b"o", b"p"
 _TOTALS = b"t"
+_DAMAGED, _AFTER_DAMAGED = b"d", b"e"
+_GAP = b"g"  # The chunk's key follows.
+_GAP_ROW = struct.Struct(">IQQq")
 _UNSETTLED, _AFTER_UNSETTLED = b"u", b"v"
 _KEY = struct.Struct(">cQ")
 _OBJECT_ROW = struct.Struct(">Iq?II")  # The history follows.
@@ -60,6 +64,11 @@ class ChunkRow(msgspec.Struct, frozen=True, gc=False):
         """Return the number of records that are left."""
         return self.next_offset - self.base_offset - self.removed
 
+    @property
+    def is_gap(self) -> bool:
+        """Tell whether the records were lost and given up."""
+        return not self.length
+
     def __str__(self) -> str:
         return self.describe()
 
@@ -94,6 +103,15 @@ class ObjectRow(msgspec.Struct, frozen=True, gc=False):
     def has_waste(self) -> bool:
         """Tell whether the object holds chunks that were trimmed, replaced or refused."""
         return self.used < self.size
+
+
+class Gap(NamedTuple):
+    """Names offsets whose records were given up, and the time of that decision."""
+
+    partition: int
+    first: int
+    end: int
+    at_us: int
 
 
 class Totals(NamedTuple):
@@ -175,10 +193,11 @@ def archived_below(r: Reader, topic_id: int, partition: int) -> int:
 
 
 def scan_chunks(r: Reader, topic_id: int | None = None) -> Iterator[ChunkRow]:
-    """Yield the chunks of one topic, or of all topics, by partition and offset."""
+    """Yield the chunks of one topic, or of all topics, by partition and offset. Gaps are left out."""
     stop = None if topic_id is None else _CHUNK_KEY.pack(topic_id + 1, 0, 0)
     for _, value in r.scan(Table.CHUNKS, _CHUNK_KEY.pack(topic_id or 0, 0, 0), stop):
-        yield decode_chunk(value)
+        if not (chunk := decode_chunk(value)).is_gap:
+            yield chunk
 
 
 def put_chunk(w: Writer, chunk: ChunkRow) -> None:
@@ -190,11 +209,60 @@ def put_chunk(w: Writer, chunk: ChunkRow) -> None:
 
 
 def drop_chunk(w: Writer, chunk: ChunkRow, now_us: int) -> None:
-    """Undo ``put_chunk``."""
-    holder = object_of(w, chunk)
+    """Undo ``put_chunk``, or delete a gap."""
     w.delete(Table.CHUNKS, _chunk_key(chunk))
+    if chunk.is_gap:
+        w.delete(Table.ARCHIVE, _GAP + _chunk_key(chunk))
+        return
+    holder = object_of(w, chunk)
+    if holder.used == chunk.length:
+        set_damaged(w, holder.number, False)
     write_object(w, replace(holder, used=holder.used - chunk.length, since_us=now_us))
     _count(w, chunk, -1)
+
+
+def make_gap(w: Writer, chunk: ChunkRow, log_index: int, now_us: int) -> ChunkRow:
+    """Replace a chunk by a gap with the same offsets and times, and return the gap's row."""
+    drop_chunk(w, chunk, now_us)
+    key, first, end = _chunk_key(chunk), chunk.base_offset, chunk.next_offset
+    empty = replace(chunk, object_number=0, position=0, length=0, batches=1, size=0)
+    gap = replace(empty, removed=end - first, changed_at=log_index)
+    w.put(Table.CHUNKS, key, encode_chunk(gap))
+    w.put(Table.ARCHIVE, _GAP + key, _GAP_ROW.pack(chunk.partition, first, end, now_us))
+    return gap
+
+
+def scan_gaps(r: Reader, topic_id: int, partition: int = 0, offset: int = 0) -> Iterator[Gap]:
+    """Yield a topic's gaps from a partition and an offset on, without reading its other chunks."""
+    start, stop = _CHUNK_KEY.pack(topic_id, partition, offset + 1), _CHUNK_KEY.pack(topic_id + 1, 0, 0)
+    for _, value in r.scan(Table.ARCHIVE, _GAP + start, _GAP + stop):
+        yield Gap(*_GAP_ROW.unpack(value))
+
+
+def gaps_between(r: Reader, topic_id: int, partition: int, first: int, end: int) -> Iterator[tuple[int, int]]:
+    """Yield the parts of a range of offsets that lie in gaps."""
+    for gap in scan_gaps(r, topic_id, partition, first):
+        if gap.partition != partition or max(gap.first, first) >= end:
+            return
+        yield max(gap.first, first), min(gap.end, end)
+
+
+def is_damaged(r: Reader, number: int) -> bool:
+    """Tell whether a broker has reported a needed object as missing or damaged."""
+    return r.get(Table.ARCHIVE, _KEY.pack(_DAMAGED, number)) is not None
+
+
+def set_damaged(w: Writer, number: int, damaged: bool) -> None:
+    """Store or delete the report that an object is missing or damaged."""
+    if damaged:
+        w.put(Table.ARCHIVE, _KEY.pack(_DAMAGED, number), b"")
+    elif is_damaged(w, number):
+        w.delete(Table.ARCHIVE, _KEY.pack(_DAMAGED, number))
+
+
+def damaged_numbers(r: Reader) -> list[int]:
+    """List the numbers of the objects that are reported as missing or damaged."""
+    return [_KEY.unpack(key)[1] for key in r.scan_keys(Table.ARCHIVE, _DAMAGED, _AFTER_DAMAGED)]
 
 
 def totals(r: Reader, topic_id: int) -> Totals:

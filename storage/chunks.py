@@ -16,8 +16,9 @@ from msgspec.structs import replace
 
 from holdfast.errors import StorageError
 from holdfast.storage import bits
-from holdfast.storage.archive import ChunkRow
+from holdfast.storage.archive import ChunkRow, ObjectRow, chunk_at
 from holdfast.storage.partitions import IndexRow
+from holdfast.storage.port import Reader
 
 _VERSION = 1
 _HEADER = struct.Struct(">BIIQI")  # version, topic, partition, base offset, number of rows
@@ -109,18 +110,43 @@ def check(chunk: ChunkRow, data: bytes | memoryview) -> None:
 
 def is_intact(data: bytes) -> bool:
     """Tell whether an object consists of whole chunks that match their own checksums. It needs no rows."""
-    decompressor, at = zstandard.ZstdDecompressor(), 0
+    return _headers(data) is not None
+
+
+def is_whole(r: Reader, row: ObjectRow, data: bytes) -> bool:
+    """Tell whether bytes are intact, and hold every chunk that the rows expect of an object."""
+    found = 0
+    for position, header in (_headers(data) or ()) if len(data) == row.size else ():
+        partition, offset = _HEADER.unpack(header)[2:4]
+        chunk = chunk_at(r, row.topic_id, partition, offset) if offset < 1 << 63 else None
+        if chunk is not None and (chunk.object_number, chunk.position) == (row.number, position):
+            found += chunk.length if cut(chunk, data) else 0
+    return found == row.used
+
+
+def cut(chunk: ChunkRow, whole: bytes) -> Packed | None:
+    """Take a chunk out of the bytes of its object. Return None if the chunk is damaged there."""
+    data = whole[chunk.position : chunk.position + chunk.length]
+    return Packed(chunk, data) if xxhash.xxh3_128_digest(data) == chunk.check else None
+
+
+def _headers(data: bytes) -> list[tuple[int, bytes]] | None:
+    """Return the position and the header of each chunk in an object, or None if one is damaged."""
+    decompressor, at, found = zstandard.ZstdDecompressor(), 0, []
     try:
         while at < len(data):
-            frame = decompressor.decompressobj()
+            frame, position, header = decompressor.decompressobj(), at, b""
             while not frame.eof:
                 if not (piece := data[at : at + zstandard.DECOMPRESSION_RECOMMENDED_INPUT_SIZE]):
-                    return False
-                frame.decompress(piece)
+                    return None
+                header += frame.decompress(piece)[: _HEADER.size - len(header)]
                 at += len(piece) - len(frame.unused_data)
+            if len(header) < _HEADER.size:
+                return None
+            found.append((position, header))
     except zstandard.ZstdError:
-        return False
-    return True
+        return None
+    return found
 
 
 def unpack(chunk: ChunkRow, data: bytes | memoryview) -> list[IndexRow]:

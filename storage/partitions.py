@@ -133,6 +133,11 @@ class IndexRow(msgspec.Struct, frozen=True, gc=False):
         return not self.length
 
     @property
+    def is_gap(self) -> bool:
+        """Tell whether this hole stands for archived records that were lost and given up."""
+        return self.chunk is not None and self.chunk.is_gap
+
+    @property
     def removed_count(self) -> int:
         """Return the number of removed records."""
         if self.chunk is not None and self.length and not self.data:
@@ -253,7 +258,7 @@ def _archived_at(r: Reader, topic_id: int, partition: int, offset: int) -> Index
 
 
 def _rows_of(r: Reader, chunk: ChunkRow) -> Sequence[IndexRow]:
-    return (r.chunks or outline_rows)(chunk)
+    return outline_rows(chunk) if r.chunks is None or chunk.is_gap else r.chunks(chunk)
 
 
 def outline_rows(chunk: ChunkRow) -> Sequence[IndexRow]:

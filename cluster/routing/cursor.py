@@ -116,6 +116,8 @@ class Cursor:
                 row = self._head(reader, sources, key)
                 # After retention the partition's next batch is a later one, which waits for its turn.
                 if row is not None and row.is_hole:
+                    if row.is_gap:
+                        self.draft.counts.missed += row.next_offset - self._offset(key)
                     self.draft.move(key, row.next_offset)
                     budget.spend(_BATCH)
                 elif row is not None and row.appended_at == appended_at:

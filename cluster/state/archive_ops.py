@@ -170,7 +170,7 @@ def store_chunks(context: EntryContext, op: log_pb2.StoreChunksOp) -> log_pb2.Op
         if old is not None:
             archive.drop_chunk(w, old, context.time_us)
             if new.check != old.check:
-                _note_rewrite(context, topic, old, new)
+                note_rewrite(context, topic, old, new)
         archive.put_chunk(w, new)
     return log_pb2.OpResult()
 
@@ -223,7 +223,8 @@ def same_records(rows: Sequence[IndexRow], chunk: ChunkRow) -> bool:
     return (removed, size) == (chunk.removed, chunk.size)
 
 
-def _note_rewrite(context: EntryContext, topic: TopicRow, old: ChunkRow, new: ChunkRow) -> None:
+def note_rewrite(context: EntryContext, topic: TopicRow, old: ChunkRow, new: ChunkRow) -> None:
+    """Update the state of a partition in which a chunk has lost records."""
     key = topic.id, new.partition
     state = partition_state(context.w, topic, new.partition)
     rewritten = Rewrites(

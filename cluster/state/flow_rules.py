@@ -19,16 +19,17 @@ from msgspec.structs import replace
 from holdfast.cluster.state.catalog import partition_state
 from holdfast.cluster.state.context import WINDOWS, EntryContext
 from holdfast.cluster.state.flow_checks import check_within, too_large
+from holdfast.cluster.state.missed import count_gap
 from holdfast.cluster.state.names import ReplayId, replay_of
 from holdfast.cluster.state.replay_ops import add_counts
-from holdfast.cluster.state.replay_view import count_missed
+from holdfast.cluster.state.replay_view import count_missed, unsettled_between
 from holdfast.errors import (
     FencedError,
     InvalidArgumentError,
     LimitExceededError,
     UnknownTopicError,
 )
-from holdfast.storage import acks, bits, flow_keys, flows, groups, retries
+from holdfast.storage import acks, archive, bits, flow_keys, flows, groups, retries
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Table
@@ -213,6 +214,8 @@ class FlowEdit:
         before = self._committed or 0
         if (self._outcomes or before < self.state.start_offset) and (replay := replay_of(group)):
             self._count_for(replay, before)
+        if before < self.state.rewrites.removed_below and self._committed is not None:
+            self._count_gaps(before)
         self._write_chunks(before)
         waiting = self.row.retrying + self._write_retries()
         settled = self.floor > before or self._added > 0
@@ -222,6 +225,21 @@ class FlowEdit:
             flows.write(w, group, topic_id, partition, row)
         if self.new_offsets or self.floor > before:
             groups.commit_offset(w, group, topic_id, partition, self.floor)
+
+    def _count_gaps(self, before: int) -> None:
+        """Count as missed the offsets in gaps of the archive that this edit settles."""
+        w, key, missed, reached = self._context.w, (self.topic.id, self.partition), 0, before
+        if next(archive.gaps_between(w, *key, before, self.state.next_offset), None) is None:
+            return
+        for first, end in sorted([(before, self.floor), *self._ranges]):
+            for gap in archive.gaps_between(w, *key, max(first, reached), end):
+                missed += unsettled_between(w, self.group, key, *gap)
+                missed -= sum(bits.count_between(chunk, value, *gap) for _, chunk, value in self._outcomes)
+            reached = max(reached, end)
+        if missed > 0 and replay_of(self.group):
+            add_counts(w, self.group, self.topic.id, missed=missed)
+        elif missed > 0:
+            count_gap(self._context, self.group, self.topic, missed)
 
     def _count_for(self, replay: ReplayId, before: int) -> None:
         """Store a replay's outcomes. Trimmed records that the floor passes without one count as missed."""

@@ -19,7 +19,7 @@ from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.names import is_hidden
 from holdfast.cluster.state.replay_view import unsettled_between
 from holdfast.errors import FencedError
-from holdfast.storage import cursors, groups, partitions
+from holdfast.storage import archive, cursors, groups, partitions
 from holdfast.storage.cursors import Deletion
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader, Writer
@@ -87,6 +87,8 @@ def count_trim(context: EntryContext, op: log_pb2.TrimOp, topic: TopicRow, start
 def _records_from(row: partitions.IndexRow, first: int) -> int:
     """Count a row's records from an offset on. Inside an archived chunk, the count is an upper bound."""
     skip = max(first - row.base_offset, 0)
+    if row.is_gap:
+        return max(row.count - skip, 0)
     return min(max(row.count - skip, 0) - (row.removed >> skip).bit_count(), row.count - row.removed_count)
 
 
@@ -106,6 +108,8 @@ def count_deletion(context: EntryContext, topic_id: int) -> bool:
     # The topic's own row is gone, and positions depend only on its id and its name.
     topic = TopicRow(topic_id, deletion.topic, len(states), 0, 0, 0, 0)
     kept = {n: state.next_offset - state.start_offset - state.rewrites.removed for n, state in states.items()}
+    for gap in archive.scan_gaps(w, topic_id):
+        kept[gap.partition] += gap.end - gap.first
     filled = [number for number, records in kept.items() if records]
     for name in groups.list_groups(w, deletion.after, budget) if filled else ():
         row = _visible_group(w, name)
@@ -122,6 +126,14 @@ def count_deletion(context: EntryContext, topic_id: int) -> bool:
             return False
     cursors.set_deletion(w, topic_id, None)
     return True
+
+
+def count_gap(context: EntryContext, group: str, topic: TopicRow, count: int) -> None:
+    """Count the offsets of a gap that a group has just passed."""
+    if (row := _visible_group(context.w, group)) is not None:
+        _add(context.w, group, row, count, topic.name, context.time_us)
+        # The coordinator warns the members when it reads the group's row again.
+        context.groups_changed.add(group)
 
 
 def _visible_group(r: Reader, name: str) -> GroupRow | None:

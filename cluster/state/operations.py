@@ -10,6 +10,7 @@ from holdfast.cluster.levels import Feature
 from holdfast.cluster.state import archive_ops
 from holdfast.cluster.state.access import change_access
 from holdfast.cluster.state.append import apply_append
+from holdfast.cluster.state.archive_losses import LOSSES, forget_chunks, report_damage
 from holdfast.cluster.state.audited import audited
 from holdfast.cluster.state.context import ARCHIVE, MEASURING, EntryContext
 from holdfast.cluster.state.erase import erase, erase_step
@@ -141,6 +142,8 @@ OPERATIONS: Mapping[str, Operation] = {
     "start_replay": Operation(start_replay, REPLAYS),
     "change_replay": Operation(change_replay, REPLAYS),
     "cancel_replay": Operation(cancel_replay, REPLAYS),
+    "report_damage": Operation(report_damage, LOSSES),
+    "forget_chunks": Operation(forget_chunks, LOSSES),
     # A change of topics wakes the jobs of every broker, which these two operations need.
     "set_archive": Operation(archive_ops.set_archive, ARCHIVE, Touches.TOPICS),
     "check_archive": Operation(archive_ops.check_archive, ARCHIVE, Touches.TOPICS),

@@ -89,6 +89,7 @@ def restore(
     cluster_id: str | None = None,
     keep_tokens: bool = True,
     archive: Place | None = None,
+    skip_damaged: bool = False,
 ) -> Restored:
     """Fill a new data directory for one broker, the first of a new cluster.
 
@@ -102,6 +103,8 @@ def restore(
         keep_tokens: whether the backup's tokens work again, even those that were revoked since.
         archive: an empty directory or folder of an object store, which becomes the new cluster's archive.
             It is required if a topic uses the archive.
+        skip_damaged: give up the archived records that are missing or damaged in the backup. The result's
+            ``gaps`` lists them.
 
     Raises:
         StorageError: the backup is damaged or incomplete, or lacks the index or the time.
@@ -123,4 +126,5 @@ def restore(
         cluster_id=cluster_id,
         keep_tokens=keep_tokens,
         archive=archive,
+        skip_damaged=skip_damaged,
     )

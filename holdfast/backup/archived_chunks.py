@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import lru_cache
 from typing import IO
 
 from msgspec.structs import replace
 
-from holdfast.backup.catalog import Catalog
-from holdfast.backup.objects import read_object
+from holdfast.backup.catalog import Catalog, DamagedFileError
+from holdfast.backup.objects import damaged_object
 from holdfast.cluster.commands import decode_entry
 from holdfast.errors import StorageError
 from holdfast.storage import archive, chunks, partitions, rewrites, topics
 from holdfast.storage.archive import ChunkRow
-from holdfast.storage.chunks import Packed
+from holdfast.storage.chunks import DamagedChunkError, Packed
 from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Reader
 
@@ -70,29 +71,49 @@ class ArchivedChunks:
                     f"the backup at {self._catalog.target} lacks archive object {chunk.object_number}, which "
                     f"holds offsets {chunk.base_offset} to {chunk.next_offset - 1} of topic {topic.name!r} "
                     f"partition {chunk.partition} at log index {index}; run `holdfast backup verify`, and "
-                    "restore one of the points that `holdfast backup list` shows"
+                    "restore one of the points that `holdfast backup list` shows, or add --skip-damaged"
                 )
 
     def of_object(self, wanted: Sequence[ChunkRow]) -> list[Packed]:
         """Return checked chunks that lie in one object, with at most one request to the backup."""
+        found = self._intact(wanted)
+        if len(found) < len(wanted):
+            raise self._damage(wanted[0])
+        return list(found.values())
+
+    def damaged(self, wanted: Sequence[ChunkRow]) -> list[ChunkRow]:
+        """Return those chunks of one object that are missing or damaged."""
+        found = self._intact(wanted)
+        return [chunk for chunk in wanted if chunk not in found]
+
+    def _intact(self, wanted: Sequence[ChunkRow]) -> dict[ChunkRow, Packed]:
+        name, found = self._catalog.objects.get(wanted[0].object_number), {}
         in_backup = any(chunk.check not in self._spooled for chunk in wanted)
-        whole = read_object(self._catalog, wanted[0].object_number) if in_backup else b""
-        found = [Packed(chunk, self._read(chunk, whole)) for chunk in wanted]
-        for chunk, data in found:
-            chunks.check(chunk, data)
+        whole = self._catalog.target.read(name) if name and in_backup else b""
+        for chunk in wanted:
+            with suppress(DamagedChunkError):
+                chunks.check(chunk, data := self._read(chunk, whole))
+                found[chunk] = Packed(chunk, data)
         return found
+
+    def _damage(self, chunk: ChunkRow) -> DamagedFileError:
+        name = self._catalog.objects.get(chunk.object_number, f"archive object {chunk.object_number}")
+        return damaged_object(self._catalog, name)
 
     def _has(self, chunk: ChunkRow) -> bool:
         return chunk.check in self._spooled or chunk.object_number in self._catalog.objects
 
     def _unpack(self, chunk: ChunkRow) -> list[IndexRow]:
-        return chunks.unpack(chunk, self._read(chunk))
+        try:
+            return chunks.unpack(chunk, self._read(chunk))
+        except DamagedChunkError as error:
+            raise self._damage(chunk) from error
 
-    def _read(self, chunk: ChunkRow, whole: bytes = b"") -> bytes:
+    def _read(self, chunk: ChunkRow, whole: bytes | None = None) -> bytes:
         if chunk.check in self._spooled:
             self._spool.seek(self._spooled[chunk.check])
             return self._spool.read(chunk.length)
-        if whole:
+        if whole is not None:
             return whole[chunk.position : chunk.position + chunk.length]
         name = self._catalog.objects[chunk.object_number]
         return self._catalog.target.read_range(name, chunk.position, chunk.length)

@@ -5,15 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from holdfast.backup.archived_chunks import ArchivedChunks
-from holdfast.cluster.commands import encode_entry, encode_op
-from holdfast.cluster.configuration import Configuration, Member, applied_level
+from holdfast.backup.offline_log import OfflineLog
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.erasure.search import Search
-from holdfast.cluster.levels import level
 from holdfast.cluster.state.erase import covered_topics
-from holdfast.cluster.state.machine import StateMachine
 from holdfast.cluster.state.operations import ERASE
-from holdfast.errors import StorageError
-from holdfast.storage import archive, chunks, configuration, erasures, journal
+from holdfast.storage import archive, chunks, erasures
 from holdfast.storage.port import Store
 from holdfast.v1 import erasures_pb2, log_pb2
 
@@ -31,7 +28,7 @@ def erase_again(
     Returns:
         The number of records that were removed, delayed ones included.
     """
-    log = _OfflineLog(store, time_us, archived)
+    log = _Erasing(store, time_us, archived)
     known = erasures.summary(store.writer()).last_number
     removed = log.finish_erasures()
     for number, definition in copied:
@@ -42,26 +39,18 @@ def erase_again(
         )
         if covered:
             erasure.topics[:] = sorted(covered.intersection(erasure.topics))
-            _raise_level(store, node_id)
+            log.raise_level(ERASE.level, node_id)
             log.apply(encode_op(log_pb2.Op(erase=erasure)))
             removed += log.finish_erasures()
     return removed
 
 
-def _raise_level(store: Store, node_id: str) -> None:
-    """Move data from before an upgrade to the feature level that knows erasures."""
-    w = store.writer()
-    if applied_level(w) < ERASE.level:
-        content = Configuration((Member(node_id),), ERASE.level, level(ERASE.level).release).encode()
-        index = journal.read_meta(w).applied_index
-        configuration.write_applied(w, configuration.StoredConfiguration(index, content))
-
-
-class _OfflineLog:
-    """Appends entries to the log of a store that no broker uses, and applies them at once."""
+class _Erasing(OfflineLog):
+    """Runs erasures in a store that no broker uses."""
 
     def __init__(self, store: Store, time_us: int, archived: ArchivedChunks) -> None:
-        self._store, self._time_us, self._archived = store, time_us, archived
+        super().__init__(store, time_us)
+        self._archived = archived
 
     def finish_erasures(self) -> int:
         """Run all erasures to their end, and return the number of records that were removed."""
@@ -82,21 +71,3 @@ class _OfflineLog:
         for each in packed:
             self._archived.add(each)
         search.swap(chunks.place(self.apply(encode_op(opening)).object_number, packed))
-
-    def apply(self, framed: bytes) -> log_pb2.OpResult:
-        """Append and apply one operation, and return its result.
-
-        Raises:
-            StorageError: the state machine refused it.
-        """
-        w, entry = self._store.writer(), encode_entry(self._time_us, [framed])
-        meta = journal.read_meta(w)
-        index = meta.last_index + 1
-        journal.append(w, index, meta.term, journal.EntryKind.COMMAND, entry)
-        (result,) = StateMachine().apply(w, index, entry).results
-        if result.HasField("error"):
-            raise StorageError(f"an erase cannot be applied to the restored data: {result.error.message}")
-        journal.set_commit(w, index)
-        journal.set_applied(w, index)
-        self._store.commit()
-        return result

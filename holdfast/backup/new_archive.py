@@ -67,6 +67,7 @@ class NewArchive:
             w = store.writer()
             old = [found for at in places[row.number] if (found := archive.chunk_at(w, row.topic_id, *at))]
             packed = source.of_object(old)
+            archive.set_damaged(w, row.number, False)
             for before, after in zip(old, chunks.place(row.number, packed), strict=True):
                 archive.drop_chunk(w, before, now_us)
                 archive.put_chunk(w, after)

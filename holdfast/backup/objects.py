@@ -43,8 +43,20 @@ def read_object(catalog: Catalog, number: int) -> bytes:
     name = catalog.objects[number]
     data = catalog.target.read(name)
     if object_name(number, data) != name:
-        raise DamagedFileError(
-            f"{name} of the backup at {catalog.target} is damaged; delete that file, and the next backup "
-            "copies it again if the archive still has it"
-        )
+        raise damaged_object(catalog, name)
     return data
+
+
+def damaged_object(catalog: Catalog, name: str) -> DamagedFileError:
+    """Build the error for the file of an object, with both ways out."""
+    return DamagedFileError(
+        f"{name} of the backup at {catalog.target} is damaged; `holdfast backup --full` replaces it if the "
+        "archive still has the object, and `holdfast restore --skip-damaged` restores the rest"
+    )
+
+
+def unlist_damaged(catalog: Catalog) -> dict[int, str]:
+    """Take the damaged objects off the catalog's list, so that a broker sends them again; return them."""
+    read = catalog.target.read
+    damaged = [number for number, name in catalog.objects.items() if object_name(number, read(name)) != name]
+    return {number: catalog.objects.pop(number) for number in damaged}

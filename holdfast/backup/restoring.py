@@ -23,8 +23,10 @@ from holdfast.backup.catalog import Catalog, Digest, Point
 from holdfast.backup.erasing import erase_again
 from holdfast.backup.new_archive import NewArchive, check_needs_no_archive, forget_archive
 from holdfast.backup.segments import Entry, read_log, read_tables
+from holdfast.backup.skipping import give_up_damaged
 from holdfast.backup.targets import Target
 from holdfast.backup.times import index_at
+from holdfast.client.model.archive import ArchiveGap
 from holdfast.client.model.times import Time
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.recovery import begin_history
@@ -67,6 +69,7 @@ class Restored:
         erased: the records that were removed, because their keys were erased after that log entry.
         needs_vacuum: the directory may hold bytes of erased records.
         archive: the location of the new cluster's archive; empty: it has none.
+        gaps: the archived records that ``skip_damaged`` has given up.
     """
 
     index: int
@@ -81,6 +84,7 @@ class Restored:
     erased: int = 0
     needs_vacuum: bool = False
     archive: str = ""
+    gaps: tuple[ArchiveGap, ...] = ()
 
 
 def restore(
@@ -94,6 +98,8 @@ def restore(
     report: Report | None = None,
     keep_tokens: bool = True,
     archive: str | os.PathLike[str] | None = None,
+    skip_damaged: bool = False,
+    on_gaps: Callable[[Sequence[ArchiveGap]], None] | None = None,
 ) -> Restored:
     """Fill a new data directory, for the one broker of a new cluster.
 
@@ -107,6 +113,9 @@ def restore(
         keep_tokens: False: none of the tokens of that time works again.
         archive: an empty directory or folder of an object store, which becomes the new cluster's archive.
             It is required if a topic uses the archive.
+        skip_damaged: give up the archived records that are missing or damaged in the backup. The result's
+            ``gaps`` lists them.
+        on_gaps: is called with the gaps before the data is usable, and may raise to end the restore.
 
     Raises:
         StorageError: the backup is incomplete or damaged, or lacks the index or the time.
@@ -139,6 +148,10 @@ def restore(
             time_us, checked = _Restoring(store, catalog, base, index, report, archived).run()
             if new_archive is None:
                 check_needs_no_archive(store.writer())
+            gaps = give_up_damaged(store, archived, node_id, time_us) if skip_damaged else []
+            if gaps and on_gaps is not None:
+                on_gaps(gaps)
+            archived.check_complete(store.writer(), index)
             erased = erase_again(store, copied_erasures, node_id, time_us, archived)
             if new_archive is None:
                 forget_archive(store.writer(), time_us)
@@ -158,6 +171,7 @@ def restore(
             records=sum(state.next_offset - state.start_offset - state.rewrites.removed for state in states),
             cluster=cluster,
             archive=location,
+            gaps=tuple(gaps),
             erased=erased,
             needs_vacuum=erasures.needs_vacuum(w),
             tokens=access.count_tokens(w),
@@ -230,8 +244,6 @@ class _Restoring:
             _check_digests(r, self._base)
         if self._index > self._base.index:
             self._apply()
-        with self._store.read() as r:
-            self._archived.check_complete(r, self._index)
         return self._time_us, self._checked
 
     def _load(self) -> None:

@@ -7,13 +7,14 @@ broker, asks for what follows them.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable
 from contextlib import ExitStack
 
 import grpc
 
 from holdfast.backup.catalog import Catalog, Digest, Point, Segment, ordered, unbroken_from
-from holdfast.backup.objects import ObjectWriter
+from holdfast.backup.objects import ObjectWriter, unlist_damaged
 from holdfast.backup.segments import Entry, LogWriter, TableWriter, check_entry, find_segment, first_of
 from holdfast.backup.targets import Target
 from holdfast.client.transport.connection import Connection
@@ -21,6 +22,8 @@ from holdfast.client.transport.endpoint import GET_STATUS, Endpoint, Method
 from holdfast.common.runs import runs_of
 from holdfast.errors import ClosedError, CorruptBatchError, DeadlineExceededError, InternalError
 from holdfast.v1 import cluster_pb2
+
+logger = logging.getLogger(__name__)
 
 BACKUP: Method[cluster_pb2.BackupRequest, cluster_pb2.BackupPart] = Method(
     "Cluster", "Backup", cluster_pb2.BackupPart
@@ -49,7 +52,7 @@ class Taking:
     Args:
         connection: to the cluster.
         target: where to; its calls are made in worker threads.
-        full: copy the tables though the log leads here from the last ones.
+        full: copy the tables though the log leads here from the last ones, and replace damaged objects.
         report: hears of progress.
     """
 
@@ -81,7 +84,11 @@ class Taking:
             self._alone = await asyncio.to_thread(stack.enter_context, self._target.writing())
             catalog = await asyncio.to_thread(Catalog, self._target, recent=not self._full)
             await asyncio.to_thread(self._adopt, catalog)
+            damaged = await asyncio.to_thread(unlist_damaged, catalog) if self._full else {}
             point = await self._copy(catalog)
+            for number, name in damaged.items():
+                outcome = "was replaced" if number in catalog.objects else "stays; only older points need it"
+                logger.warning("the damaged file %s of the backup %s", name, outcome)
             return await asyncio.to_thread(self._finish, catalog, point)
 
     # -- what is there ---------------------------------------------------------

@@ -14,8 +14,8 @@ def group_missed_in_words(missed: int, last_topic: str, last_at: datetime) -> st
     """Say that records were removed before a group had settled them."""
     records = "1 record" if missed == 1 else f"{missed:,} records"
     return (
-        f"missed {records}, last in {last_topic} at {last_at:%Y-%m-%d %H:%M:%S %Z}: retention or the "
-        "deletion of a topic removed records that the group had not settled"
+        f"missed {records}, last in {last_topic} at {last_at:%Y-%m-%d %H:%M:%S %Z}: retention, the "
+        "deletion of a topic or a loss in the archive removed records that the group had not settled"
     )
 
 

@@ -158,7 +158,7 @@ def of_groups(
     """
     for name, loss in sorted(failing.recent_losses.items()):
         title = f"Group {name} has missed records"
-        advice = f"It has {loss}. Unless you meant that, increase the retention or add workers."
+        advice = f"It has {loss}. If retention was the cause, increase it or add workers."
         yield Finding("warn", title, advice, ("groups", name), command("group describe", name))
     for name, record in stuck.items():
         what = "A record" if record.key is None else f"Key {preview(record.key, 60)}"

@@ -274,7 +274,7 @@ class ChunkCache:
             for chunk in islice(archive.chunks_from(reader, *key, last.next_offset), count):
                 room -= _weight(chunk)
                 is_known = chunk in self._entries or chunk in self._fetches or chunk in self._failures
-                if room < 0 or not (is_known or self._prefetch(chunk)):
+                if room < 0 or not (chunk.is_gap or is_known or self._prefetch(chunk)):
                     return
 
     def _prefetch(self, chunk: ChunkRow) -> bool:

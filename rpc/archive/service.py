@@ -123,7 +123,7 @@ class ArchiveService(Service):
                 )
                 for number in range(request.partition, topic.partitions)
             )
-            chunks = list(islice(rest, _VERIFY_CHUNKS))
+            chunks = list(islice((chunk for chunk in rest if not chunk.is_gap), _VERIFY_CHUNKS))
         if not chunks:
             return pb.VerifyArchiveResponse(done=True)
         checks = [asyncio.create_task(self._damage(chunk, timeout)) for chunk in chunks]

@@ -109,7 +109,9 @@ class Routing(Job):
         name, counts, binding = step.op.name, step.op.counts, step.cursor.binding
         if counts.missed:
             self._warn(
-                name, "missed records", f"retention removed {counts.missed} before the route read them"
+                name,
+                "missed records",
+                f"{counts.missed} expired or were lost from the archive before it read them",
             )
         if counts.errors:
             kept = "are not copied" if binding.dead is None else f"go to {binding.dead.name}"

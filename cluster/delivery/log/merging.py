@@ -125,7 +125,7 @@ class MergedLog:
             try:
                 if window is None or may_lie_in(window, row):
                     max_bytes -= size_with_blanks(row) if self._with_blanks else size_when_read(reader, row)
-                    if max_bytes < 0 and stops:
+                    if (max_bytes < 0 or row.is_gap) and stops:
                         break
                 if span not in scans:
                     max_rows -= _OPENING_ROWS
@@ -168,6 +168,7 @@ class MergedLog:
                 window=self._window,
                 joins=self._joins,
                 with_blanks=self._with_blanks,
+                stops_at_gap=True,
             )
             if step is None or (step.next_offset == offset and not step.finished):
                 raise _missing(reader, span.ref, offset)

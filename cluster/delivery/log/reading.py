@@ -14,15 +14,19 @@ import msgspec
 
 from holdfast.cluster.delivery.log.slices import Slice, fetching_within, join_following, may_lie_in
 from holdfast.common.time_window import TimeWindow
-from holdfast.errors import UnknownTopicError
+from holdfast.errors import StorageError, UnknownTopicError
 from holdfast.records import BatchCutter, decode_batch, uncompressed_size
-from holdfast.storage import partitions, rewrites
+from holdfast.storage import archive, partitions, rewrites
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
 #: The bytes that a run counts beside its batch: its place in a message, with a topic's name.
 _RUN_OVERHEAD = 300
+
+
+class GapError(StorageError):
+    """Says that a replay has reached archived records that were lost and given up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +65,7 @@ def read_step(
     window: TimeWindow | None = None,
     with_blanks: bool = False,
     joins: bool = False,
+    stops_at_gap: bool = False,
 ) -> Step | None:
     """Read the next batches from ``offset`` on; return None if the partition does not exist.
 
@@ -74,6 +79,7 @@ def read_step(
         max_rows: bound on index rows looked at.
         with_blanks: give a batch that has lost records as it is stored, with blank records in their place.
         joins: give consecutive small batches as one slice.
+        stops_at_gap: end the step before a gap of the archive, and raise ``GapError`` at the gap.
 
     Raises:
         DamagedRowError: the batch at ``offset`` is damaged. Batches before a
@@ -105,6 +111,10 @@ def read_step(
             step.next_offset = min(row.next_offset, limit)
             continue
         if row.is_hole:
+            if stops_at_gap and row.is_gap:
+                if step.slices:
+                    return step
+                raise _gap_error(reader, ref, row)
             step.next_offset = min(row.next_offset, limit)
             continue
         if step.slices and step.bytes + size_with_blanks(row) > max_bytes:
@@ -207,6 +217,20 @@ def _add_runs(step: Step, stored: Slice, max_bytes: int) -> None:
         step.bytes += len(data) + _RUN_OVERHEAD
         step.records += end - first
     step.next_offset = stored.last + 1
+
+
+def _gap_error(reader: Reader, ref: PartitionRef, row: partitions.IndexRow) -> GapError:
+    first, end = row.base_offset, row.next_offset
+    for gap in archive.scan_gaps(reader, ref.topic_id, ref.partition, end):
+        if (gap.partition, gap.first) != (ref.partition, end):
+            break
+        end = gap.end
+    place = {"topic": ref.topic, "partition": str(ref.partition)}
+    return GapError(
+        f"topic {ref.topic!r} partition {ref.partition} offsets {first} to {end - 1} were lost from the "
+        f"archive and given up; replay this partition from offset {end} on",
+        metadata=place | {"offset": str(first), "archived_offset": str(first), "next_offset": str(end)},
+    )
 
 
 def _damaged(ref: PartitionRef, offset: int, error: DamagedRowError) -> DamagedRowError:

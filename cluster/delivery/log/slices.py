@@ -71,6 +71,8 @@ class Slice(msgspec.Struct, frozen=True, gc=False):
 def may_lie_in(window: TimeWindow, row: IndexRow) -> bool:
     """Tell whether a record of a batch can lie in a window."""
     if window.basis == "append":
+        if row.chunk is not None and row.is_gap:
+            return window.overlaps(row.chunk.first_append_us, row.append_time_us)
         return window.contains(row.append_time_us)
     return window.overlaps(row.min_timestamp_us, row.max_timestamp_us)
 
@@ -166,7 +168,7 @@ def _small_rows(
         for row in partitions.rows_from(reader, head.topic_id, head.partition, end):
             if row.base_offset != end or row.removed or row.length > SMALL_BYTES:
                 return
-            if not row.length and row.count > max_hole:
+            if not row.length and (row.count > max_hole or row.is_gap):
                 return
             end += row.count
             room -= row.length

@@ -119,7 +119,18 @@ class Window:
         # A late event may lie at any offset, and a reader that follows may not have reached its end yet.
         if kind == "time_us" and (follow or self._basis == "record"):
             return None
-        return self._offset(reader, ref, state, self._end)
+        stop = self._offset(reader, ref, state, self._end)
+        # Nobody knows at which offset of a gap a time or a cut lies, so the window includes the whole gap.
+        gap = (
+            archive.chunk_at(reader, ref.topic_id, ref.partition, stop)
+            if kind in ("cut", "time_us")
+            else None
+        )
+        if gap is None or not gap.is_gap:
+            return stop
+        if kind == "cut":
+            return gap.next_offset if gap.first_appended_at <= self._end.cut.index else stop
+        return gap.next_offset if gap.first_append_us < self._end.time_us else stop
 
     def stored_stop(self, reader: Reader, ref: PartitionRef, state: PartitionState, rows: int) -> int:
         """Return an offset behind all stored records of the window.

@@ -7,6 +7,8 @@ import difflib
 import shlex
 import sys
 import time as clock
+from collections.abc import Sequence
+from dataclasses import asdict
 from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -14,14 +16,17 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from typer.core import TyperGroup
 
+from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json
 from holdfast.cli.framework.times import parse_duration, parse_moment
+from holdfast.cli.output.gaps import describe_ranges
 from holdfast.cli.output.printing import note, say
 from holdfast.common.portability import require_broker_system
 from holdfast.text.sizes import counted, human_bytes
 
 if TYPE_CHECKING:
     import holdfast
+    from holdfast import ArchiveGap
     from holdfast.backup.catalog import Point
     from holdfast.backup.pruning import Pruned
 
@@ -64,7 +69,9 @@ def take(
     full: Annotated[
         bool,
         typer.Option(
-            "--full", help="Also copy all tables, so that a restore does not have to apply the log."
+            "--full",
+            help="Also copy all tables, so that a restore does not have to apply the log, and "
+            "replace damaged copies of archive objects.",
         ),
     ] = False,
     every: Annotated[
@@ -311,6 +318,14 @@ def restore(
             "topic uses the archive.",
         ),
     ] = None,
+    skip_damaged: Annotated[
+        bool,
+        typer.Option(
+            "--skip-damaged",
+            help="Leave out the archived records that are missing or damaged in the backup, and list them.",
+        ),
+    ] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     without_tokens: Annotated[
         bool,
         typer.Option(
@@ -335,6 +350,15 @@ def restore(
     if time_us is not None and index is not None:
         raise typer.BadParameter("give --index or --time, not both.", param_hint="'--index'")
     shown = _Shown("log index", size=False)
+
+    def ask(gaps: Sequence[ArchiveGap]) -> None:
+        shown.clear()
+        # The backup stays as it is, so for a script the option is consent enough.
+        if not yes and sys.stdin.isatty():
+            for line in describe_ranges(gaps):
+                note(f"missing or damaged in the backup: {line}")
+            confirm(yes, "", "Restore without these records?", "the restore was not finished")
+
     try:
         done = restoring.restore(
             open_target(place),
@@ -346,6 +370,8 @@ def restore(
             report=shown.show,
             keep_tokens=not without_tokens,
             archive=archive,
+            skip_damaged=skip_damaged,
+            on_gaps=ask,
         )
     finally:
         shown.clear()
@@ -364,6 +390,7 @@ def restore(
                 "records": done.records,
                 "data_dir": str(data_dir),
                 "archive": done.archive,
+                "gaps": [asdict(gap) for gap in done.gaps],
                 "node_id": node_id,
                 "cluster_id": done.cluster,
             }
@@ -374,6 +401,8 @@ def restore(
         f"{counted(done.records, 'record')} in {counted(done.partitions, 'partition')}"
     )
     say(f"the data up to log index {done.checked} matches the checksums that the cluster reported")
+    for line in describe_ranges(done.gaps):
+        say(f"gap: {line} were not restored, because they are missing or damaged in the backup")
     if done.archive:
         say(f"the archive of the new cluster is {done.archive}")
     elif archive is not None:

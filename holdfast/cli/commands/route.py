@@ -172,6 +172,12 @@ def seek(
             "--to", metavar="POSITION", help="The new position: earliest, latest, a cut, a time or an offset."
         ),
     ],
+    partitions: Annotated[
+        list[int] | None,
+        typer.Option(
+            "--partition", min=0, metavar="N", help="Move only this partition, to an offset. May be repeated."
+        ),
+    ] = None,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = _TIMEOUT,
@@ -185,7 +191,12 @@ def seek(
     from holdfast.cli.framework.session import with_client
 
     place = to_place(parse_position(to, "--to"))
-    effect = f"route {name} will copy all matches from {to} on, including those that it has copied before"
+    where = "every partition"
+    if partitions:
+        if not isinstance(place, int):
+            raise typer.BadParameter("it needs an offset as --to.", param_hint="'--partition'")
+        place, where = dict.fromkeys(partitions, place), f"partition {', '.join(map(str, partitions))}"
+    effect = f"route {name} will copy all matches from {to} on in {where}, including those that it has copied before"
     confirm(yes, effect, f"The {effect}. Move it?", "nothing was moved")
     route = with_client(endpoints, lambda bus: bus.seek_route(name, place, timeout=timeout))
     if as_json:

@@ -26,7 +26,7 @@ class BackupCalls(Calls):
         Args:
             place: a directory, or the URL of an object store such as ``s3://bucket/folder``.
             full: also copy the complete state, so that a restore need not apply the log since the last
-                backup.
+                backup. Also read the copies of archive objects, and replace the damaged ones.
             report: called with the bytes received so far.
 
         Raises:

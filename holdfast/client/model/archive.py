@@ -8,6 +8,23 @@ from dataclasses import dataclass
 from holdfast.v1 import archive_pb2 as pb
 
 
+@dataclass(frozen=True, slots=True, order=True)
+class ArchiveGap:
+    """Names archived records that were lost and given up.
+
+    Attributes:
+        end_offset: the offset after the last of these records.
+        time_us: when they were given up, in microseconds since the Unix epoch. A restore gives the time of
+            the restored state.
+    """
+
+    topic: str
+    partition: int
+    start_offset: int
+    end_offset: int
+    time_us: int
+
+
 @dataclass(frozen=True, slots=True)
 class ArchivedTopic:
     """Says how much of a topic is in the archive, and how much waits for it.

@@ -14,6 +14,7 @@ from holdfast.cluster.cuts import Reached, check_offsets
 from holdfast.cluster.delivery.events import BatchDamaged, RecordsDelivered
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import (
+    GapError,
     PartitionRef,
     read_step,
     topic_deleted,
@@ -265,7 +266,7 @@ class ReplayService(Service):
             with self._store.read() as reader:
                 message = reading.read(reader, egress)
         except StorageError as error:
-            if self._emit is not None and "offset" in error.metadata:
+            if self._emit is not None and "offset" in error.metadata and not isinstance(error, GapError):
                 facts = error.metadata
                 self._emit(BatchDamaged(reading.topic.name, int(facts["partition"]), int(facts["offset"])))
             raise
@@ -278,7 +279,7 @@ class ReplayService(Service):
             message = reading.next_message(reader, egress.allowance(reading.max_bytes))
         except StorageError as error:
             facts = error.metadata
-            if self._emit is not None and "offset" in facts:
+            if self._emit is not None and "offset" in facts and not isinstance(error, GapError):
                 topic = facts.get("topic") or reading.names[int(facts["topic_id"])]
                 self._emit(BatchDamaged(topic, int(facts["partition"]), int(facts["offset"])))
             raise
@@ -378,7 +379,7 @@ class _Reading:
             except NotLoadedError as miss:
                 self.cold = self.cold or miss.chunk
                 continue
-            except DamagedRowError:
+            except (DamagedRowError, GapError):
                 if not moved:
                     raise
                 # What was read of other partitions goes first; this one is next.
@@ -427,6 +428,7 @@ class _Reading:
             max_records=1 << 62,
             max_rows=rows,
             window=self._window.times,
+            stops_at_gap=True,
             with_blanks=self._request.skips_blanks or (self._request.skips_removed and self._decoder is None),
             joins=self._request.joins or self._decoder is not None,
         )
