@@ -47,6 +47,7 @@ if TYPE_CHECKING:
         ArchiveGap,
         ArchiveReport,
         ArchiveStatus,
+        DamagedObject,
     )
     from holdfast.client.model.backlog import BacklogLimit, GroupBacklog
     from holdfast.client.model.bookmark import Bookmark
@@ -189,6 +190,7 @@ _HOMES = {
         "ArchiveReport",
         "ArchiveStatus",
         "ArchivedTopic",
+        "DamagedObject",
     ),
     "client.model.schemas": ("SchemaInfo", "SchemaProblem", "SchemaReport"),
     "client.blocking.client": ("SyncClient", "SyncSubscription", "connect_sync"),
@@ -242,6 +244,7 @@ __all__ = [
     "Condition",
     "Context",
     "Cut",
+    "DamagedObject",
     "DeadLetter",
     "DeadLetterFilter",
     "Delayed",

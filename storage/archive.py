@@ -277,6 +277,12 @@ def read_object(r: Reader, number: int) -> ObjectRow | None:
     return None if value is None else _decode_object(number, value)
 
 
+def used_object(r: Reader, number: int) -> ObjectRow | None:
+    """Return an object's row if a chunk refers to it."""
+    row = read_object(r, number)
+    return row if row is not None and row.used else None
+
+
 def object_of(r: Reader, chunk: ChunkRow) -> ObjectRow:
     """Return the object of a chunk that was read from the same snapshot.
 

@@ -10,6 +10,7 @@ import os
 import sys
 import tempfile
 import time
+from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -61,11 +62,14 @@ class _Handler(BaseHTTPRequestHandler):
         self._answer("", HTTPStatus.NO_CONTENT)
 
     def _list(self, prefix: str) -> None:
-        names = sorted(path.name for path in self.server.directory.glob(f"{self._file(prefix).name}*"))
+        sizes = {}
+        for path in self.server.directory.glob(f"{self._file(prefix).name}*"):
+            with suppress(FileNotFoundError):
+                sizes[path.name] = path.stat().st_size
         contents = "".join(
-            f"<Contents><Key>{unquote(name.removeprefix(_PREFIX))}</Key><Size>0</Size>"
+            f"<Contents><Key>{unquote(name.removeprefix(_PREFIX))}</Key><Size>{size}</Size>"
             "<LastModified>2000-01-01T00:00:00Z</LastModified></Contents>"
-            for name in names
+            for name, size in sorted(sizes.items())
         )
         self._answer(f"<ListBucketResult>{contents}</ListBucketResult>")
 

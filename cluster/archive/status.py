@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import islice
+
 from holdfast.cluster.archive.ownership import may_delete, unconfirmed
 from holdfast.cluster.archive.planning import stays_local, waiting
 from holdfast.cluster.configuration import applied_configuration
@@ -9,6 +11,8 @@ from holdfast.storage import archive
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import archive_pb2 as pb
+
+_MAX_GAPS = 100
 
 
 def describe_location(r: Reader) -> pb.ArchiveStatus:
@@ -29,7 +33,8 @@ def describe_location(r: Reader) -> pb.ArchiveStatus:
 def describe_topic(r: Reader, topic: TopicRow, now_us: int) -> pb.ArchivedTopic | None:
     """Return what of a topic is archived and what waits, or None if the topic does not use the archive."""
     totals = archive.totals(r, topic.id)
-    if not (topic.archive_after_ms or totals.stored):
+    gaps = list(islice(archive.scan_gaps(r, topic.id), _MAX_GAPS))
+    if not (topic.archive_after_ms or totals.stored or gaps):
         return None
     due = waiting(r, topic, now_us)
     return pb.ArchivedTopic(
@@ -41,4 +46,12 @@ def describe_topic(r: Reader, topic: TopicRow, now_us: int) -> pb.ArchivedTopic 
         waiting_bytes=due.size,
         waiting_ms=(now_us - due.since_us) // 1_000 if due.records else 0,
         stays_local=stays_local(r, topic),
+        gaps=map(describe_gap, gaps),
+    )
+
+
+def describe_gap(gap: archive.Gap) -> pb.ArchiveGap:
+    """Return the wire form of a gap."""
+    return pb.ArchiveGap(
+        partition=gap.partition, start_offset=gap.first, end_offset=gap.end, time_us=gap.at_us
     )

@@ -25,7 +25,7 @@ def report_damage(context: EntryContext, op: log_pb2.ReportDamageOp) -> log_pb2.
     if len(op.damaged) + len(op.intact) > MAX_SETTLED:
         raise InvalidArgumentError(f"an operation reports at most {MAX_SETTLED} objects")
     for number in op.damaged:
-        if (row := archive.read_object(context.w, number)) is not None and row.used:
+        if archive.used_object(context.w, number):
             archive.set_damaged(context.w, number, True)
     for number in op.intact:
         archive.set_damaged(context.w, number, False)

@@ -61,6 +61,13 @@ groups:
           summary: 'Broker {{ $labels.instance }} cannot use the archive'
           description: 'Old records stay on the disks, or their readers wait. For the cause, run: holdfast archive status'
 
+      - alert: HoldfastArchiveDamaged
+        expr: max(holdfast_archive_damaged_objects) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'Objects of the archive are missing or damaged'
+          description: 'Their records cannot be read, and backups and erases may fail. Run: holdfast archive verify'
+
       - alert: HoldfastArchiveBehind
         expr: max by (topic) (holdfast_archive_lag_seconds) > 7200
         for: 15m

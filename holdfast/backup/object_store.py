@@ -87,10 +87,13 @@ class ObjectStore(Target):
             self._note_version(self._obstore.put(self._store, name, data, use_multipart=False)["version"])
 
     def names(self, folder: str = "") -> list[str]:
+        return sorted(self.sizes(folder))
+
+    def sizes(self, folder: str = "") -> dict[str, int]:
         with self._request("list", folder):
             pages = self._obstore.list(self._store, folder or None)
             # A folder that somebody created in a web console is an object without a name.
-            return sorted(item["path"] for page in pages for item in page if item["path"])
+            return {item["path"]: item["size"] for page in pages for item in page if item["path"]}
 
     def delete(self, name: str) -> None:
         with self._request("delete", name):

@@ -67,6 +67,10 @@ class Target(Protocol):
         """Names of all files, or of those in a folder, sorted."""
         ...
 
+    def sizes(self) -> dict[str, int]:
+        """List all files with their sizes."""
+        ...
+
     def delete(self, name: str) -> None: ...
 
     def remove_unfinished(self) -> None:
@@ -185,6 +189,17 @@ class Directory(Target):
 
     def names(self, folder: str = "") -> list[str]:
         return sorted(name for name in self._walk(folder) if name != _LOCK and not _is_unfinished(name))
+
+    def sizes(self) -> dict[str, int]:
+        found = {}
+        for name in self.names():
+            try:
+                found[name] = (self._path / name).stat().st_size
+            except FileNotFoundError:
+                continue  # The file was deleted during the listing.
+            except OSError as error:
+                raise self._failure("list", name, error) from error
+        return found
 
     def remove_unfinished(self) -> None:
         for name in filter(_is_unfinished, self._walk("")):

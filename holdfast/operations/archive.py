@@ -10,6 +10,10 @@ from holdfast.text.rounding import duration
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 
+WAYS_OUT = (
+    "put objects back with `holdfast archive repair --from BACKUP`, or give their records up with "
+    "`holdfast archive forget TOPIC`"
+)
 #: The leader collects due records for up to an hour, so a shorter wait is normal.
 _BEHIND_SECONDS = 2 * 3600
 
@@ -19,10 +23,15 @@ def of_archive(status: ArchiveStatus) -> Iterator[Finding]:
     for node_id, reason in status.unconfirmed.items():
         advice = f"Check its credentials and mounts. The cause: {reason}"
         yield _warning(f"Broker {node_id} cannot read the archive", advice)
-    if status.problem:
+    if status.only_deletions_fail:
+        yield _warning("Expired archive objects are not deleted yet", f"The cause: {status.problem}")
+    elif status.problem:
         yield _warning("Archiving fails", f"Records stay on the brokers' disks. The cause: {status.problem}")
     if status.read_problem:
-        yield _warning("Readers cannot get archived records", f"The cause: {status.read_problem}")
+        advice = f"The cause: {status.read_problem}"
+        if status.damaged_objects:
+            advice += f". The archive has lost {counted(status.damaged_objects, 'object')}; {WAYS_OUT}."
+        yield _warning("Readers cannot get archived records", advice)
     latest = max(status.topics, key=lambda topic: topic.waiting_seconds, default=None)
     if latest is not None and latest.waiting_seconds > _BEHIND_SECONDS:
         title = f"The archive of {latest.name} is {duration(latest.waiting_seconds)} behind"

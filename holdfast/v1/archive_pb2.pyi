@@ -6,12 +6,14 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class SetArchiveRequest(_message.Message):
-    __slots__ = ("location", "take_over")
+    __slots__ = ("location", "take_over", "lost")
     LOCATION_FIELD_NUMBER: _ClassVar[int]
     TAKE_OVER_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
     location: str
     take_over: bool
-    def __init__(self, location: _Optional[str] = ..., take_over: bool = ...) -> None: ...
+    lost: bool
+    def __init__(self, location: _Optional[str] = ..., take_over: bool = ..., lost: bool = ...) -> None: ...
 
 class SetArchiveResponse(_message.Message):
     __slots__ = ()
@@ -22,7 +24,7 @@ class GetArchiveStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ArchiveStatus(_message.Message):
-    __slots__ = ("location", "unconfirmed", "problem", "topics", "expired_objects", "inherited_objects", "read_problem", "unknown_objects")
+    __slots__ = ("location", "unconfirmed", "problem", "topics", "expired_objects", "inherited_objects", "read_problem", "unknown_objects", "damaged_objects", "only_deletions_fail")
     class UnconfirmedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +40,8 @@ class ArchiveStatus(_message.Message):
     INHERITED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     READ_PROBLEM_FIELD_NUMBER: _ClassVar[int]
     UNKNOWN_OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    DAMAGED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    ONLY_DELETIONS_FAIL_FIELD_NUMBER: _ClassVar[int]
     location: str
     unconfirmed: _containers.ScalarMap[str, str]
     problem: str
@@ -46,10 +50,12 @@ class ArchiveStatus(_message.Message):
     inherited_objects: int
     read_problem: str
     unknown_objects: int
-    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ..., read_problem: _Optional[str] = ..., unknown_objects: _Optional[int] = ...) -> None: ...
+    damaged_objects: int
+    only_deletions_fail: bool
+    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ..., read_problem: _Optional[str] = ..., unknown_objects: _Optional[int] = ..., damaged_objects: _Optional[int] = ..., only_deletions_fail: bool = ...) -> None: ...
 
 class ArchivedTopic(_message.Message):
-    __slots__ = ("name", "archive_after_ms", "records", "stored_bytes", "waiting_records", "waiting_bytes", "waiting_ms", "stays_local")
+    __slots__ = ("name", "archive_after_ms", "records", "stored_bytes", "waiting_records", "waiting_bytes", "waiting_ms", "stays_local", "gaps")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ARCHIVE_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -58,6 +64,7 @@ class ArchivedTopic(_message.Message):
     WAITING_BYTES_FIELD_NUMBER: _ClassVar[int]
     WAITING_MS_FIELD_NUMBER: _ClassVar[int]
     STAYS_LOCAL_FIELD_NUMBER: _ClassVar[int]
+    GAPS_FIELD_NUMBER: _ClassVar[int]
     name: str
     archive_after_ms: int
     records: int
@@ -66,7 +73,8 @@ class ArchivedTopic(_message.Message):
     waiting_bytes: int
     waiting_ms: int
     stays_local: str
-    def __init__(self, name: _Optional[str] = ..., archive_after_ms: _Optional[int] = ..., records: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., waiting_records: _Optional[int] = ..., waiting_bytes: _Optional[int] = ..., waiting_ms: _Optional[int] = ..., stays_local: _Optional[str] = ...) -> None: ...
+    gaps: _containers.RepeatedCompositeFieldContainer[ArchiveGap]
+    def __init__(self, name: _Optional[str] = ..., archive_after_ms: _Optional[int] = ..., records: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., waiting_records: _Optional[int] = ..., waiting_bytes: _Optional[int] = ..., waiting_ms: _Optional[int] = ..., stays_local: _Optional[str] = ..., gaps: _Optional[_Iterable[_Union[ArchiveGap, _Mapping]]] = ...) -> None: ...
 
 class ListUnknownObjectsRequest(_message.Message):
     __slots__ = ("after",)
@@ -93,30 +101,85 @@ class DeleteUnknownObjectsResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class VerifyArchiveRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset")
+    __slots__ = ("topic", "partition", "offset", "without_marker")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
+    WITHOUT_MARKER_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     offset: int
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
+    without_marker: bool
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., without_marker: bool = ...) -> None: ...
 
 class VerifyArchiveResponse(_message.Message):
-    __slots__ = ("done", "partition", "offset", "records", "stored_bytes", "damage")
+    __slots__ = ("done", "partition", "offset", "records", "stored_bytes", "damage", "damaged_objects", "marker_missing")
+    class DamagedObjectsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: str
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[str] = ...) -> None: ...
     DONE_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     STORED_BYTES_FIELD_NUMBER: _ClassVar[int]
     DAMAGE_FIELD_NUMBER: _ClassVar[int]
+    DAMAGED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    MARKER_MISSING_FIELD_NUMBER: _ClassVar[int]
     done: bool
     partition: int
     offset: int
     records: int
     stored_bytes: int
     damage: _containers.RepeatedCompositeFieldContainer[ArchiveDamage]
-    def __init__(self, done: bool = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., records: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., damage: _Optional[_Iterable[_Union[ArchiveDamage, _Mapping]]] = ...) -> None: ...
+    damaged_objects: _containers.ScalarMap[int, str]
+    marker_missing: bool
+    def __init__(self, done: bool = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., records: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., damage: _Optional[_Iterable[_Union[ArchiveDamage, _Mapping]]] = ..., damaged_objects: _Optional[_Mapping[int, str]] = ..., marker_missing: bool = ...) -> None: ...
+
+class RepairObjectRequest(_message.Message):
+    __slots__ = ("object_number", "data")
+    OBJECT_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    object_number: int
+    data: bytes
+    def __init__(self, object_number: _Optional[int] = ..., data: _Optional[bytes] = ...) -> None: ...
+
+class RepairObjectResponse(_message.Message):
+    __slots__ = ("mismatch",)
+    MISMATCH_FIELD_NUMBER: _ClassVar[int]
+    mismatch: bool
+    def __init__(self, mismatch: bool = ...) -> None: ...
+
+class ForgetRecordsRequest(_message.Message):
+    __slots__ = ("topic", "object_number", "ranges")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    OBJECT_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    RANGES_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    object_number: int
+    ranges: _containers.RepeatedCompositeFieldContainer[ArchiveDamage]
+    def __init__(self, topic: _Optional[str] = ..., object_number: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[ArchiveDamage, _Mapping]]] = ...) -> None: ...
+
+class ForgetRecordsResponse(_message.Message):
+    __slots__ = ("gaps",)
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    gaps: _containers.RepeatedCompositeFieldContainer[ArchiveGap]
+    def __init__(self, gaps: _Optional[_Iterable[_Union[ArchiveGap, _Mapping]]] = ...) -> None: ...
+
+class ArchiveGap(_message.Message):
+    __slots__ = ("partition", "start_offset", "end_offset", "time_us")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    START_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    END_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    TIME_US_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    start_offset: int
+    end_offset: int
+    time_us: int
+    def __init__(self, partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., time_us: _Optional[int] = ...) -> None: ...
 
 class ArchiveDamage(_message.Message):
     __slots__ = ("partition", "start_offset", "end_offset", "object_name", "problem")

@@ -50,6 +50,16 @@ class ArchiveStub(object):
                 request_serializer=holdfast_dot_v1_dot_archive__pb2.VerifyArchiveRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_archive__pb2.VerifyArchiveResponse.FromString,
                 _registered_method=True)
+        self.RepairObject = channel.unary_unary(
+                '/holdfast.v1.Archive/RepairObject',
+                request_serializer=holdfast_dot_v1_dot_archive__pb2.RepairObjectRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_archive__pb2.RepairObjectResponse.FromString,
+                _registered_method=True)
+        self.ForgetRecords = channel.unary_unary(
+                '/holdfast.v1.Archive/ForgetRecords',
+                request_serializer=holdfast_dot_v1_dot_archive__pb2.ForgetRecordsRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_archive__pb2.ForgetRecordsResponse.FromString,
+                _registered_method=True)
         self.ListUnknownObjects = channel.unary_unary(
                 '/holdfast.v1.Archive/ListUnknownObjects',
                 request_serializer=holdfast_dot_v1_dot_archive__pb2.ListUnknownObjectsRequest.SerializeToString,
@@ -88,6 +98,21 @@ class ArchiveServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RepairObject(self, request, context):
+        """Puts back an object that is missing or damaged. Takes `manage` on the cluster.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ForgetRecords(self, request, context):
+        """Gives up records of an object that is missing or damaged, and moves its other records to a new object.
+        From feature level 6 on. Takes `manage` on the topic.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListUnknownObjects(self, request, context):
         """Lists the location, and returns the objects that the cluster's log does not know. No broker deletes
         these by itself. Takes `manage` on the cluster.
@@ -120,6 +145,16 @@ def add_ArchiveServicer_to_server(servicer, server):
                     servicer.VerifyArchive,
                     request_deserializer=holdfast_dot_v1_dot_archive__pb2.VerifyArchiveRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_archive__pb2.VerifyArchiveResponse.SerializeToString,
+            ),
+            'RepairObject': grpc.unary_unary_rpc_method_handler(
+                    servicer.RepairObject,
+                    request_deserializer=holdfast_dot_v1_dot_archive__pb2.RepairObjectRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_archive__pb2.RepairObjectResponse.SerializeToString,
+            ),
+            'ForgetRecords': grpc.unary_unary_rpc_method_handler(
+                    servicer.ForgetRecords,
+                    request_deserializer=holdfast_dot_v1_dot_archive__pb2.ForgetRecordsRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_archive__pb2.ForgetRecordsResponse.SerializeToString,
             ),
             'ListUnknownObjects': grpc.unary_unary_rpc_method_handler(
                     servicer.ListUnknownObjects,
@@ -214,6 +249,60 @@ class Archive(object):
             '/holdfast.v1.Archive/VerifyArchive',
             holdfast_dot_v1_dot_archive__pb2.VerifyArchiveRequest.SerializeToString,
             holdfast_dot_v1_dot_archive__pb2.VerifyArchiveResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RepairObject(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Archive/RepairObject',
+            holdfast_dot_v1_dot_archive__pb2.RepairObjectRequest.SerializeToString,
+            holdfast_dot_v1_dot_archive__pb2.RepairObjectResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ForgetRecords(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Archive/ForgetRecords',
+            holdfast_dot_v1_dot_archive__pb2.ForgetRecordsRequest.SerializeToString,
+            holdfast_dot_v1_dot_archive__pb2.ForgetRecordsResponse.FromString,
             options,
             channel_credentials,
             insecure,

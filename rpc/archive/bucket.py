@@ -49,6 +49,10 @@ class Bucket(Protocol):
         """List the full names of all objects below a folder."""
         ...
 
+    async def sizes(self) -> dict[str, int]:
+        """List all objects with their sizes."""
+        ...
+
 
 def open_bucket(url: str) -> Bucket:
     """Return the bucket that a path or a URL names, without making a request.
@@ -79,6 +83,9 @@ class _TargetBucket:
 
     async def names(self, folder: str = "") -> list[str]:
         return await self._call(lambda: self._target.names(folder))
+
+    async def sizes(self) -> dict[str, int]:
+        return await self._call(self._target.sizes)
 
     async def _call(self, request: Callable[[], _T], *, reads: bool = False) -> _T:
         if not self._slots.acquire(blocking=False):
@@ -146,6 +153,9 @@ class MemoryBucket:
         await self.before("names", folder)
         return sorted(name for name in self.objects if not folder or name.startswith(f"{folder}/"))
 
+    async def sizes(self) -> dict[str, int]:
+        return {name: len(self.objects[name]) for name in await self.names()}
+
 
 class MeteredBucket:
     """Emits an event for each request to another bucket."""
@@ -164,6 +174,9 @@ class MeteredBucket:
 
     async def names(self, folder: str = "") -> list[str]:
         return await self._measure("names", self._bucket.names(folder))
+
+    async def sizes(self) -> dict[str, int]:
+        return await self._measure("names", self._bucket.sizes())
 
     async def _measure(self, method: str, request: Awaitable[_T], sent: int = 0) -> _T:
         began = self._clock.monotonic()

@@ -102,6 +102,10 @@ class ChunkCache:
         _, message, until = self._last_failure
         return message if message and self._loop.time() < until else ""
 
+    def clear_problem(self) -> None:
+        """Stop reporting the last failed fetch."""
+        self._last_failure = None, "", 0.0
+
     def rows(self, chunk: ChunkRow) -> Rows:
         """Return a chunk's rows, as the store's ``ChunkSource``. A miss begins a fetch if there is room.
 
@@ -213,7 +217,7 @@ class ChunkCache:
         finally:
             del self._fetches[chunk]
         if self._last_failure[0] == chunk:
-            self._last_failure = None, "", 0.0
+            self.clear_problem()
         if rows:
             self._add(chunk, rows)
         self._wake(chunk)

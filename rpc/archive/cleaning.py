@@ -20,6 +20,7 @@ from holdfast.errors import (
     FailedPreconditionError,
     UnavailableError,
 )
+from holdfast.rpc.archive.damage import Damage
 from holdfast.rpc.archive.location import Location
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, StepDriver
@@ -51,6 +52,7 @@ class Cleaner:
     def __init__(
         self,
         location: Location,
+        damage: Damage,
         bridge: EngineBridge,
         steps: StepDriver,
         clock: Clock,
@@ -59,6 +61,7 @@ class Cleaner:
     ) -> None:
         self._location, self._bridge, self._steps, self._clock = location, bridge, steps, clock
         self._delete_after_us, self._peers = 1_000 * delete_after_ms, peers
+        self._damage = damage
         self.writing = asyncio.Lock()
         self.unknown_objects = 0
         self._listed_at = -math.inf
@@ -155,7 +158,10 @@ class Cleaner:
     async def find_unknown(self) -> list[str]:
         """List the objects that have no row, in all folders. They may be another cluster's only copy."""
         await self._location.check_marker()
-        unknown = await self._without_row(await self._location.bucket().names())
+        needed = await self._location.scan(lambda r: [row for row in archive.scan_objects(r) if row.used])
+        sizes = await self._location.bucket().sizes()
+        await self._damage.compare(needed, sizes)
+        unknown = await self._without_row(sorted(sizes))
         self._listed_at, self.unknown_objects = self._clock.monotonic(), len(unknown)
         return unknown
 

@@ -21,6 +21,7 @@ from holdfast.errors import (
 )
 from holdfast.rpc.archive.bucket import Bucket, MissingObjectError
 from holdfast.rpc.archive.cleaning import Cleaner
+from holdfast.rpc.archive.damage import Damage
 from holdfast.rpc.archive.location import Location
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.common.steps import StepDriver
@@ -28,11 +29,8 @@ from holdfast.storage import archive, chunks, topics
 from holdfast.storage.archive import ChunkRow, ObjectRow
 from holdfast.storage.chunks import DamagedChunkError, Packed
 from holdfast.storage.partitions import IndexRow
-from holdfast.storage.port import Reader, Store
+from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
-
-#: A broker remembers this many damaged chunks. The status names one of them, and a verify lists them.
-_MAX_DAMAGED = 100
 
 
 class Archive(Location):
@@ -40,6 +38,7 @@ class Archive(Location):
 
     Attributes:
         cleaner: deletes objects.
+        damage: knows the objects that are missing or damaged.
         problems: why each of the leader's jobs fails at present.
         failed_reads: how often the store was unavailable for a read.
     """
@@ -57,26 +56,16 @@ class Archive(Location):
     ) -> None:
         super().__init__(store, bridge, clock, open_bucket, emit)
         self._steps = steps
-        self.cleaner = Cleaner(self, bridge, steps, clock, delete_after_ms, peers)
+        self.damage = Damage(self, steps)
+        self.cleaner = Cleaner(self, self.damage, bridge, steps, clock, delete_after_ms, peers)
         self.sizes = Sizes()
         self.problems: dict[str, str] = {}
         self.failed_reads = 0
-        self._damaged: dict[ChunkRow, str] = {}
 
     @property
     def problem(self) -> str:
         """Return why the leader cannot upload or delete at present, or else an empty text."""
         return "; ".join(sorted(set(self.problems.values())))
-
-    @property
-    def damage(self) -> str:
-        """Describe a needed chunk whose last download was damaged, if any. Other threads may call this."""
-        return next(iter(self.query(self._current_damage).values()), "")
-
-    def _current_damage(self, r: Reader) -> dict[ChunkRow, str]:
-        return {
-            chunk: message for chunk, message in self._damaged.copy().items() if archive.is_current(r, chunk)
-        }
 
     async def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
         """Return an object or a range of it.
@@ -94,6 +83,19 @@ class Archive(Location):
         except UnavailableError:
             self.failed_reads += 1
             raise
+
+    async def read_whole(self, row: ObjectRow) -> bytes:
+        """Return an object's unchecked bytes; none if it is missing. The errors are those of ``read``."""
+        try:
+            return await self.read(row.name)
+        except MissingObjectError:
+            return b""
+
+    async def is_whole(self, number: int, data: bytes) -> bool:
+        """Tell whether bytes hold every chunk that the cluster needs of an object."""
+        return await self.scan(
+            lambda r: (row := archive.used_object(r, number)) is None or chunks.is_whole(r, row, data)
+        )
 
     async def download(self, chunk: ChunkRow) -> bytes:
         """Return the checked bytes of a chunk, without a cache.
@@ -114,17 +116,15 @@ class Archive(Location):
             raise self._note_damage(
                 chunk, f"the object {holder.name} has changed since its upload"
             ) from error
-        self._damaged.pop(chunk, None)
+        self.damage.note_read(chunk)
         return data
 
     def _note_damage(self, chunk: ChunkRow, what: str) -> DamagedChunkError:
         """Remember a damaged chunk for the status, and return the error for its reader."""
         with self._store.read() as reader:
             topic = topics.read(reader, chunk.topic_id)
-            self._damaged = self._current_damage(reader)
         error = chunks.damaged_chunk(chunk, what, topic.name if topic else "")
-        if len(self._damaged) < _MAX_DAMAGED:
-            self._damaged[chunk] = error.message
+        self.damage.note(chunk.object_number, error.message, chunk)
         return error
 
     async def load(self, chunk: ChunkRow) -> list[IndexRow]:

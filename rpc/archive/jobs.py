@@ -77,6 +77,21 @@ class ArchiveChecking(Job):
         return math.inf
 
 
+class DamageReporting(Job):
+    """Commits the missing and damaged objects that this broker's readers have met."""
+
+    name = "archive damage report"
+    everywhere = True
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        node.archive.damage.on_found = self.wake
+
+    async def run_once(self) -> float:
+        await self.node.archive.damage.report()
+        return math.inf
+
+
 class _ArchiveJob(Job):
     """Runs only if the cluster has an archive, and keeps its failure for the archive's status."""
 

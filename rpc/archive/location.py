@@ -35,6 +35,15 @@ _T = TypeVar("_T")
 
 _LOCATION = re.compile(r"/|file:///|(?!file:)[a-z][a-z0-9+.-]+://", re.IGNORECASE)
 
+LOCATION_LOST = (
+    f"the archive lacks its file {MARKER} and archived objects; check that it is mounted. If its files are "
+    "gone for good, run `holdfast archive repair --from BACKUP`, or `holdfast archive set LOCATION --lost`"
+)
+
+
+class MarkerMissingError(UnavailableError):
+    """Says that the location has no marker, so it is either lost or not mounted."""
+
 
 class Location:
     """Gives one node the bucket that the log names, and the rows that describe it."""
@@ -74,8 +83,11 @@ class Location:
             )
         return self._opened[1]
 
-    async def prepare(self, url: str, take_over: bool = False) -> log_pb2.Op:
+    async def prepare(self, url: str, take_over: bool = False, lost: bool = False) -> log_pb2.Op:
         """Check a location, give it a marker, and return the operation that makes it the archive.
+
+        Args:
+            lost: the present location is gone for good, so this one may lack objects.
 
         Raises:
             InvalidArgumentError: the text names no usable location.
@@ -85,14 +97,14 @@ class Location:
         await self._bridge.barrier(STEP_TIMEOUT_S)
         op = log_pb2.SetArchiveOp(url=url, take_over=take_over, next_object=self.query(archive.next_number))
         try:
-            op.marker = await self._claim(self._open_bucket(url), url)
+            op.marker = await self._claim(self._open_bucket(url), url, lost)
         except ConfigurationError as error:
             raise InvalidArgumentError(error.message, metadata={"field": "url"}) from error
         except UnavailableError as error:
             raise FailedPreconditionError(f"the location was not set, because {error.message}") from error
         return log_pb2.Op(set_archive=op)
 
-    async def _claim(self, bucket: Bucket, url: str) -> str:
+    async def _claim(self, bucket: Bucket, url: str, lost: bool) -> str:
         """Write the marker of a location that this cluster may use, and return its token."""
         old = self.location() or log_pb2.ArchiveLocation()
         history = self.query(applied_configuration).history
@@ -102,19 +114,28 @@ class Location:
                 f"{url} is the archive of another cluster, as its file {MARKER} says; choose another folder"
             )
         if self.query(has_objects) and (url, token) != (old.url, old.marker):
-            needed = await self.scan(lambda r: {o.name for o in archive.scan_objects(r) if not o.is_dead})
-            if not needed.issubset(await bucket.names()):
+            needed = await self.scan(lambda r: [o for o in archive.scan_objects(r) if not o.is_dead])
+            sizes = await bucket.sizes()
+            wrong = (o for o in needed if o.name not in sizes or o.size not in (0, sizes[o.name]))
+            if (example := next(wrong, None)) and not (lost and await self._is_gone()):
                 if url == old.url:
-                    raise FailedPreconditionError(
-                        f"{url} lacks its file {MARKER} and archived objects; check that it is mounted, "
-                        "or put the files back"
-                    )
-                raise incomplete_copy(old.url, url)
+                    raise FailedPreconditionError(LOCATION_LOST)
+                raise FailedPreconditionError(
+                    f"{incomplete_copy(old.url, url).message}. For example, {example.name} is missing or "
+                    "has a wrong size; `holdfast archive verify` checks the present location"
+                )
             token = old.marker
         token = token or ownership.new_token(history, self._clock.wall_us())
         for name in (MARKER, ownership.marker_copy(token)):
             await bucket.write(name, ownership.encode_marker(token))
         return token
+
+    async def _is_gone(self) -> bool:
+        try:
+            await self.check_marker()
+        except UnavailableError:
+            return True
+        return False
 
     async def check_marker(self) -> None:
         """Check that this broker sees the cluster's archive, and not, for example, an empty mount point.
@@ -126,7 +147,7 @@ class Location:
         token = await _read_token(self.bucket(), location.marker)
         if token != location.marker:
             found = "belongs to another archive" if token else "is missing"
-            raise UnavailableError(
+            raise (UnavailableError if token else MarkerMissingError)(
                 f"the file {MARKER} at {location.url} {found}; all brokers must share this location"
             )
 

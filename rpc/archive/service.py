@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from functools import partial
 from itertools import chain, islice
 
@@ -11,6 +12,8 @@ from holdfast.errors import UnavailableError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import ADMINISTER, Need
 from holdfast.rpc.access.rules import Free, administer, on_topic
+from holdfast.rpc.archive.jobs import ArchiveCleaning
+from holdfast.rpc.archive.location import LOCATION_LOST, MarkerMissingError
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
@@ -21,6 +24,8 @@ from holdfast.storage.topics import TopicRow
 from holdfast.v1 import archive_pb2 as pb
 from holdfast.v1 import log_pb2
 
+logger = logging.getLogger(__name__)
+
 #: One call verifies this many chunks, and all calls together download at most this many at a time.
 _VERIFY_CHUNKS = 8
 #: One call lists or deletes at most this many unknown objects.
@@ -30,7 +35,7 @@ _HIDDEN = "(shown to administrators)"
 
 
 class ArchiveService(Service):
-    """Serves all calls of ``holdfast.v1.Archive``."""
+    """Serves the calls of ``holdfast.v1.Archive``, except those in repair.py."""
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
@@ -52,8 +57,11 @@ class ArchiveService(Service):
         await node.level.require(log_pb2.Op(set_archive=log_pb2.SetArchiveOp()))
         # Two concurrent calls would overwrite each other's marker.
         async with self._setting:
-            op = await node.archive.prepare(request.location, request.take_over)
+            op = await node.archive.prepare(request.location, request.take_over, request.lost)
             await node.submit(op, left(), event)
+        if request.lost:
+            logger.warning("an operator has declared the archive's files lost, and has set its location")
+            await node.archive.cleaner.find_unknown()
         return pb.SetArchiveResponse()
 
     @call("Archive/GetArchiveStatus", Free.KNOWN, leader=True)
@@ -73,6 +81,10 @@ class ArchiveService(Service):
                 await asyncio.sleep(0)
         status.problem, status.read_problem = self._node.archive.problem, self._node.archive_read_problem
         status.unknown_objects = self._node.archive.cleaner.unknown_objects
+        status.only_deletions_fail = list(self._node.archive.problems) == [ArchiveCleaning.name]
+        status.damaged_objects = len(self._node.archive.damage.numbers)
+        if status.damaged_objects and not status.read_problem:
+            status.read_problem = "a broker has found missing or damaged objects"
         if not self._policy.shows(ADMINISTER):
             status.location, status.problem = _HIDDEN, status.problem and _HIDDEN
             status.read_problem = status.read_problem and _HIDDEN
@@ -126,13 +138,22 @@ class ArchiveService(Service):
             chunks = list(islice((chunk for chunk in rest if not chunk.is_gap), _VERIFY_CHUNKS))
         if not chunks:
             return pb.VerifyArchiveResponse(done=True)
-        checks = [asyncio.create_task(self._damage(chunk, timeout)) for chunk in chunks]
+        checks = [
+            asyncio.create_task(self._damage(chunk, request.without_marker, timeout)) for chunk in chunks
+        ]
         try:
             damage = await asyncio.gather(*checks)
         finally:
             for check in checks:
                 check.cancel()
+        objects = {c.object_number: it.object_name for c, it in zip(chunks, damage, strict=True) if it}
+        for number in sorted({chunk.object_number for chunk in chunks} - objects.keys()):
+            if name := await self._still_damaged(number):
+                objects[number] = name
+        await self._node.archive.damage.report()
         return pb.VerifyArchiveResponse(
+            damaged_objects=objects,
+            marker_missing=any(it and it.problem == LOCATION_LOST for it in damage),
             partition=chunks[-1].partition,
             offset=chunks[-1].next_offset,
             records=sum(chunk.records for chunk in chunks),
@@ -144,11 +165,24 @@ class ArchiveService(Service):
         with self._store.read() as reader:
             return describe_topic(reader, topic, self._bridge.stamp_us())
 
-    async def _damage(self, chunk: ChunkRow, timeout: float) -> pb.ArchiveDamage | None:
+    async def _still_damaged(self, number: int) -> str:
+        """Check all of an object that was found damaged before. Return its name unless it is intact now."""
+        store = self._node.archive
+        row = store.query(lambda r: archive.used_object(r, number))
+        if row is not None and store.damage.has(number):
+            async with self._downloads:
+                if not await store.is_whole(number, await store.read_whole(row)):
+                    return row.name
+            await store.damage.clear(number)
+        return ""
+
+    async def _damage(self, chunk: ChunkRow, without_marker: bool, timeout: float) -> pb.ArchiveDamage | None:
         try:
             async with self._downloads:
                 await self._node.archive.download(chunk)
-        except DamagedChunkError as error:
+        except (DamagedChunkError, MarkerMissingError) as error:
+            if isinstance(error, MarkerMissingError) and not without_marker:
+                raise
             await self._node.catch_up(timeout)
             with self._store.read() as reader:
                 if not archive.is_current(reader, chunk):
@@ -158,6 +192,6 @@ class ArchiveService(Service):
                     start_offset=chunk.base_offset,
                     end_offset=chunk.next_offset,
                     object_name=archive.object_of(reader, chunk).name,
-                    problem=error.message,
+                    problem=LOCATION_LOST if isinstance(error, MarkerMissingError) else error.message,
                 )
         return None

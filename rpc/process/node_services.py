@@ -9,7 +9,8 @@ from typing import TypeVar, cast
 import grpc
 
 from holdfast.rpc.access.rules import GRPC_RULES, Free, Rule
-from holdfast.rpc.archive.jobs import ArchiveChecking, ArchiveCleaning, Archiving
+from holdfast.rpc.archive.jobs import ArchiveChecking, ArchiveCleaning, Archiving, DamageReporting
+from holdfast.rpc.archive.repair import ArchiveRepairService
 from holdfast.rpc.archive.service import ArchiveService
 from holdfast.rpc.jobs.compaction import Compaction
 from holdfast.rpc.jobs.erasing import Erasing
@@ -78,6 +79,7 @@ SERVICES: tuple[type[Service], ...] = (
     QuotaService,
     SchemaService,
     ArchiveService,
+    ArchiveRepairService,
     RouteService,
     NamedReplayService,
     TimerService,
@@ -90,6 +92,7 @@ JOBS: tuple[type[Job], ...] = (
     Compaction,
     Erasing,
     ArchiveChecking,
+    DamageReporting,
     Archiving,
     ArchiveCleaning,
 )

@@ -148,6 +148,7 @@ class BrokerGauges:
     clock_ahead_s: float = 0.0
     archive_fails: bool = False
     archive_cache: int = 0
+    archive_damaged: int = 0
 
 
 #: The values of a series' labels, and its own.
@@ -538,6 +539,12 @@ GAUGES = (
         "s",
         "Time for which the oldest local record of a topic has been old enough for the archive",
         lambda t: t.waiting_ms / 1000,
+    ),
+    _one(
+        "holdfast.archive.damaged_objects",
+        "{object}",
+        "Needed objects of the archive that were found to be missing or damaged",
+        lambda g: g.archive_damaged,
     ),
     _one(
         "holdfast.archive.cache",

@@ -71,8 +71,10 @@ class GaugeSource:
         stalls: Callable[[], int] = int,
         archive_problem: Callable[[], str] = str,
         archive_cache: Callable[[], int] = int,
+        archive_damaged: Callable[[], int] = int,
     ) -> None:
         self._archive_cache = archive_cache
+        self._archive_damaged = archive_damaged
         self._archive_problem = archive_problem
         self._spent_turns = spent_turns
         self._stalls = stalls
@@ -105,6 +107,7 @@ class GaugeSource:
                     spent_turns=self._spent_turns(),
                     stalls=self._stalls(),
                     archive_cache=self._archive_cache(),
+                    archive_damaged=self._archive_damaged(),
                     archive_fails=bool(self._archive_problem())
                     or _check_failed(self._store, self._status().node_id),
                     routes=_routes(self._store) if gauges.is_leader else (),

@@ -114,6 +114,10 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         },
         {"HoldfastArchiveFails", "HoldfastArchiveBehind"},
     ),
+    "an object is lost": (
+        {'holdfast_archive_damaged_objects{instance="n1"}': "1x480"},
+        {"HoldfastArchiveDamaged"},
+    ),
     "downloads fail": (
         {'holdfast_archive_requests_total{instance="n2",outcome="failed"}': "0+1x480"},
         {"HoldfastArchiveFails"},

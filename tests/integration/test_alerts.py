@@ -240,3 +240,20 @@ async def test_an_archive_that_is_not_mounted(watched: Watched, tmp_path: Path) 
         (tmp_path / "away").rename(tmp_path / "archive")
         await watched.stays(0, some("holdfast_archive_lag_seconds", 0, "history"))
     watched.expect("HoldfastArchiveFails", tmp_path)
+
+
+@pytest.mark.slow
+async def test_a_lost_object(watched: Watched, tmp_path: Path) -> None:
+    async with holdfast.connect(watched.cluster.endpoints) as bus:
+        folder = Path((await bus.archive_status()).location or tmp_path / "archive")
+        await bus.set_archive(folder)
+        await bus.create_topic("lost", partitions=1, archive_after_ms=1)
+        await bus.publish("lost", b"1")
+        await eventually(lambda: bus.verify_archive("lost"), lambda it: it.records, interval=0.05)
+        await watched.stays(10)
+        max(folder.rglob("*.chunks"), key=lambda path: path.name).write_bytes(b"rot")
+        report = await bus.verify_archive()
+        await watched.stays(1, some("holdfast_archive_damaged_objects", 1))
+        await bus.forget_archived(report)
+        await watched.stays(0, some("holdfast_archive_damaged_objects", 0))
+    watched.expect("HoldfastArchiveDamaged", tmp_path)

@@ -167,6 +167,8 @@ CALLS: dict[str, Call] = {
     "Archive/DeleteUnknownObjects": Call(archive_pb2.DeleteUnknownObjectsRequest(), ADMINISTER),
     "Archive/GetArchiveStatus": Call(archive_pb2.GetArchiveStatusRequest(), free="known"),
     "Archive/VerifyArchive": Call(archive_pb2.VerifyArchiveRequest(topic="out"), ("manage out",)),
+    "Archive/RepairObject": Call(archive_pb2.RepairObjectRequest(), ADMINISTER),
+    "Archive/ForgetRecords": Call(archive_pb2.ForgetRecordsRequest(topic="out"), ("manage out",)),
     "Schemas/SetSchema": Call(
         schemas_pb2.SetSchemaRequest(topic="out", document="{}", warn_only=True), ("manage out",)
     ),

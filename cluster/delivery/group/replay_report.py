@@ -107,7 +107,7 @@ def _shortfalls(found: pb.NamedReplay, filter_errors: int) -> list[str]:
     counted = {
         "records that became dead letters or were discarded": outcomes.dead,
         "records on which a condition failed (the workers' logs say why)": filter_errors,
-        "records that were missed because they expired or were lost, or their topic is left out": found.missed,
+        "records that were missed because of retention, a gap, or a topic that is left out": found.missed,
         "unsettled records that are left to the live group": outcomes.unsettled,
     }
     return reasons + [f"{what}: {count:,}" for what, count in counted.items() if count]

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from holdfast.cli.commands.archive_repair import NO_MARKER, forget, repair, verified
 from holdfast.cli.framework.options import DEFAULT_ENDPOINTS, Endpoints, Json, Timeout
+from holdfast.cli.output.gaps import describe_ranges
 from holdfast.cli.output.printing import note, print_json, print_table, say
-from holdfast.cli.output.progress import ProgressBar
 from holdfast.text.durations import human_duration
 from holdfast.text.rounding import duration
 from holdfast.text.sizes import counted, human_bytes
@@ -37,6 +38,13 @@ def set_archive(
             "the objects that it inherited, once it does not need them. Not for rehearsals.",
         ),
     ] = False,
+    lost: Annotated[
+        bool,
+        typer.Option(
+            "--lost",
+            help="Declare that the present location's files are gone for good. LOCATION may then be empty.",
+        ),
+    ] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = 30.0,
@@ -52,12 +60,19 @@ def set_archive(
     if take_over:
         risk = "--take-over deletes archived records that the former cluster needs if it still runs"
         confirm(yes, risk, f"{risk}. Is that cluster gone for good?", "nothing was changed")
+    if lost:
+        topics = with_client(endpoints, lambda bus: bus.archive_status(timeout=timeout)).topics
+        records = counted(sum(each.records for each in topics), "archived record")
+        risk = f"--lost leaves up to {records} unreadable until you repair or forget them"
+        confirm(yes, risk, f"{risk}. Are the files gone, and not only unmounted?", "nothing was changed")
     # A mistyped URL, such as s3:/bucket, must not become a directory.
     if location.strip() and ":" not in location and not location.startswith("/"):
         location = str(Path(location).expanduser().resolve())
     found = with_client(
         endpoints,
-        lambda bus: bus.set_archive(location, take_over=take_over, wait=timeout / 3, timeout=timeout),
+        lambda bus: bus.set_archive(
+            location, take_over=take_over, lost=lost, wait=timeout / 3, timeout=timeout
+        ),
     )
     if as_json:
         print_json(asdict(found))
@@ -90,6 +105,8 @@ def status(endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 10.0, as
             print_table(["TOPIC", "AFTER", "ARCHIVED", "SIZE", "WAITING"], map(_row, found.topics))
         else:
             note("no topic is archived; choose one: holdfast topic update TOPIC --archive-after 1d")
+        for line in describe_ranges(gap for topic in found.topics for gap in topic.gaps):
+            say(f"gap: {line} were lost and given up")
         if found.expired_objects:
             say(f"{counted(found.expired_objects, 'expired object')} will be deleted")
         for finding in findings:
@@ -156,12 +173,9 @@ def verify(
 
     The exit code is 1 if an object is missing or damaged. The timeout applies to each step of a few MiB.
     """
-    from holdfast.cli.framework.session import with_client
+    from holdfast.operations.archive import WAYS_OUT
 
-    with ProgressBar("verifying") as bar:
-        report = with_client(
-            endpoints, lambda bus: bus.verify_archive(topic, on_progress=bar.update, timeout=timeout)
-        )
+    report = verified(endpoints, topic, timeout)
     if as_json:
         print_json({"ok": report.ok, **asdict(report)})
     else:
@@ -175,4 +189,13 @@ def verify(
             "all are intact" if report.ok else f"{counted(report.damaged_offsets, 'offset')} cannot be read"
         )
         say(f"checked {counted(report.records, 'archived record')}: {verdict}")
+        for each in report.objects:
+            if not each.damage:
+                say(f"{each.name} of {each.topic} is damaged where it holds no records")
+        if not report.ok:
+            note(NO_MARKER if report.marker_missing else WAYS_OUT)
     raise typer.Exit(0 if report.ok else 1)
+
+
+app.command("repair")(repair)
+app.command("forget")(forget)

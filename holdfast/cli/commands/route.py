@@ -192,13 +192,15 @@ def seek(
 
     place = to_place(parse_position(to, "--to"))
     where = "every partition"
+    offsets: dict[int, int] = {}
     if partitions:
         if not isinstance(place, int):
             raise typer.BadParameter("it needs an offset as --to.", param_hint="'--partition'")
-        place, where = dict.fromkeys(partitions, place), f"partition {', '.join(map(str, partitions))}"
-    effect = f"route {name} will copy all matches from {to} on in {where}, including those that it has copied before"
+        offsets, where = dict.fromkeys(partitions, place), f"partition {', '.join(map(str, partitions))}"
+    effect = f"route {name} will copy all matches from {to} on in {where}"
+    effect += ", including those that it has copied before"
     confirm(yes, effect, f"The {effect}. Move it?", "nothing was moved")
-    route = with_client(endpoints, lambda bus: bus.seek_route(name, place, timeout=timeout))
+    route = with_client(endpoints, lambda bus: bus.seek_route(name, offsets or place, timeout=timeout))
     if as_json:
         print_json(_as_dict(route))
     else:

@@ -22,7 +22,7 @@ from holdfast.client.calls.lag import PartitionLag
 from holdfast.client.calls.quotas import Quota
 from holdfast.client.client import Client
 from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
-from holdfast.client.model.archive import ArchiveReport, ArchiveStatus
+from holdfast.client.model.archive import ArchiveGap, ArchiveReport, ArchiveStatus, DamagedObject
 from holdfast.client.model.backlog import BacklogLimit
 from holdfast.client.model.bookmark import Bookmark
 from holdfast.client.model.cluster_health import ClusterHealth
@@ -142,7 +142,7 @@ class BlockingCalls:
         Args:
             place: a directory, or the URL of an object store such as ``s3://bucket/folder``.
             full: also copy the complete state, so that a restore need not apply the log since the last
-                backup.
+                backup. Also read the copies of archive objects, and replace the damaged ones.
             report: called with the bytes received so far.
 
         Raises:
@@ -712,6 +712,21 @@ class BlockingCalls:
             )
         )
 
+    def forget_archived(self, report: ArchiveReport, *, timeout: Duration | None = None) -> list[ArchiveGap]:
+        """Give up for good the records that ``verify_archive`` has reported, and return the gaps.
+
+        The leader checks each object again, and keeps every record that it can read. Groups and routes count
+        a gap as missed, and a replay across a gap fails.
+
+        Args:
+            timeout: for each object.
+
+        Raises:
+            FailedPreconditionError: the location lacks its marker, or the cluster's feature level is below 6.
+            PermissionDeniedError: the caller may not manage one of the topics.
+        """
+        return self._inner.run(self._client.forget_archived(report, timeout=timeout))
+
     def found_cluster(self, *, timeout: Duration | None = None) -> bool:
         """Found a cluster whose empty brokers run with ``auto_found=false``; return False if it has a leader.
 
@@ -922,6 +937,24 @@ class BlockingCalls:
             HoldfastError: the errors of ``set_quota``.
         """
         self._inner.run(self._client.remove_quota(identity, topic, timeout=timeout))
+
+    def repair_archive(
+        self, report: ArchiveReport, backup: str | os.PathLike[str], *, timeout: Duration | None = None
+    ) -> list[DamagedObject]:
+        """Put the objects that ``verify_archive`` has reported back from a backup, and return the rest.
+
+        The leader takes only bytes that match its checksums. A location that has lost its marker gets a new
+        one once no object is missing, so check first that it is not merely unmounted.
+
+        Args:
+            backup: a directory, or the URL of an object store. The brokers need no access to it.
+            timeout: for each object.
+
+        Raises:
+            StorageError: there is no backup, or it cannot be read.
+            PermissionDeniedError: the caller is not an administrator.
+        """
+        return self._inner.run(self._client.repair_archive(report, backup, timeout=timeout))
 
     def replace_broker(
         self, old: str, node_id: str, *, client: str, peer: str, timeout: Duration | None = None
@@ -1245,6 +1278,7 @@ class BlockingCalls:
         location: str | os.PathLike[str],
         *,
         take_over: bool = False,
+        lost: bool = False,
         wait: Duration = 10.0,
         timeout: Duration | None = None,
     ) -> ArchiveStatus:
@@ -1257,6 +1291,7 @@ class BlockingCalls:
                 share. Each broker takes its credentials from its environment.
             take_over: after a recovery, declare that the former cluster is gone. This cluster may then delete
                 the objects that it inherited.
+            lost: declare that the present location is gone for good, so that this one may lack objects.
             wait: how long to wait until every broker has confirmed that it can use the location. The others
                 are logged, and listed in the result's ``unconfirmed``.
 
@@ -1267,7 +1302,7 @@ class BlockingCalls:
             PermissionDeniedError: the caller is not an administrator.
         """
         return self._inner.run(
-            self._client.set_archive(location, take_over=take_over, wait=wait, timeout=timeout)
+            self._client.set_archive(location, take_over=take_over, lost=lost, wait=wait, timeout=timeout)
         )
 
     def set_quota(

@@ -5,10 +5,19 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 
 from holdfast.client.calls.base import Calls
-from holdfast.client.model.archive import ArchiveDamage, ArchiveReport, ArchiveStatus, from_status
+from holdfast.client.model.archive import (
+    ArchiveDamage,
+    ArchiveGap,
+    ArchiveReport,
+    ArchiveStatus,
+    DamagedObject,
+    from_gap,
+    from_status,
+)
 from holdfast.client.model.inputs import to_key
 from holdfast.client.model.times import Duration, to_wait
 from holdfast.client.transport.endpoint import Method
@@ -33,6 +42,12 @@ _DELETE_UNKNOWN: Method[pb.DeleteUnknownObjectsRequest, pb.DeleteUnknownObjectsR
     "Archive", "DeleteUnknownObjects", pb.DeleteUnknownObjectsResponse
 )
 _DELETE_STEP = 50
+_REPAIR: Method[pb.RepairObjectRequest, pb.RepairObjectResponse] = Method(
+    "Archive", "RepairObject", pb.RepairObjectResponse
+)
+_FORGET: Method[pb.ForgetRecordsRequest, pb.ForgetRecordsResponse] = Method(
+    "Archive", "ForgetRecords", pb.ForgetRecordsResponse
+)
 _POLL_S = 0.1
 _MAX_DAMAGE = 1_000
 
@@ -45,6 +60,7 @@ class ArchiveCalls(Calls):
         location: str | os.PathLike[str],
         *,
         take_over: bool = False,
+        lost: bool = False,
         wait: Duration = 10.0,
         timeout: Duration | None = None,
     ) -> ArchiveStatus:
@@ -57,6 +73,7 @@ class ArchiveCalls(Calls):
                 share. Each broker takes its credentials from its environment.
             take_over: after a recovery, declare that the former cluster is gone. This cluster may then delete
                 the objects that it inherited.
+            lost: declare that the present location is gone for good, so that this one may lack objects.
             wait: how long to wait until every broker has confirmed that it can use the location. The others
                 are logged, and listed in the result's ``unconfirmed``.
 
@@ -68,7 +85,9 @@ class ArchiveCalls(Calls):
         """
         seconds, now = to_wait(wait, "wait"), asyncio.get_running_loop().time
         text = os.fspath(location) if isinstance(location, os.PathLike) else location
-        request = pb.SetArchiveRequest(location=to_key(text, "location").decode(), take_over=take_over)
+        request = pb.SetArchiveRequest(
+            location=to_key(text, "location").decode(), take_over=take_over, lost=lost
+        )
         await self._connected.call(_SET, request, timeout)
         until = now() + seconds
         while True:
@@ -136,25 +155,113 @@ class ArchiveCalls(Calls):
                 "the cluster has no archive; set one: holdfast archive set LOCATION"
             )
         sizes = {each.name: each.stored_bytes for each in status.topics if topic in ("", each.name)}
-        report, total = ArchiveReport(), sum(sizes.values())
+        found, total = _Findings(), sum(sizes.values())
         for name in [topic] if topic else list(sizes):
-            request = pb.VerifyArchiveRequest(topic=name)
+            request = pb.VerifyArchiveRequest(topic=name, without_marker=True)
             while not (step := await self._connected.call(_VERIFY, request, timeout)).done:
                 request.partition, request.offset = step.partition, step.offset
-                report = _add_step(report, name, step)
+                found.add(name, step)
                 if on_progress is not None:
-                    on_progress(report.stored_bytes, max(total, report.stored_bytes))
-        return report
+                    on_progress(found.stored_bytes, max(total, found.stored_bytes))
+        return found.report()
+
+    async def repair_archive(
+        self, report: ArchiveReport, backup: str | os.PathLike[str], *, timeout: Duration | None = None
+    ) -> list[DamagedObject]:
+        """Put the objects that ``verify_archive`` has reported back from a backup, and return the rest.
+
+        The leader takes only bytes that match its checksums. A location that has lost its marker gets a new
+        one once no object is missing, so check first that it is not merely unmounted.
+
+        Args:
+            backup: a directory, or the URL of an object store. The brokers need no access to it.
+            timeout: for each object.
+
+        Raises:
+            StorageError: there is no backup, or it cannot be read.
+            PermissionDeniedError: the caller is not an administrator.
+        """
+        from holdfast.backup.catalog import Catalog  # noqa: PLC0415  (most programs read no backups)
+        from holdfast.backup.targets import open_target  # noqa: PLC0415
+
+        if not _objects_of(report):
+            return []
+        catalog, left = await asyncio.to_thread(Catalog.existing, open_target(backup)), []
+        for each in report.objects:
+            if name := catalog.objects.get(each.number):
+                data = await asyncio.to_thread(catalog.target.read, name)
+                request = pb.RepairObjectRequest(object_number=each.number, data=data)
+                if not (await self._connected.call(_REPAIR, request, timeout)).mismatch:
+                    continue
+                logger.warning("%s of the backup is damaged, or belongs to another cluster", name)
+            left.append(each)
+        if report.marker_missing and not left:
+            await self.set_archive((await self.archive_status(timeout=timeout)).location, timeout=timeout)
+        return left
+
+    async def forget_archived(
+        self, report: ArchiveReport, *, timeout: Duration | None = None
+    ) -> list[ArchiveGap]:
+        """Give up for good the records that ``verify_archive`` has reported, and return the gaps.
+
+        The leader checks each object again, and keeps every record that it can read. Groups and routes count
+        a gap as missed, and a replay across a gap fails.
+
+        Args:
+            timeout: for each object.
+
+        Raises:
+            FailedPreconditionError: the location lacks its marker, or the cluster's feature level is below 6.
+            PermissionDeniedError: the caller may not manage one of the topics.
+        """
+        gaps: list[ArchiveGap] = []
+        for each in _objects_of(report):
+            request = pb.ForgetRecordsRequest(topic=each.topic, object_number=each.number)
+            for it in each.damage:
+                request.ranges.add(
+                    partition=it.partition, start_offset=it.start_offset, end_offset=it.end_offset
+                )
+            answer = await self._connected.call(_FORGET, request, timeout)
+            gaps += (from_gap(each.topic, gap) for gap in answer.gaps)
+        return sorted(gaps)
 
 
-def _add_step(report: ArchiveReport, topic: str, step: pb.VerifyArchiveResponse) -> ArchiveReport:
-    found = [
-        ArchiveDamage(topic, it.partition, it.start_offset, it.end_offset, it.object_name, it.problem)
-        for it in step.damage
-    ]
-    return ArchiveReport(
-        report.records + step.records,
-        report.stored_bytes + step.stored_bytes,
-        report.damaged_offsets + sum(each.end_offset - each.start_offset for each in found),
-        (*report.damage, *found)[:_MAX_DAMAGE],
-    )
+def _objects_of(report: ArchiveReport) -> tuple[DamagedObject, ...]:
+    if report.damage and not report.objects:
+        raise FailedPreconditionError(
+            "the leader cannot mend the archive; upgrade the brokers to release 0.6"
+        )
+    return report.objects
+
+
+class _Findings:
+    """Adds up the steps of a verification."""
+
+    def __init__(self) -> None:
+        self.stored_bytes = self._records = 0
+        self._marker_missing = False
+        self._damage: list[ArchiveDamage] = []
+        self._objects: set[tuple[str, int, str]] = set()
+
+    def add(self, topic: str, step: pb.VerifyArchiveResponse) -> None:
+        self._records += step.records
+        self.stored_bytes += step.stored_bytes
+        self._marker_missing |= step.marker_missing
+        self._objects.update((topic, *each) for each in step.damaged_objects.items())
+        self._damage += [
+            ArchiveDamage(topic, it.partition, it.start_offset, it.end_offset, it.object_name, it.problem)
+            for it in step.damage
+        ]
+
+    def report(self) -> ArchiveReport:
+        by_name = defaultdict(list)
+        for each in self._damage:
+            by_name[each.object_name].append(each)
+        return ArchiveReport(
+            self._records,
+            self.stored_bytes,
+            sum(each.end_offset - each.start_offset for each in self._damage),
+            tuple(self._damage[:_MAX_DAMAGE]),
+            tuple(DamagedObject(*each, tuple(by_name[each[2]])) for each in sorted(self._objects)),
+            self._marker_missing,
+        )

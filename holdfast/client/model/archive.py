@@ -36,6 +36,7 @@ class ArchivedTopic:
             estimated size.
         waiting_seconds: how long the oldest of them has been old enough. Up to an hour is normal.
         stays_local: why the brokers do not archive the topic in spite of its setting, or empty.
+        gaps: the first 100 ranges of records that were given up.
     """
 
     name: str
@@ -46,6 +47,7 @@ class ArchivedTopic:
     waiting_bytes: int
     waiting_seconds: float
     stays_local: str
+    gaps: tuple[ArchiveGap, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +65,8 @@ class ArchiveStatus:
         inherited_objects: the number of unneeded objects from before a recovery, which stay until
             ``set_archive`` is called with ``take_over``.
         unknown_objects: the number of objects that the cluster does not know, as of its last listing.
+        damaged_objects: the number of needed objects that were found to be missing or damaged.
+        only_deletions_fail: ``problem`` concerns no upload.
     """
 
     location: str
@@ -73,6 +77,8 @@ class ArchiveStatus:
     expired_objects: int
     inherited_objects: int
     unknown_objects: int = 0
+    damaged_objects: int = 0
+    only_deletions_fail: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +99,20 @@ class ArchiveDamage:
 
 
 @dataclass(frozen=True, slots=True)
+class DamagedObject:
+    """Describes an object of the archive that is missing or damaged.
+
+    Attributes:
+        damage: its unreadable records. It is empty if the damage lies where the object holds no records.
+    """
+
+    topic: str
+    number: int
+    name: str
+    damage: tuple[ArchiveDamage, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class ArchiveReport:
     """Holds the result of ``verify_archive``.
 
@@ -100,17 +120,26 @@ class ArchiveReport:
         records, stored_bytes: what was checked, including damaged records.
         damaged_offsets: the number of offsets that cannot be read.
         damage: the first 1,000 ranges of these offsets.
+        objects: all missing and damaged objects, for ``repair_archive`` and ``forget_archived``.
+        marker_missing: the location lacks its marker too, so it may only be unmounted.
     """
 
     records: int = 0
     stored_bytes: int = 0
     damaged_offsets: int = 0
     damage: tuple[ArchiveDamage, ...] = ()
+    objects: tuple[DamagedObject, ...] = ()
+    marker_missing: bool = False
 
     @property
     def ok(self) -> bool:
-        """Tell whether every checked record is intact."""
-        return not self.damage
+        """Tell whether every checked object is intact."""
+        return not (self.damage or self.objects)
+
+
+def from_gap(topic: str, gap: pb.ArchiveGap) -> ArchiveGap:
+    """Build a gap from its wire form."""
+    return ArchiveGap(topic, gap.partition, gap.start_offset, gap.end_offset, gap.time_us)
 
 
 def from_status(status: pb.ArchiveStatus) -> ArchiveStatus:
@@ -125,6 +154,7 @@ def from_status(status: pb.ArchiveStatus) -> ArchiveStatus:
             each.waiting_bytes,
             each.waiting_ms / 1000,
             each.stays_local,
+            tuple(from_gap(each.name, gap) for gap in each.gaps),
         )
         for each in status.topics
     )
@@ -138,4 +168,6 @@ def from_status(status: pb.ArchiveStatus) -> ArchiveStatus:
         status.expired_objects,
         status.inherited_objects,
         status.unknown_objects,
+        damaged_objects=status.damaged_objects,
+        only_deletions_fail=status.only_deletions_fail,
     )

@@ -178,7 +178,7 @@ class GroupInfo:
         filter_errors: the records on which the present filter has failed.
         last_filter_error: the place of the last such record, the cause, and what to do.
         missed: the records that retention or the deletion of a topic removed before the group had settled
-            them. Brokers count them from feature level 5 on.
+            them. Brokers count them from feature level 5 on. Gaps of the archive count too.
         last_missed_topic, last_missed_at: the topic and the time of the last such removal.
     """
 

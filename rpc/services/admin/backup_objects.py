@@ -9,7 +9,6 @@ from collections.abc import AsyncGenerator
 
 from holdfast.common.runs import runs_of
 from holdfast.errors import FailedPreconditionError, StorageError, UnavailableError
-from holdfast.rpc.archive.bucket import MissingObjectError
 from holdfast.rpc.services.common.node import Node
 from holdfast.storage import archive, chunks
 from holdfast.storage.archive import ObjectRow
@@ -65,14 +64,18 @@ async def object_parts(
 async def _download(node: Node, row: ObjectRow) -> bytes:
     """Return a checked object, or no bytes if it is gone and the backup's state does not need it."""
     try:
-        data = await node.archive.read(row.name)
-    except MissingObjectError:
-        data = b""
+        data = await node.archive.read_whole(row)
     except UnavailableError as error:
         raise UnavailableError(
             f"the backup cannot copy archived records: {error.message}", metadata={"object": row.name}
         ) from error
-    if len(data) == row.size and await asyncio.to_thread(chunks.is_intact, data):
+
+    def is_intact(r: Reader) -> bool:
+        if (current := archive.used_object(r, row.number)) is not None:
+            return chunks.is_whole(r, current, data)
+        return len(data) == row.size and chunks.is_intact(data)
+
+    if await node.archive.scan(is_intact):
         return data
     if not row.used:
         return b""
@@ -81,7 +84,10 @@ async def _download(node: Node, row: ObjectRow) -> bytes:
         current = archive.read_object(reader, row.number)
     if current is None or not current.used:
         raise UnavailableError(f"archive object {row.name} was deleted during the backup; retry the backup")
+    problem = f"archive object {row.name} is {'damaged' if data else 'missing'}"
+    node.archive.damage.note(row.number, problem)
+    await node.archive.damage.report()
     raise StorageError(
-        f"the backup would lack records, because archive object {row.name} is "
-        f"{'damaged' if data else 'missing'}; `holdfast archive verify` names their offsets"
+        f"the backup would lack records, because {problem}; `holdfast archive verify` names their offsets "
+        "and the ways out"
     )

@@ -172,7 +172,7 @@ class Node:
     @property
     def archive_read_problem(self) -> str:
         """Return why this broker cannot read some archived records, or else an empty text."""
-        return self.chunks.problem or self.archive.damage
+        return self.chunks.problem or self.archive.damage.own_finding
 
     async def submit(
         self, op: log_pb2.Op, timeout: float, event: AuditEvent | None, batches: Sequence[bytes] = ()

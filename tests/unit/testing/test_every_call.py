@@ -169,7 +169,8 @@ async def cluster(test, bus):
     assert await bus.set_archive("/archive") == await bus.archive_status()
     assert await bus.unknown_archive_objects() == []
     await bus.delete_unknown_archive_objects(["ab/1/000000000001.chunks"])
-    assert (await bus.verify_archive()).ok
+    assert (report := await bus.verify_archive()).ok
+    assert await bus.repair_archive(report, "backups") == await bus.forget_archived(report) == []
     with pytest.raises(FailedPreconditionError):
         await bus.switch_site("west")
     other = {"client": "127.0.0.1:17450", "peer": "127.0.0.1:17451"}

@@ -1,0 +1,159 @@
+"""There is a way out when the archive or a backup loses objects."""
+
+import asyncio
+import os
+import shutil
+
+import pytest
+
+import holdfast
+import holdfast.backup
+from holdfast.errors import FailedPreconditionError, StorageError
+from tests.waiting import eventually
+
+from .archived import KEY, archiving, files, holds_key, running
+from .conftest import command_line
+
+pytestmark = pytest.mark.not_with_secure("starts brokers and clients with settings of its own")
+
+
+@pytest.fixture
+async def site(tmp_path):
+    """Give a broker whose nine records are in three chunks of one object, and in a backup."""
+    async with archiving(tmp_path) as site:
+        await site.archive()
+        await site.bus.backup(tmp_path / "backup")
+        (site.file,), (site.copy,) = tmp_path.rglob("*.chunks"), tmp_path.glob("backup/archive/*")
+        shell = command_line(site.broker.client_address, tmp_path)
+        site.run = lambda line, status=0: asyncio.to_thread(shell, *line.split(), status=status)
+        yield site
+
+
+def flip(path):
+    """Damage the first chunk, which has offsets 0 to 3."""
+    data = bytearray(path.read_bytes())
+    data[40] ^= 1
+    path.write_bytes(data)
+
+
+@pytest.mark.parametrize("loss", ["missing", "flipped", "emptied", "elsewhere"])
+async def test_a_repair_puts_objects_back(site, tmp_path, loss):
+    bus, folder = site.bus, tmp_path / "archive"
+    before = files(folder)
+    {"missing": os.unlink, "flipped": flip}.get(loss, lambda _: shutil.rmtree(folder))(site.file)
+    if loss == "elsewhere":
+        await bus.set_archive(folder := tmp_path / "new", lost=True)
+    assert await bus.repair_archive(await bus.verify_archive(), tmp_path / "backup") == []
+    assert files(folder) == before
+    status = await bus.archive_status()
+    assert (status.damaged_objects, status.read_problem, status.unconfirmed) == (0, "", {})
+    await site.publish()
+    await site.archive()
+    assert len(await site.records()) == 18
+
+
+async def test_a_repair_takes_neither_damaged_nor_foreign_bytes(site, tmp_path):
+    async with archiving(tmp_path / "other") as other:
+        await other.archive()
+        await other.bus.backup(tmp_path / "foreign")
+    flip(site.copy)
+    shutil.rmtree(tmp_path / "archive")
+    report = await site.bus.verify_archive()
+    for backup in ("backup", "foreign"):
+        assert await site.bus.repair_archive(report, tmp_path / backup) == list(report.objects)
+    assert not (tmp_path / "archive").exists()
+
+
+async def test_a_forget_lets_backups_erases_and_moves_go_on(site, tmp_path):
+    bus = site.bus
+    flip(site.file)
+    with pytest.raises(StorageError, match="is damaged"):
+        await bus.backup(tmp_path / "second")
+    assert (await bus.archive_status()).damaged_objects == 1
+    gaps = await bus.forget_archived(report := await bus.verify_archive())
+    await bus.erase("t", [KEY])
+    # A late repair must not bring the erased bytes back.
+    await bus.repair_archive(report, tmp_path / "backup")
+    assert not holds_key(tmp_path / "archive")
+    await bus.set_archive(shutil.copytree(tmp_path / "archive", tmp_path / "moved"))
+    for name in ("backup", "second"):
+        await bus.backup(tmp_path / name)
+        holdfast.backup.restore(tmp_path / name, tmp_path / f"{name}-data", archive=tmp_path / f"{name}-new")
+        async with running(tmp_path / f"{name}-data") as restored:
+            assert list((await restored.bus.archive_status()).topics[0].gaps) == gaps
+            assert [each.offset async for each in restored.bus.replay("t", start=4)] == [4, 5, 6, 7]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ordering", ["none", "key", "partition"])
+async def test_a_group_that_waits_at_a_lost_object_goes_on_after_a_forget(site, ordering):
+    bus, found = site.bus, []
+    flip(site.file)
+    await bus.create_group("g", holdfast.GroupDefinition(topics=["t"], ordering=ordering))
+    with pytest.raises(StorageError):
+        await bus.receive("g", wait=10)
+    await bus.forget_archived(await bus.verify_archive())
+    while len(found) < 5:
+        records = await bus.receive("g", wait=10)
+        assert records
+        found += [each.record.offset for each in records]
+        await bus.settle(acks=[record.token for record in records])
+    assert (sorted(found), (await bus.group("g")).missed) == ([4, 5, 6, 7, 8], 4)
+
+
+@pytest.mark.parametrize("lost", [False, True])
+async def test_an_intact_archive_does_not_move_to_a_cut_copy(site, tmp_path, lost):
+    copy = shutil.copytree(tmp_path / "archive", tmp_path / "copy")
+    os.truncate(next(copy.rglob("*.chunks")), 10)
+    with pytest.raises(FailedPreconditionError, match=site.file.name):
+        await site.bus.set_archive(copy, lost=lost)
+
+
+@pytest.mark.parametrize(("damage", "end"), [(flip, 4), (os.unlink, 9)])
+async def test_a_restore_skips_only_the_damaged_records_and_only_on_request(site, tmp_path, damage, end):
+    await site.publish()
+    await site.bus.backup(tmp_path / "backup")
+    damage(site.copy)
+    places = tmp_path / "backup", tmp_path / "restored"
+    with pytest.raises(StorageError, match="--skip-damaged"):
+        holdfast.backup.restore(*places, archive=tmp_path / "new")
+    done = holdfast.backup.restore(*places, archive=tmp_path / "new", skip_damaged=True)
+    assert (done.gaps[0].start_offset, done.gaps[-1].end_offset, done.records) == (0, end, 18 - end)
+    async with running(tmp_path / "restored") as restored:
+        assert (await restored.bus.archive_status()).topics[0].gaps == done.gaps
+        assert [each.offset async for each in restored.bus.replay("t", start=end)] == list(range(end, 18))
+        with pytest.raises(StorageError, match=f"offsets 0 to {end - 1} were lost"):
+            await restored.records()
+
+
+async def test_a_full_backup_replaces_a_damaged_file(site, tmp_path, caplog):
+    flip(site.copy)
+    await site.bus.backup(tmp_path / "backup", full=True)
+    assert holdfast.backup.verify(tmp_path / "backup").problems == ()
+    assert f"{site.copy.name} of the backup was replaced" in caplog.text
+
+
+@pytest.mark.slow
+async def test_the_commands_show_the_loss_ask_and_leave_a_record(site, caplog):
+    site.file.unlink()
+    assert (await site.run("archive repair --from backup")).stdout == "put back 1 object\n"
+    site.file.unlink()
+    flip(site.copy)
+    assert "archive forget t" in (await site.run("archive repair --from backup", 1)).stderr
+    assert "t[0] offsets 0 to 8" in (await site.run("archive forget t", 2)).stderr
+    assert (await site.run("archive forget t --yes")).stdout == "gave up t[0] offsets 0 to 8\n"
+    assert "gave up lost records of t" in caplog.text
+    assert "gap: t[0] offsets 0 to 8" in (await site.run("archive status")).stdout
+    restored = await site.run("restore backup --data-dir restored --archive new --skip-damaged")
+    assert "gap: t[0] offsets 0 to 3" in restored.stdout
+
+
+@pytest.mark.slow
+async def test_a_route_seeks_in_one_partition(site):
+    await site.bus.create_topic("two", partitions=2)
+    await site.bus.publish_many("two", [b"x"] * 20, [b"%d" % number for number in range(20)])
+    ends = [each.end_offset for each in (await site.bus.topic("two")).partition_info]
+    assert min(ends) > 1
+    await site.bus.set_route("r", "two", to="t")
+    await site.run("route seek r --to 1 --partition 1 --yes")
+    assert (await eventually(lambda: site.bus.route("r"), lambda it: not it.lag)).routed == ends[1] - 1
