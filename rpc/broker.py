@@ -427,8 +427,10 @@ class Broker:
                     subscriptions=lambda: services[SubscribeService].sessions,
                     status_waiting=lambda: len(node.leader_waits),
                     waiting_routes=lambda: node.waiting_routes,
+                    archive_problem=lambda: (
+                        node.archive.problem or node.archive.twins.problem or node.archive_read_problem
+                    ),
                     archive_damaged=lambda: len(node.archive.damage.numbers),
-                    archive_problem=lambda: node.archive.problem or node.archive_read_problem,
                     archive_cache=lambda: node.chunks.bytes,
                     spent_turns=lambda: node.pacer.spent_turns,
                     stalls=lambda: 0 if self._watchdog is None else self._watchdog.stalls,

@@ -31,7 +31,9 @@ _GAP = b"g"  # The chunk's key follows.
 _GAP_ROW = struct.Struct(">IQQq")
 _UNSETTLED, _AFTER_UNSETTLED = b"u", b"v"
 _KEY = struct.Struct(">cQ")
-_OBJECT_ROW = struct.Struct(">Iq?II")  # The history follows.
+_OBJECT_ROW = struct.Struct(">IqBII")  # The salt follows if it is flagged, and then the history.
+_OPEN, _SALTED = 1, 2
+SALT_BYTES = 8
 _TOTALS_ROW = struct.Struct(">QQQ")
 
 
@@ -88,11 +90,13 @@ class ObjectRow(msgspec.Struct, frozen=True, gc=False):
     is_open: bool = True  # Chunk rows may still be added.
     size: int = 0  # 0: no chunk row has ever referred to the object.
     used: int = 0  # The bytes that chunk rows refer to.
+    salt: bytes = b""  # The random part of the name, from feature level 6 on.
 
     @property
     def name(self) -> str:
         """Return the object's name below the archive's location."""
-        return f"{folder_of(self.history)}/{self.topic_id}/{self.number:012}.chunks"
+        salt = f"-{self.salt.hex()}" if self.salt else ""
+        return f"{folder_of(self.history)}/{self.topic_id}/{self.number:012}{salt}.chunks"
 
     @property
     def is_dead(self) -> bool:
@@ -310,7 +314,8 @@ def unsettled_objects(r: Reader) -> Iterator[ObjectRow]:
 
 def write_object(w: Writer, row: ObjectRow) -> None:
     """Store an object's row."""
-    value = _OBJECT_ROW.pack(row.topic_id, row.since_us, row.is_open, row.size, row.used) + row.history
+    flags = (_OPEN if row.is_open else 0) | (_SALTED if row.salt else 0)
+    value = _OBJECT_ROW.pack(row.topic_id, row.since_us, flags, row.size, row.used) + row.salt + row.history
     w.put(Table.ARCHIVE, _KEY.pack(_OBJECT, row.number), value)
     if row.is_open or row.is_dead:
         w.put(Table.ARCHIVE, _KEY.pack(_UNSETTLED, row.number), b"")
@@ -364,5 +369,6 @@ def _count(w: Writer, chunk: ChunkRow, sign: int) -> None:
 
 
 def _decode_object(number: int, value: bytes) -> ObjectRow:
-    topic_id, *rest = _OBJECT_ROW.unpack_from(value)
-    return ObjectRow(number, topic_id, value[_OBJECT_ROW.size :], *rest)
+    topic_id, since_us, flags, size, used = _OBJECT_ROW.unpack_from(value)
+    rest, split = value[_OBJECT_ROW.size :], SALT_BYTES if flags & _SALTED else 0
+    return ObjectRow(number, topic_id, rest[split:], since_us, bool(flags & _OPEN), size, used, rest[:split])

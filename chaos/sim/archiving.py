@@ -9,8 +9,9 @@ from contextlib import suppress
 from holdfast.chaos import compacted_topic
 from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.services import Front
+from holdfast.chaos.sim.twin import Twin
 from holdfast.client.client import Client
-from holdfast.cluster.archive.ownership import MARKER, unknown
+from holdfast.cluster.archive.ownership import MARKER, salt_of_trace, unknown
 from holdfast.cluster.archive.planning import waiting
 from holdfast.errors import HoldfastError, StorageError
 from holdfast.storage import archive, topics
@@ -19,6 +20,7 @@ from holdfast.storage.port import Reader
 
 _LOOK_EVERY_S = 0.2
 _FINISH_S = 30.0
+_TWIN_S = 1.5
 
 
 class Archiver(Actor):
@@ -51,6 +53,11 @@ class ArchiveWatch:
         self._bucket.deleting = self._check_deletion
         self._checked: set[archive.ChunkRow] = set()
         self._applied = 0
+        self._twin: Twin | None = None
+        #: The disks are copied once this many chunks were archived.
+        self._copy_at = self._cluster.world.stream("snapshot").choice((1, 5, 30))
+        #: The names that the store had at that moment.
+        self._shared: set[str] = set()
         self._look()
 
     def applying(self, index: int) -> None:
@@ -68,8 +75,31 @@ class ArchiveWatch:
             self._violate(promise, detail)
         self._checked.clear()
         self._inspect(self._check_chunks)
+        self._inspect(self._check_twin)
+
+    def _check_twin(self, reader: Reader) -> None:
+        """Let the twin archive and then delete all its topics, and check that the original loses nothing."""
+        if self._twin is None:
+            return
+        before, needed = self._bucket.objects, {row.name for row in archive.scan_objects(reader) if row.used}
+        # The copied logs may know one trace that had not reached the store. With no later one, the twin
+        # cannot tell itself from the original, and deletes the objects that it has inherited.
+        if sum(bool(salt_of_trace(name)) for name in before.keys() - self._shared) < 2:
+            needed -= self._shared
+        after = dict(before)
+        self._twin.front.hasten_archive()
+        self._twin.start(after)
+        self._twin.cluster.run_for(_TWIN_S)
+        self._twin.delete_topics()
+        self._twin.cluster.run_for(_TWIN_S)
+        self._twin.front.close()
+        for name in sorted(needed):
+            if after.get(name) != before.get(name):
+                self._violate("archive-unreadable", f"a twin has deleted or replaced {name}")
 
     def _look(self) -> None:
+        if self._twin is None and len(self._checked) >= self._copy_at:
+            self._twin, self._shared = Twin(self._cluster), set(self._bucket.objects)
         self._inspect(self._delete_unknown)
         self._inspect(self._check_chunks)
         self._cluster.world.at(self._cluster.world.now + _LOOK_EVERY_S, self._look)
@@ -84,8 +114,9 @@ class ArchiveWatch:
         return False
 
     def _delete_unknown(self, reader: Reader) -> None:
-        """Act as the operator, who deletes the uploads that arrived after their row was gone."""
-        for name in unknown(reader, self._bucket.late):
+        """Act as the operator, who deletes very late uploads, and failed ones whose name has no salt."""
+        unsalted = {name for name in self._bucket.objects if "-" not in name}
+        for name in unknown(reader, self._bucket.late | unsalted):
             self._bucket.objects.pop(name, None)
 
     def _check_chunks(self, reader: Reader) -> None:

@@ -141,6 +141,12 @@ class SimStore(MemoryStore):
         """The keys of a table, in order."""
         return self._tables[table].keys
 
+    def copy_to(self, other: SimStore) -> None:
+        """Give an empty store what a power cut at this moment would leave, including any damage."""
+        other._tables.update({table: rows.clone() for table, rows in self._tables.items()})
+        other._size, other._undo = self._size, [*self._unsynced, *self._shown, *self._undo]
+        other.power_cut()
+
     def wipe(self) -> SimStore:
         """Put an empty disk in, and return a store with the rows of the old one."""
         old = SimStore(self.sim_clock, self.sim_rng)

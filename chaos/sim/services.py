@@ -147,6 +147,7 @@ class NodeProcess:
             connect=partial(front.clients.channel, node.node_id, loop),
             delivery=front.delivery,
             open_bucket=lambda url: front.cluster.bucket,
+            random_bytes=front.salts.randbytes,
         )
         self.archive = shared.archive
         self.archive.sizes = front.archive_sizes
@@ -199,6 +200,7 @@ class Front:
         #: Bounds of readers and consumers, for nodes that start from now on; None: as settings have them.
         self.delivery: DeliverySettings | None = None
         self.archive_sizes = Sizes()
+        self.salts = cluster.world.stream("salts")
         self._archive = Archive()
         self.cache_bytes = self._archive.cache_mib << 20
         self._limits = limits or Limits()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from holdfast.cluster.configuration import Configuration
+from holdfast.cluster.configuration import Configuration, applied_configuration
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import archive
 from holdfast.storage.archive import ObjectRow
@@ -16,7 +16,10 @@ from holdfast.v1 import log_pb2
 MARKER = "holdfast-archive"
 #: In a directory, an interrupted write leaves a file with this suffix.
 UNFINISHED = ".part"
-_OBJECT_NAME = re.compile(r"([0-9a-f]+/[0-9]+/([0-9]{12})\.chunks)(?:\.part)?")
+_OBJECT_NAME = re.compile(r"([0-9a-f]+/[0-9]+/([0-9]{12})(-[0-9a-f]{16})?\.chunks)(?:\.part)?")
+#: The folder of the traces, by which copies of a cluster notice each other.
+TRACES = f"{MARKER}.traces"
+_TRACE_NAME = re.compile(rf"{re.escape(TRACES)}/([0-9a-f]+)-([0-9a-f]{{16}})")
 _CREDENTIALS = re.compile(r"://([^/]*:.*@|.*\?)")
 
 
@@ -123,3 +126,34 @@ def unknown(r: Reader, names: Iterable[str]) -> list[str]:
             if row is None or row.name != match[1]:
                 found.append(name)
     return found
+
+
+def written_ahead(r: Reader, names: Iterable[str]) -> list[str]:
+    """Return the unsalted objects of this history whose numbers this log has not given out yet."""
+    folder, first = archive.folder_of(applied_configuration(r).history), archive.next_number(r)
+    own = (_OBJECT_NAME.fullmatch(name) for name in names if name.startswith(f"{folder}/"))
+    return [match[0] for match in own if match and not match[3] and int(match[2]) >= first]
+
+
+def trace_name(history: bytes, salt: bytes) -> str:
+    """Return the name of a trace's file."""
+    return f"{TRACES}/{archive.folder_of(history)}-{salt.hex()}"
+
+
+def salt_of_trace(name: str) -> bytes:
+    """Return the salt in a trace's name, or no bytes for another file."""
+    return bytes.fromhex(match[2]) if (match := _TRACE_NAME.fullmatch(name)) else b""
+
+
+def twin_traces(
+    configuration: Configuration, location: log_pb2.ArchiveLocation, names: Iterable[str]
+) -> list[str]:
+    """Return the traces that this log has not left.
+
+    A promotion or recovery loses the end of a log. So the traces of an earlier history do not count if that
+    history is fenced, or while its objects stay anyway.
+    """
+    _, *fenced = _owned_histories(configuration)
+    harmless = protected_folders(configuration, location).union(map(archive.folder_of, fenced))
+    matches = filter(None, map(_TRACE_NAME.fullmatch, names))
+    return [m[0] for m in matches if m[1] not in harmless and bytes.fromhex(m[2]) not in location.traces]

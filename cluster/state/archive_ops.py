@@ -10,6 +10,7 @@ import xxhash
 from msgspec.structs import replace
 
 from holdfast.cluster.configuration import applied_configuration
+from holdfast.cluster.levels import Feature
 from holdfast.cluster.state.catalog import check_partition, partition_state
 from holdfast.cluster.state.context import EntryContext
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
@@ -26,6 +27,10 @@ MAX_BATCHES = 1_000
 MAX_SETTLED = 256
 #: The maximum length of a location, of a marker's token, and of a broker's problem.
 MAX_TEXT = 1_024
+#: The log remembers this many traces, so that one which reaches the store late does not look like a twin's.
+MAX_TRACES = 64
+
+TWINS = Feature(6, "telling copies of a cluster apart needs")
 
 
 def expect_location(r: Reader) -> log_pb2.ArchiveLocation:
@@ -52,6 +57,7 @@ def set_archive(context: EntryContext, op: log_pb2.SetArchiveOp) -> log_pb2.OpRe
     old = archive.read_location(w) or log_pb2.ArchiveLocation()
     new = log_pb2.ArchiveLocation(url=op.url, marker=op.marker, taken_over_by=old.taken_over_by)
     history = applied_configuration(w).history
+    new.traces.extend(old.traces)
     new.histories.extend(dict.fromkeys([*old.histories, history]))
     if (old.url, old.marker) == (op.url, op.marker):
         new.checks.extend(old.checks)
@@ -107,12 +113,27 @@ def open_object(context: EntryContext, op: log_pb2.OpenObjectOp) -> log_pb2.OpRe
     w = context.w
     location = expect_location(w)
     topic = context.catalog.topic(w, op.topic_id)
-    row = ObjectRow(archive.take_number(w), topic.id, applied_configuration(w).history, context.time_us)
+    history, salt = applied_configuration(w).history, op.salt and _checked_salt(op.salt)
+    row = ObjectRow(archive.take_number(w), topic.id, history, context.time_us, salt=salt)
     archive.write_object(w, row)
     if row.history not in location.histories:
         location.histories.append(row.history)
         archive.write_location(w, location)
     return log_pb2.OpResult(object_number=row.number)
+
+
+def add_trace(context: EntryContext, op: log_pb2.AddTraceOp) -> log_pb2.OpResult:
+    """Remember a trace that the leader is about to leave in the archive."""
+    location = expect_location(context.w)
+    location.traces[:] = [*location.traces, _checked_salt(op.salt)][-MAX_TRACES:]
+    archive.write_location(context.w, location)
+    return log_pb2.OpResult()
+
+
+def _checked_salt(salt: bytes) -> bytes:
+    if len(salt) != archive.SALT_BYTES:
+        raise InvalidArgumentError(f"a salt has {archive.SALT_BYTES} bytes")
+    return salt
 
 
 def settle_objects(context: EntryContext, op: log_pb2.SettleObjectsOp) -> log_pb2.OpResult:

@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 
 from holdfast.cluster.cuts import CUTS
 from holdfast.cluster.levels import LATEST, Feature
+from holdfast.cluster.state.archive_ops import TWINS
 from holdfast.cluster.state.context import ARCHIVE
 from holdfast.cluster.state.missed import MISSED
 from holdfast.cluster.state.operations import COMPACTION, DELAYS, ERASE, OPERATIONS, SCHEMAS
@@ -64,6 +65,7 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.RetryItem.traceback": TRACEBACKS,
     "holdfast.v1.SettleOp.erased_at": ERASE,
     "holdfast.v1.EraseStepOp.swap": ARCHIVE,
+    "holdfast.v1.OpenObjectOp.salt": TWINS,
     "holdfast.v1.TransactOp.delays": DELAYS,
     "holdfast.v1.TransactOp.routed": Feature(5, "counts of redrives through routes need"),
     "holdfast.v1.RouteDefinition.exclude": Feature(5, "exclusions of routes need", "exclude"),

@@ -148,6 +148,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "set_archive": Operation(archive_ops.set_archive, ARCHIVE, Touches.TOPICS),
     "check_archive": Operation(archive_ops.check_archive, ARCHIVE, Touches.TOPICS),
     "open_object": Operation(archive_ops.open_object, ARCHIVE),
+    "add_trace": Operation(archive_ops.add_trace, archive_ops.TWINS),
     "store_chunks": Operation(archive_ops.store_chunks, ARCHIVE),
     "settle_objects": Operation(archive_ops.settle_objects, ARCHIVE),
 }

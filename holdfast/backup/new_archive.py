@@ -20,7 +20,7 @@ from holdfast.v1 import log_pb2
 #: This file exists while a restore fills the location, so that the next attempt may empty the location.
 _UNFINISHED = "holdfast-restoring"
 _MISTYPED_URL = re.compile(r"[a-z][a-z0-9]+:(?!//)", re.IGNORECASE)
-_WRITTEN = re.compile(rf"([0-9a-f]+/\d+/\d+\.chunks|{re.escape(MARKER)})(\.part)?")
+_WRITTEN = re.compile(rf"([0-9a-f]+/\d+/\d+(-[0-9a-f]+)?\.chunks|{re.escape(MARKER)})(\.part)?")
 
 
 class NewArchive:

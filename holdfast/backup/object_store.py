@@ -22,6 +22,7 @@ _TRANSIENT = re.compile(
     r"after \d+ retries|HTTP error: (?!builder error)"
     r"|<Code>(RequestTimeout|IncompleteBody|OperationAborted|ConditionalRequestConflict)</Code>"
 )
+_NOT_IMPLEMENTED = re.compile(r"not ?(yet )?implemented", re.IGNORECASE)
 _ERROR_CODE = re.compile(r"<Code>(\w+)</Code>")
 #: The library repeats an endpoint's password in its errors. A secret key may contain slashes.
 _PASSWORD = re.compile(r"(://[^/:\s]*:)\S+@")
@@ -49,6 +50,7 @@ class ObjectStore(Target):
         except ImportError:
             raise ConfigurationError(f"{self} needs another package: pip install obstore") from None
         self._obstore = obstore
+        self._has_conditions = True
         # Some of its errors are Python's own.
         self._errors = (BaseError, OSError)
         try:
@@ -85,6 +87,26 @@ class ObjectStore(Target):
             # The parts of an interrupted multipart upload stay in the store, where no listing shows them,
             # so neither retention nor an erase could delete their records.
             self._note_version(self._obstore.put(self._store, name, data, use_multipart=False)["version"])
+
+    def create(self, name: str, data: bytes) -> bool:
+        with self._request("write", name):
+            # Some stores ignore the condition of a write, and some refuse it.
+            with suppress(FileNotFoundError):
+                self._obstore.head(self._store, name)
+                return False
+            if self._has_conditions:
+                try:
+                    self._obstore.put(self._store, name, data, mode="create", use_multipart=False)
+                except self._obstore.exceptions.AlreadyExistsError:
+                    return False
+                except (*self._errors, NotImplementedError) as error:
+                    if not _NOT_IMPLEMENTED.search(str(error)):
+                        raise
+                    self._has_conditions = False
+                    return self.create(name, data)
+            else:
+                self.write(name, data)
+        return True
 
     def names(self, folder: str = "") -> list[str]:
         return sorted(self.sizes(folder))

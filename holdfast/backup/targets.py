@@ -63,6 +63,10 @@ class Target(Protocol):
         """
         ...
 
+    def create(self, name: str, data: bytes) -> bool:
+        """Write a file unless its name is taken, and tell whether it was written. Writers may compete."""
+        ...
+
     def names(self, folder: str = "") -> list[str]:
         """Names of all files, or of those in a folder, sorted."""
         ...
@@ -160,32 +164,45 @@ class Directory(Target):
             raise self._failure("read", name, error) from error
 
     def write(self, name: str, data: bytes) -> None:
+        self._store(name, data, if_absent=False)
+
+    def create(self, name: str, data: bytes) -> bool:
+        return self._store(name, data, if_absent=True)
+
+    def _store(self, name: str, data: bytes, if_absent: bool) -> bool:
         try:
             try:
-                self._write(name, data)
+                return self._write(name, data, if_absent)
             except FileNotFoundError:
                 # A concurrent ``delete`` has removed the folder while it was empty.
-                self._write(name, data)
+                return self._write(name, data, if_absent)
         except OSError as error:
             raise self._failure("write", name, error) from error
 
-    def _write(self, name: str, data: bytes) -> None:
+    def _write(self, name: str, data: bytes, if_absent: bool) -> bool:
         path = self._path / name
         unfinished = path.with_name(path.name + _UNFINISHED)
         make_directory(path.parent)
         for folder in reversed(Path(name).parents[:-1]):
             inherit_owner(self._path / folder, within=self._path)
         try:
-            with open(unfinished, "wb", opener=_private) as file:
+            # The unfinished file locks the name, because some shared file systems have no hard links.
+            with open(unfinished, "xb" if if_absent else "wb", opener=_private) as file:
                 inherit_owner(unfinished, within=self._path)
                 file.write(data)
                 file.flush()
                 flush_file(file.fileno())
+            if if_absent and path.exists():
+                unfinished.unlink()
+                return False
             os.replace(unfinished, path)
+        except FileExistsError:
+            return False
         except OSError:
             unfinished.unlink(missing_ok=True)
             raise
         flush_directory(path.parent)
+        return True
 
     def names(self, folder: str = "") -> list[str]:
         return sorted(name for name in self._walk(folder) if name != _LOCK and not _is_unfinished(name))

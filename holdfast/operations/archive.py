@@ -42,6 +42,8 @@ def of_archive(status: ArchiveStatus) -> Iterator[Finding]:
     if status.inherited_objects:
         title = f"The archive keeps {counted(status.inherited_objects, 'expired object')} of a former cluster"
         yield _warning(title, "If that cluster is gone for good, set the archive again with --take-over.")
+    if status.twin:
+        yield _warning("A twin of this cluster has used the archive", f"The cause: {status.twin}")
     if status.unknown_objects:
         title = f"The archive holds {counted(status.unknown_objects, 'unknown object')}"
         yield _warning(title, "No broker deletes such objects. `holdfast archive unknown` lists them.")

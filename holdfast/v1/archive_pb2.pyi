@@ -24,7 +24,7 @@ class GetArchiveStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ArchiveStatus(_message.Message):
-    __slots__ = ("location", "unconfirmed", "problem", "topics", "expired_objects", "inherited_objects", "read_problem", "unknown_objects", "damaged_objects", "only_deletions_fail")
+    __slots__ = ("location", "unconfirmed", "problem", "topics", "expired_objects", "inherited_objects", "read_problem", "unknown_objects", "twin", "damaged_objects", "only_deletions_fail")
     class UnconfirmedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -40,6 +40,7 @@ class ArchiveStatus(_message.Message):
     INHERITED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     READ_PROBLEM_FIELD_NUMBER: _ClassVar[int]
     UNKNOWN_OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    TWIN_FIELD_NUMBER: _ClassVar[int]
     DAMAGED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     ONLY_DELETIONS_FAIL_FIELD_NUMBER: _ClassVar[int]
     location: str
@@ -50,9 +51,10 @@ class ArchiveStatus(_message.Message):
     inherited_objects: int
     read_problem: str
     unknown_objects: int
+    twin: str
     damaged_objects: int
     only_deletions_fail: bool
-    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ..., read_problem: _Optional[str] = ..., unknown_objects: _Optional[int] = ..., damaged_objects: _Optional[int] = ..., only_deletions_fail: bool = ...) -> None: ...
+    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ..., read_problem: _Optional[str] = ..., unknown_objects: _Optional[int] = ..., twin: _Optional[str] = ..., damaged_objects: _Optional[int] = ..., only_deletions_fail: bool = ...) -> None: ...
 
 class ArchivedTopic(_message.Message):
     __slots__ = ("name", "archive_after_ms", "records", "stored_bytes", "waiting_records", "waiting_bytes", "waiting_ms", "stays_local", "gaps")

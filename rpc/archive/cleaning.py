@@ -22,6 +22,7 @@ from holdfast.errors import (
 )
 from holdfast.rpc.archive.damage import Damage
 from holdfast.rpc.archive.location import Location
+from holdfast.rpc.archive.twins import Twins
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, StepDriver
 from holdfast.storage import archive, journal
@@ -52,6 +53,7 @@ class Cleaner:
     def __init__(
         self,
         location: Location,
+        twins: Twins,
         damage: Damage,
         bridge: EngineBridge,
         steps: StepDriver,
@@ -61,6 +63,7 @@ class Cleaner:
     ) -> None:
         self._location, self._bridge, self._steps, self._clock = location, bridge, steps, clock
         self._delete_after_us, self._peers = 1_000 * delete_after_ms, peers
+        self._twins = twins
         self._damage = damage
         self.writing = asyncio.Lock()
         self.unknown_objects = 0
@@ -72,6 +75,8 @@ class Cleaner:
         self.late_upload_s = _LATE_UPLOAD_S
         #: The monotonic time until which an upload may arrive, for each object that has never held a chunk.
         self.arrives_until: dict[str, float] = {}
+        #: Those of these objects that have no salt, and that this node is known to have created.
+        self.created: set[str] = set()
 
     @property
     def dead_objects(self) -> int:
@@ -93,7 +98,7 @@ class Cleaner:
             The numbers of the dead objects that stay, because their upload may still arrive.
 
         Raises:
-            UnavailableError: the store fails, or a member's log may still refer to an object that is due.
+            UnavailableError: the store fails, or a member or a twin may still need an object that is due.
         """
         async with self.writing:
             abandoned = await self._location.scan(
@@ -112,7 +117,8 @@ class Cleaner:
 
         # No backup needs a failed upload, so its object may go before it is due.
         wanted = [row for row in dead if (is_due(row) or not row.size) and row.number not in arriving]
-        if not wanted:
+        is_held = self._twins.found or self._clock.monotonic() < self._twins.unsure_until
+        if not wanted or (is_held and not at_once):
             return arriving
         reached, node_id = await self._slowest_member(max(dead_at[row.number] for row in wanted))
         free = [row for row in wanted if dead_at[row.number] <= reached]
@@ -131,6 +137,7 @@ class Cleaner:
         self.arrives_until = {
             row.name: self.arrives_until.get(row.name, now + self.late_upload_s) for row in unused
         }
+        self.created.intersection_update(self.arrives_until)
         return {row.number for row in unused if now < self.arrives_until[row.name]}
 
     async def _slowest_member(self, index: int) -> tuple[int, str]:
@@ -143,7 +150,9 @@ class Cleaner:
             await asyncio.sleep(_CONFIRM_POLL_S)
 
     async def _delete(self, rows: Sequence[ObjectRow]) -> None:
-        await self._location.check_marker()
+        await self._twins.look()
+        if self._twins.found:
+            raise UnavailableError(self._twins.problem)
         for row in rows:
             for name in self.files_of(row):
                 await self._location.bucket().delete(name)
@@ -153,7 +162,10 @@ class Cleaner:
 
     def files_of(self, row: ObjectRow) -> list[str]:
         """Return the names to delete for a dead object."""
-        return [row.name] if row.size else [row.name, row.name + ownership.UNFINISHED]
+        if row.size or row.name in self.created:
+            return [row.name]
+        # Without a salt, the name of a failed upload may hold a twin's object.
+        return [row.name, row.name + ownership.UNFINISHED] if row.salt else []
 
     async def find_unknown(self) -> list[str]:
         """List the objects that have no row, in all folders. They may be another cluster's only copy."""
@@ -163,6 +175,7 @@ class Cleaner:
         await self._damage.compare(needed, sizes)
         unknown = await self._without_row(sorted(sizes))
         self._listed_at, self.unknown_objects = self._clock.monotonic(), len(unknown)
+        await self._twins.check_objects(unknown)
         return unknown
 
     async def delete_unknown(self, names: Sequence[str]) -> None:
@@ -174,7 +187,9 @@ class Cleaner:
         location = self._location
         # The lock keeps this leader from giving one of the names to a new object.
         async with self.writing:
-            await location.check_marker()
+            await self._twins.look()
+            if self._twins.found:
+                raise FailedPreconditionError(self._twins.problem)
             if others := set(names).difference(await self._without_row(names)):
                 raise FailedPreconditionError(f"{min(others)!r} is not an unknown object of the archive")
             state = location.query(applied_configuration), location.query(expect_location)
@@ -188,7 +203,7 @@ class Cleaner:
             for name in names:
                 await location.bucket().delete(name)
                 logger.warning("deleted the unknown archive object %s at an operator's request", name)
-        self.unknown_objects, self._listed_at = max(self.unknown_objects - len(names), 0), -math.inf
+        self.unknown_objects = max(self.unknown_objects - len(names), 0)
 
     async def _without_row(self, names: Sequence[str]) -> list[str]:
         # An object is opened before it is written, so its row is visible after the barrier.

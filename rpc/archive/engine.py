@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from holdfast.cluster.archive import ownership
 from holdfast.cluster.archive.planning import Sizes
@@ -23,6 +23,7 @@ from holdfast.rpc.archive.bucket import Bucket, MissingObjectError
 from holdfast.rpc.archive.cleaning import Cleaner
 from holdfast.rpc.archive.damage import Damage
 from holdfast.rpc.archive.location import Location
+from holdfast.rpc.archive.twins import Twins
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.common.steps import StepDriver
 from holdfast.storage import archive, chunks, topics
@@ -37,6 +38,7 @@ class Archive(Location):
     """Gives the services and jobs of one node the archive.
 
     Attributes:
+        twins: finds copies of the cluster.
         cleaner: deletes objects.
         damage: knows the objects that are missing or damaged.
         problems: why each of the leader's jobs fails at present.
@@ -53,11 +55,13 @@ class Archive(Location):
         delete_after_ms: int,
         emit: EventSink | None,
         peers: Callable[[], Sequence[PeerStatus]],
+        random_bytes: Callable[[int], bytes],
     ) -> None:
         super().__init__(store, bridge, clock, open_bucket, emit)
         self._steps = steps
+        self.twins = Twins(self, bridge, steps, clock, delete_after_ms, random_bytes)
         self.damage = Damage(self, steps)
-        self.cleaner = Cleaner(self, self.damage, bridge, steps, clock, delete_after_ms, peers)
+        self.cleaner = Cleaner(self, self.twins, self.damage, bridge, steps, clock, delete_after_ms, peers)
         self.sizes = Sizes()
         self.problems: dict[str, str] = {}
         self.failed_reads = 0
@@ -144,7 +148,7 @@ class Archive(Location):
             )
         async with self.cleaner.writing:
             await self.check_marker()
-            op = log_pb2.Op(open_object=log_pb2.OpenObjectOp(topic_id=topic_id))
+            op = log_pb2.Op(open_object=log_pb2.OpenObjectOp(topic_id=topic_id, salt=self.twins.new_salt()))
             number = (await self._steps.commit(encode_op(op))).object_number
             row = self.query(lambda r: archive.read_object(r, number))
             if row is None:
@@ -161,14 +165,18 @@ class Archive(Location):
             UnavailableError: the store fails, or does not return what it was given.
         """
         data = await asyncio.to_thread(b"".join, [each.data for each in packed])
-        await self.write_checked(row.name, data)
+        await self.write_checked(row.name, data, if_absent=not row.salt)
         return chunks.place(row.number, packed)
 
-    async def write_checked(self, name: str, data: bytes) -> None:
-        """Write an object, and fail unless the store returns the same bytes."""
+    async def write_checked(self, name: str, data: bytes, *, if_absent: bool = False) -> None:
+        """Write an object, and fail unless the store returns the same bytes.
+
+        Args:
+            if_absent: fail if the name is taken. A name with a salt needs no such help from the store.
+        """
         bucket = self.bucket()
         self.cleaner.arrives_until.pop(name, None)
-        await bucket.write(name, data)
+        await (self._create if if_absent else bucket.write)(name, data)
         self.cleaner.arrives_until[name] = -math.inf
         try:
             intact = await bucket.read(name) == data
@@ -176,3 +184,14 @@ class Archive(Location):
             intact = False
         if not intact:
             raise UnavailableError(f"the archive accepted the object {name}, but does not return it intact")
+
+    async def _create(self, name: str, data: bytes) -> None:
+        if not await self.bucket().create(name, data):
+            # The store's client repeats a request whose answer was lost, and then meets its own object.
+            with suppress(MissingObjectError):
+                if await self.bucket().read(name) != data:
+                    await self.twins.report(name)
+            raise UnavailableError(
+                f"the archive has an object {name} already; the next upload takes a new name"
+            )
+        self.cleaner.created.add(name)

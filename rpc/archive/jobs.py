@@ -113,6 +113,27 @@ class _ArchiveJob(Job):
         self.node.archive.problems.pop(self.name, None)
 
 
+class ArchiveTracing(_ArchiveJob):
+    """Leaves a trace and looks for twins, when this node begins to lead and then at an interval."""
+
+    name = "archive tracing"
+    _due = -math.inf
+
+    async def work(self) -> float:
+        node, twins, now = self.node, self.node.archive.twins, self.node.clock.monotonic()
+        if now >= self._due:
+            own = node.topology.own
+            await twins.leave_trace(f"left by broker {own.node_id} at {own.client}")
+            self._due = now + twins.interval_s
+        # A timer that is not needed would slow down a long ``advance`` of a ``TestBus``.
+        is_frequent = 1_000 * twins.interval_s < 2 * node.settings.maintenance.interval_ms
+        return twins.interval_s if is_frequent else math.inf
+
+    def follow(self) -> None:
+        super().follow()
+        self._due, self.node.archive.twins.found = -math.inf, []
+
+
 class ArchiveCleaning(_ArchiveJob):
     """Deletes the objects that no chunk needs any more."""
 

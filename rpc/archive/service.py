@@ -58,7 +58,11 @@ class ArchiveService(Service):
         # Two concurrent calls would overwrite each other's marker.
         async with self._setting:
             op = await node.archive.prepare(request.location, request.take_over, request.lost)
+            old, had_twin = node.archive.location(), bool(node.archive.twins.found)
             await node.submit(op, left(), event)
+            # The files of a moved archive may include traces so old that the log has forgotten them.
+            if request.take_over or (old is not None and old.url != op.set_archive.url and not had_twin):
+                await node.archive.twins.dismiss()
         if request.lost:
             logger.warning("an operator has declared the archive's files lost, and has set its location")
             await node.archive.cleaner.find_unknown()
@@ -80,6 +84,7 @@ class ArchiveService(Service):
                 status.topics.append(found)
                 await asyncio.sleep(0)
         status.problem, status.read_problem = self._node.archive.problem, self._node.archive_read_problem
+        status.twin = self._node.archive.twins.problem
         status.unknown_objects = self._node.archive.cleaner.unknown_objects
         status.only_deletions_fail = list(self._node.archive.problems) == [ArchiveCleaning.name]
         status.damaged_objects = len(self._node.archive.damage.numbers)
@@ -88,6 +93,7 @@ class ArchiveService(Service):
         if not self._policy.shows(ADMINISTER):
             status.location, status.problem = _HIDDEN, status.problem and _HIDDEN
             status.read_problem = status.read_problem and _HIDDEN
+            status.twin = status.twin and _HIDDEN
             status.unconfirmed.update(dict.fromkeys(status.unconfirmed, _HIDDEN))
         return status
 

@@ -9,7 +9,13 @@ from typing import TypeVar, cast
 import grpc
 
 from holdfast.rpc.access.rules import GRPC_RULES, Free, Rule
-from holdfast.rpc.archive.jobs import ArchiveChecking, ArchiveCleaning, Archiving, DamageReporting
+from holdfast.rpc.archive.jobs import (
+    ArchiveChecking,
+    ArchiveCleaning,
+    ArchiveTracing,
+    Archiving,
+    DamageReporting,
+)
 from holdfast.rpc.archive.repair import ArchiveRepairService
 from holdfast.rpc.archive.service import ArchiveService
 from holdfast.rpc.jobs.compaction import Compaction
@@ -92,6 +98,7 @@ JOBS: tuple[type[Job], ...] = (
     Compaction,
     Erasing,
     ArchiveChecking,
+    ArchiveTracing,
     DamageReporting,
     Archiving,
     ArchiveCleaning,

@@ -23,7 +23,7 @@ class Site:
         self.node.archive.sizes = Sizes(chunk_batches=2)
 
     async def set_archive(self, folder, take_over=False):
-        await self.node.submit(await self.node.archive.prepare(str(folder), take_over), 30, None)
+        await self.bus.set_archive(folder, take_over=take_over, wait=0)
 
     async def publish(self, topic="t"):
         """Publish batches with only the key, with other keys too, and without the key."""

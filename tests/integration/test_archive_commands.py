@@ -12,7 +12,7 @@ import typer
 import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
-from holdfast.cli.commands.archive import set_archive
+from holdfast.cli.commands.archive import set_archive, unknown
 from holdfast.errors import FailedPreconditionError
 from holdfast.operations.checkup import check_up
 from holdfast.rpc.archive.bucket import open_bucket
@@ -134,3 +134,26 @@ async def test_the_command_asks_before_a_take_over_and_warns_of_old_backup_jobs(
             await asyncio.to_thread(set_archive, str(tmp_path / "archive"), yes=True, **options)
         assert site.node.archive.location().taken_over_by
     assert "upgrade your backup jobs" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+async def test_unknown_objects_are_reported_listed_and_deleted_only_after_a_question(
+    tmp_path, capsys, caplog
+):
+    names, bucket = (
+        [f"{each}/1/000000000001.chunks" for each in ("ab", "abc")],
+        open_bucket(str(tmp_path / "archive")),
+    )
+    async with archiving(tmp_path) as site:
+        await site.archive()
+        for name in names:
+            await bucket.write(name, b"x")
+        options = {"delete": True, "endpoints": site.broker.client_address}
+        with pytest.raises(typer.BadParameter, match="only copy"):
+            await asyncio.to_thread(unknown, **options)
+        assert capsys.readouterr().out.split() == names
+        titles = [each.title for each in (await check_up(site.bus, limit=1)).findings]
+        assert "The archive holds 2 unknown objects" in titles
+        await asyncio.to_thread(unknown, "ab", yes=True, **options)
+        assert await site.bus.unknown_archive_objects() == names[1:]
+        assert names[0] in caplog.text

@@ -168,10 +168,10 @@ async def test_an_erase_waits_for_an_upload_that_has_read_the_key(tmp_path, monk
         others, write = await site.records(without=KEY), site.node.archive.write_checked
         packed, go_on = asyncio.Event(), asyncio.Event()
 
-        async def slow(name, data):
+        async def slow(name, data, **options):
             packed.set()
             await go_on.wait()
-            await write(name, data)
+            await write(name, data, **options)
 
         monkeypatch.setattr(site.node.archive, "write_checked", slow)
         upload = asyncio.create_task(site.archive())

@@ -79,3 +79,21 @@ async def test_a_released_backup_is_complete_or_refused_and_a_new_client_continu
         assert await restored_records(tmp_path, "old") == before
         await site.bus.backup(tmp_path / "backup")
         assert await restored_records(tmp_path, "new") == await site.records()
+
+
+@pytest.mark.slow
+@pytest.mark.not_with_secure("the released program is given no certificate")
+async def test_a_client_that_knows_no_salts_takes_a_complete_backup(tmp_path):
+    async with archiving(tmp_path) as site:
+        words = "backup", tmp_path / "backup", "--endpoint", site.broker.client_address
+        for _ in range(2):
+            await site.publish()
+            await site.archive()
+            await asyncio.to_thread(
+                subprocess.check_output,
+                [sys.executable, "-m", "holdfast.cli", *words],
+                env=os.environ | released.environment(released.source(released.FIFTH_LEVEL)),
+                timeout=60,
+            )
+        assert all(each.salt for each in site.objects())
+        assert await restored_records(tmp_path, "new") == await site.records()

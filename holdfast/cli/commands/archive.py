@@ -34,7 +34,7 @@ def set_archive(
         bool,
         typer.Option(
             "--take-over",
-            help="After a recovery, declare that the former cluster is gone. This cluster then deletes "
+            help="Declare that the former cluster, or a copy of this one, is gone. This cluster then deletes "
             "the objects that it inherited, once it does not need them. Not for rehearsals.",
         ),
     ] = False,
@@ -58,7 +58,7 @@ def set_archive(
     from holdfast.cli.framework.session import with_client
 
     if take_over:
-        risk = "--take-over deletes archived records that the former cluster needs if it still runs"
+        risk = "--take-over deletes archived records that a former or copied cluster needs if it still runs"
         confirm(yes, risk, f"{risk}. Is that cluster gone for good?", "nothing was changed")
     if lost:
         topics = with_client(endpoints, lambda bus: bus.archive_status(timeout=timeout)).topics

@@ -1289,8 +1289,8 @@ class BlockingCalls:
         Args:
             location: a URL such as ``s3://bucket/bus``, or the absolute path of a directory that all brokers
                 share. Each broker takes its credentials from its environment.
-            take_over: after a recovery, declare that the former cluster is gone. This cluster may then delete
-                the objects that it inherited.
+            take_over: declare that the cluster from before a recovery, and every copy of this cluster, is
+                gone. This cluster may then delete the objects that it inherited.
             lost: declare that the present location is gone for good, so that this one may lack objects.
             wait: how long to wait until every broker has confirmed that it can use the location. The others
                 are logged, and listed in the result's ``unconfirmed``.

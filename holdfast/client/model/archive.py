@@ -65,6 +65,8 @@ class ArchiveStatus:
         inherited_objects: the number of unneeded objects from before a recovery, which stay until
             ``set_archive`` is called with ``take_over``.
         unknown_objects: the number of objects that the cluster does not know, as of its last listing.
+        twin: what shows that a copy of the cluster has used the archive, or empty. The cluster then deletes
+            no object until ``set_archive`` is called with ``take_over``.
         damaged_objects: the number of needed objects that were found to be missing or damaged.
         only_deletions_fail: ``problem`` concerns no upload.
     """
@@ -77,6 +79,7 @@ class ArchiveStatus:
     expired_objects: int
     inherited_objects: int
     unknown_objects: int = 0
+    twin: str = ""
     damaged_objects: int = 0
     only_deletions_fail: bool = False
 
@@ -168,6 +171,7 @@ def from_status(status: pb.ArchiveStatus) -> ArchiveStatus:
         status.expired_objects,
         status.inherited_objects,
         status.unknown_objects,
+        status.twin,
         damaged_objects=status.damaged_objects,
         only_deletions_fail=status.only_deletions_fail,
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import secrets
 from collections.abc import Callable, Collection, Sequence
 from typing import Protocol
 
@@ -74,6 +75,7 @@ class Node:
         connect: makes channels to other brokers.
         delivery: bounds of readers and consumers; None: as the settings have them.
         open_bucket: opens the archive's location.
+        random_bytes: draws values that a copy of this cluster must not draw too.
     """
 
     def __init__(
@@ -91,6 +93,7 @@ class Node:
         connect: ChannelFactory = insecure_channel,
         delivery: DeliverySettings | None = None,
         open_bucket: Callable[[str], Bucket] = open_bucket,
+        random_bytes: Callable[[int], bytes] = secrets.token_bytes,
     ) -> None:
         self.settings, self.topology, self.version, self.connect = settings, topology, version, connect
         self.store, self.bridge, self.engine, self.clock = store, bridge, engine, clock
@@ -159,6 +162,7 @@ class Node:
             settings.archive.delete_after_ms,
             events,
             lambda: self.engine.status().peers,
+            random_bytes,
         )
         self.chunks = ChunkCache(
             bridge.loop,

@@ -27,16 +27,19 @@ VALUES = [b"%d" % n for n in range(12)]
 class Cluster(Stage):
     """Has a topic ``t``. ``places`` holds a bucket for each location, and for brokers that see another."""
 
-    def __init__(self, seed=1):
-        super().__init__(seed, LATEST, engine=ENGINE)
-        self.bucket = MemoryBucket()
+    def __init__(self, seed=1, level=LATEST, nodes=3):
+        super().__init__(seed, level, nodes, engine=ENGINE)
+        self.attach(MemoryBucket())
+        self.client(lambda bus: bus.create_topic("t", partitions=1))
+
+    def attach(self, bucket):
+        self.bucket = bucket
         self.places = {"/archive": self.bucket}
         for name, process in self.front.processes.items():
             own = process.services.node.archive
             own._open_bucket = lambda url, name=name: self.places.get(name) or self.places[url]
             own.cleaner._delete_after_us, own.sizes = 3_000_000, Sizes(chunk_batches=4, object_bytes=2 * MIB)
             own.cleaner.late_upload_s = 2.0
-        self.client(lambda bus: bus.create_topic("t", partitions=1))
 
     @property
     def leader(self):
@@ -50,6 +53,7 @@ class Cluster(Stage):
 
     def set(self, url="/archive"):
         self.at_leader(self.leader.submit(self.at_leader(self.leader.archive.prepare(url)), 5, None))
+        self.sim.run_for(0.1)  # The leader leaves its first trace.
 
     def limit(self, **limits):
         self.at_leader(self.leader.submit(log_pb2.Op(update_topic={"name": "t", "limits": limits}), 5, None))

@@ -103,6 +103,7 @@ WANTED: dict[str, set[str]] = {
         "erase_dies_with_leader",
     },
     "archive": {"evicts_before_upload", "upload_not_read_back", "upload_races_erase", "late_upload_stays"},
+    "a twin uses the archive": {"sweeps_unknown", "upload_overwrites", "twin_unnoticed"},
     "vacuum": {"vacuum_keeps_entries", "snapshot_keeps_vacuum"},
     "routes": {
         "route_ignores_position",

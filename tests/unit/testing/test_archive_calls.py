@@ -34,7 +34,9 @@ async def test_the_status_follows_records_into_the_archive_without_a_request(tes
         assert (topic.records, topic.waiting_records, round(topic.waiting_seconds)) == expected
         assert await titles(client) == []
         assert bucket.requests.total() == requests
-    assert topic.stored_bytes == sum(len(data) for name, data in bucket.objects.items() if "/" in name)
+    assert topic.stored_bytes == sum(
+        len(data) for name, data in bucket.objects.items() if name.endswith(".chunks")
+    )
 
 
 async def test_the_metrics_move_bytes_from_the_topic_to_the_archive(test, client, bucket):
@@ -80,7 +82,7 @@ async def test_verify_names_the_offsets_of_a_damaged_and_of_a_missing_object(tes
     report = await client.verify_archive(on_progress=lambda *step: progress.append(step))
     assert (report.ok, report.records, len(progress)) == (True, 20, 3)
     assert progress[-1] == (report.stored_bytes, report.stored_bytes)
-    (name,) = (name for name in bucket.objects if "/" in name)
+    (name,) = (name for name in bucket.objects if name.endswith(".chunks"))
     bucket.objects[name] = bucket.objects[name][:-1]
     (found,) = (await client.verify_archive("t")).damage
     end = (await client.topic("t")).partition_info[1].end_offset
@@ -111,7 +113,7 @@ async def test_verify_takes_neither_an_outage_nor_retention_for_damage(test, cli
 
 async def test_damage_that_a_reader_meets_needs_a_person(test, client, bucket):
     await test.advance("30m")
-    (name,) = (name for name in bucket.objects if "/" in name)
+    (name,) = (name for name in bucket.objects if name.endswith(".chunks"))
     bucket.objects[name] = b"rot"
     node = test._node.services.node
     node.store.chunks = node.chunks.rows  # Read through the cache, as a real broker does.
@@ -124,7 +126,7 @@ async def test_damage_that_a_reader_meets_needs_a_person(test, client, bucket):
 @pytest.mark.parametrize("remedy", ["put back", "expire"])
 async def test_damage_that_verify_finds_needs_a_person_until_it_is_gone(test, client, bucket, remedy):
     await test.advance("30m")
-    (name,) = (name for name in bucket.objects if "/" in name)
+    (name,) = (name for name in bucket.objects if name.endswith(".chunks"))
     intact, bucket.objects[name] = bucket.objects[name], b"rot"
     await client.verify_archive()
     await test.advance("10m")
