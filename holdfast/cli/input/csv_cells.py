@@ -12,6 +12,7 @@ import jsonschema_rs
 import msgspec
 
 from holdfast.cli.output.printing import note
+from holdfast.schemas.documents import subschemas
 from holdfast.schemas.validator import OPTIONS
 
 _NUMBER = re.compile(r"[-+]?(?:\d+|\d*([.,])\d+)(?:[eE][-+]?\d{1,2})?", re.ASCII)
@@ -21,6 +22,15 @@ _LEFT_OUT = object()
 
 _encode = msgspec.json.Encoder(decimal_format="number").encode
 _decode = msgspec.json.Decoder(float_hook=Decimal).decode
+
+
+def warn_of_letter_case(schema: Any, columns: Iterable[str]) -> None:
+    """Warn of columns that miss a field only by their letter case. Readers would use the field's default."""
+    fields = {name for each in subschemas(schema) for name in each.get("properties", ())}
+    folded = {name.casefold(): name for name in sorted(fields)}
+    for column in columns:
+        if column not in fields and (field := folded.get(column.casefold())):
+            note(f"warning: column {column!r} does not fill the schema's field {field!r}; rename the column")
 
 
 class CellTypes:

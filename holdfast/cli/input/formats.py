@@ -121,8 +121,10 @@ def _csv(lines: Iterator[bytes], fields: Fields, name: str, how: Reading) -> Ite
     found = Fields(key, timestamp, token, fields.written)
     encode: Callable[[dict[str, str]], bytes] = msgspec.json.encode
     if how.schema is not None and (schema := how.schema()):
-        from holdfast.cli.input.csv_cells import CellTypes  # The validator's library is slow to import.
+        # The validator's library is slow to import.
+        from holdfast.cli.input.csv_cells import CellTypes, warn_of_letter_case
 
+        warn_of_letter_case(schema, table.columns)
         encode = CellTypes(schema, table.separator, how.layout.decimal_mark).encode
     for number, row in table.rows:
         record = dict(zip(table.columns, row, strict=True))

@@ -12,7 +12,9 @@ from urllib.parse import unquote, urljoin, urlsplit
 from urllib.request import url2pathname
 
 import jsonschema_rs
-from ruamel.yaml import YAML, SafeConstructor, YAMLError
+from ruamel.yaml import YAML
+from ruamel.yaml.constructor import SafeConstructor
+from ruamel.yaml.error import YAMLError
 
 from holdfast.errors import InvalidArgumentError
 from holdfast.schemas.documents import DEFINITIONS, children, subschemas, to_text

@@ -5,7 +5,7 @@ from typing import Literal
 import msgspec
 import pytest
 
-from holdfast.cli.input.csv_cells import CellTypes
+from holdfast.cli.input.csv_cells import CellTypes, warn_of_letter_case
 from holdfast.schemas.python_types import document_of
 
 
@@ -46,3 +46,9 @@ def test_each_row_takes_the_types_of_its_member_of_a_union(tags):
     for tag, cents, expected in ((tags[0], "9", paid(7, 9)), (tags[1], "", sent("007"))):
         value = cells.encode({"type": str(tag), "id": "007", "cents": cents})
         assert msgspec.json.decode(value, type=paid | sent) == expected
+
+
+def test_a_column_in_another_letter_case_gets_a_warning(capsys):
+    warn_of_letter_case({"properties": {"cents": {}, "shop": {}}}, ["Cents", "shop", "Remarks"])
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "'Cents' does not fill the schema's field 'cents'" in line
