@@ -12,7 +12,7 @@ from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect,
 from holdfast.inbox.marks import KEEP, TABLE, Marks, for_postgres, for_sqlite
 
 if TYPE_CHECKING:
-    from sqlalchemy import Connection
+    from sqlalchemy import Connection, MetaData
 
     from holdfast.database.sqlalchemy import Async, Sync
 
@@ -25,6 +25,8 @@ class SqlAlchemyInbox(Marks):
     With SQLite, a savepoint (``begin_nested``) at the start of a transaction commits when it is released, and
     so does a mark in it. SQLAlchemy's notes on SQLite show how to configure the engine to prevent that.
 
+    Pass your ``MetaData`` as ``metadata``, so that Alembic creates the table and does not drop it.
+
     Raises:
         InvalidArgumentError: a name is invalid.
     """
@@ -36,9 +38,14 @@ class SqlAlchemyInbox(Marks):
         table: str = TABLE,
         keep: Duration = KEEP,
         now: Callable[[], float] = time.time,
+        metadata: MetaData | None = None,
     ) -> None:
         super().__init__(consumer, table=table, keep=keep, now=now)
         self._sql = {"postgresql": for_postgres(table), "sqlite": for_sqlite(table)}
+        if metadata is not None:
+            from holdfast.database.metadata import declare_inbox  # noqa: PLC0415
+
+            declare_inbox(metadata, table)
 
     @overload
     def create(self, session: Sync) -> None: ...

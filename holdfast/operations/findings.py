@@ -195,6 +195,16 @@ def of_groups(
             )
 
 
+def of_outboxes(activity: Activity, limit: int) -> Iterator[Finding]:
+    """Yield the findings about committed events that a relay could not publish."""
+    for table, topic, rows in activity.set_aside[:limit]:
+        title = f"Outbox {table!r} has set aside {counted(rows, 'row')} for topic {topic!r}"
+        advice = (
+            "The table's column `failed` has the cause. Fix it and call outbox.resend(), or delete the rows."
+        )
+        yield Finding("warn", title, advice, ("topics",))
+
+
 def of_routes(routes: Sequence[RouteInfo], now: datetime, limit: int) -> Iterator[Finding]:
     """Yield the findings about routes that wait or fail."""
     for route in [route for route in routes if route.state == "waiting"][:limit]:

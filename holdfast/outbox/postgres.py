@@ -36,6 +36,7 @@ class PostgresOutbox(Rows):
         super().__init__(table=table)
         self._only = dialect_for_postgres(table)
         self._put_sql = for_psycopg(self._put_sql)
+        self._resend_sql = for_psycopg(self._resend_sql)
 
     @overload
     def create(self, connection: Sync) -> None: ...
@@ -99,6 +100,19 @@ class PostgresOutbox(Rows):
         check_transaction(plain(connection))
         plain(connection).execute(self._put_sql, row)
         return None
+
+    @overload
+    def resend(self, connection: Sync, topic: str | None = None) -> int: ...
+    @overload
+    def resend(self, connection: Async, topic: str | None = None) -> Awaitable[int]: ...
+    def resend(self, connection: Sync | Async, topic: str | None = None) -> int | Awaitable[int]:
+        """Return the rows that were set aside to the relay, and count them. The caller commits."""
+        if is_async(connection):
+            return self._resend(connection, topic)
+        return plain(connection).execute(self._resend_sql, {"topic": topic}).rowcount
+
+    async def _resend(self, connection: Async, topic: str | None) -> int:
+        return (await connection.execute(self._resend_sql, {"topic": topic})).rowcount
 
     async def _create(self, connection: Async) -> None:
         await connection.execute(self._only.create)

@@ -25,6 +25,8 @@ _T = TypeVar("_T")
 
 #: Seconds a topic rests that cannot be published to, and the longest wait for a database that is away.
 REST = 30.0
+#: Seconds between two reports of the rows that are set aside.
+REPORT_EVERY = 30.0
 #: Rows taken at once, at most.
 _MAX_BATCH = 4_000
 #: Seconds for which a round waits for its topics. A slower topic goes on beside the next rounds.
@@ -66,8 +68,9 @@ class Relay:
     ``idempotency_ttl_ms``; a row that is published again within that time is not stored twice.
 
     If the brokers can never accept a record, for example because it is too large, the relay logs that and
-    sets the row's column ``failed``. A topic that fails is retried after half a minute. A failing or
-    throttled topic delays only its own rows.
+    sets the row's column ``failed``. ``holdfast doctor`` shows such rows, and the outbox's ``resend`` sends
+    them again. A topic that fails is retried after half a minute. A failing or throttled topic delays only
+    its own rows.
 
     Args:
         bus: an open client.
@@ -110,6 +113,9 @@ class Relay:
         #: Rows that are published, or never will be, and are not put away yet.
         self._done: list[int] = []
         self._failed: dict[int, str] = {}
+        self._reported: dict[str, int] = {}
+        self._report_at = 0.0
+        self._reporting: asyncio.Task[None] | None = None
         self._stopping = asyncio.Event()
         #: While it runs. One thread: a connection of sqlite3 stays in the one that made it.
         self._thread: ThreadPoolExecutor | None = None
@@ -146,6 +152,7 @@ class Relay:
             await self._finish()
         finally:
             await cancel([each.task for each in self._publishing.values()])
+            await cancel([self._reporting] if self._reporting else [])
             self._publishing.clear()
             await self._disconnect()
             thread.shutdown(wait=False)
@@ -160,6 +167,10 @@ class Relay:
             if not self._locked:
                 return False
         now = asyncio.get_running_loop().time()
+        if now >= self._report_at and (self._reporting is None or self._reporting.done()):
+            self._report_at = now + REPORT_EVERY
+            counts = await self._do(self._outbox.count_failed, self._connection)
+            self._reporting = asyncio.create_task(self._report(counts))
         self._resting = {topic: until for topic, until in self._resting.items() if until > now}
         unsent = (row for each in self._publishing.values() for some in each.unsent for row in some)
         if sum(len(row.value) for row in unsent) > _MAX_UNSENT_BYTES:
@@ -179,6 +190,19 @@ class Relay:
         await asyncio.wait([self._publishing[topic].task for topic in topics], timeout=_ROUND_SECONDS)
         await self._collect()
         return True
+
+    async def _report(self, counts: dict[str, int]) -> None:
+        """Tell the brokers how many rows are set aside. Publishing never depends on the answer."""
+        if (report := getattr(self._bus, "report_outbox", None)) is None:
+            return  # The user's own publisher needs only the methods of ``Publisher``.
+        before, self._reported = self._reported, counts
+        for topic, rows in (dict.fromkeys(before, 0) | counts).items():
+            try:
+                await report(self._outbox.table, topic, rows)
+            except HoldfastError as error:
+                if rows and rows != before.get(topic):
+                    text = "outbox %s: cannot tell the brokers that %d rows of topic %r are set aside: %s"
+                    logger.warning(text, self._outbox.table, rows, topic, error)
 
     async def _collect(self) -> None:
         """Delete the published rows, free the topics whose tasks have ended, and raise their errors."""
@@ -220,6 +244,8 @@ class Relay:
             del self._done[: len(done)]
             for number in failed:
                 del self._failed[number]
+            if failed and not self._reported:  # Counting reads the whole table, so later failures wait.
+                self._report_at = 0.0
 
     async def _publish(self, topic: str, requests: deque[list[Row]]) -> None:
         """Publish a topic's rows, request after request: none may overtake one that failed."""

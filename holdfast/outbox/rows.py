@@ -65,6 +65,9 @@ INSERT INTO {table} (token, topic, rkey, body, headers, created_us)
 VALUES (:token, :topic, :rkey, :body, :headers, :created_us)
 """
 
+_FAILED = "SELECT topic, count(*) FROM {table} WHERE failed IS NOT NULL GROUP BY 1 ORDER BY 1 LIMIT 100"
+_RESEND = "UPDATE {table} SET failed = NULL WHERE failed IS NOT NULL AND topic = coalesce(:topic, topic)"
+
 _TAKE = """
 SELECT id, token, topic, rkey, body, headers, created_us FROM (
     SELECT id, token, topic, rkey, body, headers, created_us, length(body) AS size,
@@ -125,6 +128,7 @@ class Rows:
     def __init__(self, *, table: str = TABLE) -> None:
         self.table = check_table(table)
         self._put_sql = _PUT.format(table=table)
+        self._resend_sql = _RESEND.format(table=table)
 
     def row(
         self,
@@ -197,6 +201,12 @@ class Rows:
             change = f"UPDATE {self.table} SET failed = :failed WHERE id = :id"
             self._change(connection, change, {"id": number, "failed": text})
         connection.commit()
+
+    def count_failed(self, connection: Any) -> dict[str, int]:
+        """Return the number of rows that are set aside, for the first 100 topics that have any."""
+        found = self._query(connection, _FAILED.format(table=self.table), {})
+        connection.commit()
+        return dict(map(tuple, found))
 
     def close(self, connection: Any) -> None:
         """Release the lock and close the connection. A pooled connection would otherwise keep the lock."""

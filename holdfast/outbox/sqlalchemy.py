@@ -12,7 +12,7 @@ from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect,
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_postgres, dialect_for_sqlite
 
 if TYPE_CHECKING:
-    from sqlalchemy import Connection
+    from sqlalchemy import Connection, MetaData
 
     from holdfast.database.sqlalchemy import Async, Sync
 
@@ -23,13 +23,19 @@ class SqlAlchemyOutbox(Rows):
     With an ``AsyncSession`` or ``AsyncConnection``, the methods return awaitables. The relay needs a
     ``Connection``: ``connect=engine.connect``.
 
+    Pass your ``MetaData`` as ``metadata``, so that Alembic creates the table and does not drop it.
+
     Raises:
         InvalidArgumentError: the table's name is invalid.
     """
 
-    def __init__(self, *, table: str = TABLE) -> None:
+    def __init__(self, *, table: str = TABLE, metadata: MetaData | None = None) -> None:
         super().__init__(table=table)
         self._dialects = {"postgresql": dialect_for_postgres(table), "sqlite": dialect_for_sqlite(table)}
+        if metadata is not None:
+            from holdfast.database.metadata import declare_outbox  # noqa: PLC0415
+
+            declare_outbox(metadata, table)
 
     @overload
     def create(self, session: Sync) -> None: ...
@@ -96,6 +102,14 @@ class SqlAlchemyOutbox(Rows):
             execute(connection, self._put_sql, row)
 
         return through(session, work)
+
+    @overload
+    def resend(self, session: Sync, topic: str | None = None) -> int: ...
+    @overload
+    def resend(self, session: Async, topic: str | None = None) -> Awaitable[int]: ...
+    def resend(self, session: Sync | Async, topic: str | None = None) -> int | Awaitable[int]:
+        """Return the rows that were set aside to the relay, and count them. The caller commits."""
+        return through(session, lambda connection: execute(connection, self._resend_sql, {"topic": topic}))
 
     def _dialect(self, connection: Any) -> Dialect:
         return of_dialect(connection, self._dialects)

@@ -52,6 +52,10 @@ class SqliteOutbox(Rows):
         row = self.row(topic, value, key, headers, idempotency_key, timestamp)
         change(in_transaction(connection), self._put_sql, row)
 
+    def resend(self, connection: sqlite3.Connection, topic: str | None = None) -> int:
+        """Return the rows that were set aside to the relay, and count them. The caller commits."""
+        return change(checked(connection), self._resend_sql, {"topic": topic})
+
     def _dialect(self, connection: Any) -> Dialect:
         checked(connection)
         return self._only

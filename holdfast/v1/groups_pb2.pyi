@@ -357,10 +357,12 @@ class RestoreRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., places: _Optional[_Iterable[_Union[RetryPlace, _Mapping]]] = ..., discard: bool = ..., replay: _Optional[str] = ...) -> None: ...
 
 class RestoreResponse(_message.Message):
-    __slots__ = ("records",)
+    __slots__ = ("records", "filtered")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
+    FILTERED_FIELD_NUMBER: _ClassVar[int]
     records: int
-    def __init__(self, records: _Optional[int] = ...) -> None: ...
+    filtered: int
+    def __init__(self, records: _Optional[int] = ..., filtered: _Optional[int] = ...) -> None: ...
 
 class ResolveRecordRequest(_message.Message):
     __slots__ = ("group", "place", "resolution", "replay")

@@ -6,6 +6,22 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class OutboxReport(_message.Message):
+    __slots__ = ("table", "topic", "rows", "time_us")
+    TABLE_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    TIME_US_FIELD_NUMBER: _ClassVar[int]
+    table: str
+    topic: str
+    rows: int
+    time_us: int
+    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., time_us: _Optional[int] = ...) -> None: ...
+
+class ReportOutboxResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
 class GetActivityRequest(_message.Message):
     __slots__ = ("after_us",)
     AFTER_US_FIELD_NUMBER: _ClassVar[int]
@@ -13,16 +29,18 @@ class GetActivityRequest(_message.Message):
     def __init__(self, after_us: _Optional[int] = ...) -> None: ...
 
 class GetActivityResponse(_message.Message):
-    __slots__ = ("node_id", "samples", "elections", "certificate_expires_us")
+    __slots__ = ("node_id", "samples", "elections", "certificate_expires_us", "outboxes")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SAMPLES_FIELD_NUMBER: _ClassVar[int]
     ELECTIONS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_EXPIRES_US_FIELD_NUMBER: _ClassVar[int]
+    OUTBOXES_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     samples: _containers.RepeatedCompositeFieldContainer[ActivitySample]
     elections: _containers.RepeatedCompositeFieldContainer[Election]
     certificate_expires_us: int
-    def __init__(self, node_id: _Optional[str] = ..., samples: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., elections: _Optional[_Iterable[_Union[Election, _Mapping]]] = ..., certificate_expires_us: _Optional[int] = ...) -> None: ...
+    outboxes: _containers.RepeatedCompositeFieldContainer[OutboxReport]
+    def __init__(self, node_id: _Optional[str] = ..., samples: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., elections: _Optional[_Iterable[_Union[Election, _Mapping]]] = ..., certificate_expires_us: _Optional[int] = ..., outboxes: _Optional[_Iterable[_Union[OutboxReport, _Mapping]]] = ...) -> None: ...
 
 class ActivitySample(_message.Message):
     __slots__ = ("time_us", "appended_per_second", "settled_per_second", "commit_median_seconds", "commit_p99_seconds", "lag", "data_bytes")

@@ -49,6 +49,11 @@ class MonitoringStub(object):
                 request_serializer=holdfast_dot_v1_dot_monitoring__pb2.ListStuckRecordsRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_monitoring__pb2.ListStuckRecordsResponse.FromString,
                 _registered_method=True)
+        self.ReportOutbox = channel.unary_unary(
+                '/holdfast.v1.Monitoring/ReportOutbox',
+                request_serializer=holdfast_dot_v1_dot_monitoring__pb2.OutboxReport.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxResponse.FromString,
+                _registered_method=True)
 
 
 class MonitoringServicer(object):
@@ -76,6 +81,13 @@ class MonitoringServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReportOutbox(self, request, context):
+        """Tells this broker about rows that an outbox's relay has set aside. It shows them for five minutes.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MonitoringServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -93,6 +105,11 @@ def add_MonitoringServicer_to_server(servicer, server):
                     servicer.ListStuckRecords,
                     request_deserializer=holdfast_dot_v1_dot_monitoring__pb2.ListStuckRecordsRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_monitoring__pb2.ListStuckRecordsResponse.SerializeToString,
+            ),
+            'ReportOutbox': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReportOutbox,
+                    request_deserializer=holdfast_dot_v1_dot_monitoring__pb2.OutboxReport.FromString,
+                    response_serializer=holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -176,6 +193,33 @@ class Monitoring(object):
             '/holdfast.v1.Monitoring/ListStuckRecords',
             holdfast_dot_v1_dot_monitoring__pb2.ListStuckRecordsRequest.SerializeToString,
             holdfast_dot_v1_dot_monitoring__pb2.ListStuckRecordsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReportOutbox(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Monitoring/ReportOutbox',
+            holdfast_dot_v1_dot_monitoring__pb2.OutboxReport.SerializeToString,
+            holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxResponse.FromString,
             options,
             channel_credentials,
             insecure,

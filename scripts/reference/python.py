@@ -33,7 +33,7 @@ _WIDTH = 100
 _INTERNAL = re.compile(
     r"\w*(Membership|Subscription)\.(abandon|by_place|check_ack|consumed|fence|handle_among|hear|in_order"
     r"|is_outdated|lease|let_go|release_waiting|settled_before|subscription|take_one)"
-    r"|Condition\.evaluate\w*|Table\.progress|\w+Outbox\.(finish|lock|row|take)|\w+\.(to_)?message"
+    r"|Condition\.evaluate\w*|Table\.progress|\w+Outbox\.(count_failed|finish|lock|row|take)|\w+\.(to_)?message"
 )
 
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -116,10 +116,22 @@ def _describe(name: str, value: Any) -> str:
     bases = [base for base in _bases(value) if base not in Client.__mro__]
     fields = "".join(line for base in reversed(bases) for line in _fields(base))
     parts = [fields and f"```python\n{fields}```", _doc(node)]
+    if value.__module__.startswith(("holdfast.inbox.", "holdfast.outbox.")) and "__init__" in vars(value):
+        parts = _constructor(node, bases)
     for method_name, method in sorted(_methods(bases).items()):
         if not _INTERNAL.fullmatch(title := f"{name}.{method_name}"):
             parts += [f"### {title}", _signature(method, method_name), _doc(method)]
     return _join(*parts)
+
+
+def _constructor(node: ast.ClassDef, bases: list[type]) -> list[str]:
+    """Return the signature and the text of a class, with the arguments that its base classes describe."""
+    method = next(each for each in node.body if isinstance(each, _Function) and each.name == "__init__")
+    texts = [ast.get_docstring(_definition(base)) or "" for base in bases]
+    inherited = "".join(re.findall(r"^Args:\n(?: .*\n)+\n", "\n\n".join([*texts[1:], ""]), re.MULTILINE))
+    head, raises, tail = texts[0].partition("Raises:")
+    signature = _signature(method, node.name).replace("def ", "class ", 1).replace(") -> None", ")")
+    return [signature, markdown.docstring(head + inherited + raises + tail)]
 
 
 def _bases(kind: type) -> list[type]:

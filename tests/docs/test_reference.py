@@ -1,6 +1,7 @@
 """The generated reference pages are current and complete."""
 
 import inspect
+from pathlib import Path
 
 import pytest
 import typer.main
@@ -39,3 +40,13 @@ def test_a_docstring_keeps_its_example_and_its_arguments():
     assert markdown.docstring(text) == (
         "Do it:\n\n```python\na = 1\n\nb = 2\n```\n\nArguments:\n\n* `a`: a `number` that is &lt;small>."
     )
+
+
+def test_each_inbox_shows_the_arguments_of_its_constructor():
+    text = "".join(
+        page.read_text() for page in (Path(__file__).parents[2] / "docs/reference/python").iterdir()
+    )
+    for name in ("PostgresInbox", "SqlAlchemyInbox", "SqliteInbox"):
+        entry = text.partition(f"\n## {name}\n")[2].partition("\n### ")[0]
+        assert f"class {name}(" in entry
+        assert "* `keep`: " in entry

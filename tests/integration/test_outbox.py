@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import psycopg
@@ -19,8 +20,12 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 import holdfast
 from holdfast.chaos import postgres
+from holdfast.inbox import SqlAlchemyInbox
+from holdfast.operations.checkup import check_up
 from holdfast.outbox import DatabaseError, PostgresOutbox, Relay, SqlAlchemyOutbox, SqliteOutbox
 from tests.waiting import eventually
+
+from .brokers import single
 
 #: Publishes an outbox and is killed once its first rows have been acknowledged and not deleted.
 KILLED = """
@@ -256,3 +261,72 @@ def test_the_relay_needs_no_driver_but_its_own() -> None:
         "PostgresOutbox(), SqlAlchemyOutbox(), SqliteOutbox()\n"
     )
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+async def test_a_refused_row_is_a_finding_until_it_is_resent(clean, watch, tmp_path, monkeypatch):
+    monkeypatch.setattr("holdfast.outbox.relay.REPORT_EVERY", 0.02)
+    outbox = PostgresOutbox()
+    with watch.transaction():
+        outbox.put(watch, "parcels", {"id": 1})
+    async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
+
+        async def until_findings(*titles):
+            async with asyncio.timeout(20):
+                while (
+                    tuple(it.title for it in (await check_up(bus, limit=5)).findings if "Outbox" in it.title)
+                    != titles
+                ):
+                    pass
+
+        await bus.create_topic("parcels", idempotency_ttl_ms="1d")
+        await bus.set_schema("parcels", int)
+        relay = Relay(bus, outbox, lambda: psycopg.connect(clean.dsn), poll=0.01)
+        running = asyncio.create_task(relay.run())
+        await until_findings("Outbox 'holdfast_outbox' has set aside 1 row for topic 'parcels'")
+        await bus.delete_schema("parcels")
+        assert outbox.resend(watch, "other") == 0
+        async with await psycopg.AsyncConnection.connect(clean.dsn) as connection:
+            assert await outbox.resend(connection) == 1
+        await until_findings()
+        await eventually(lambda: relay.published)
+        relay.stop()
+        await running
+        assert [each.value async for each in bus.replay("parcels")] == [b'{"id":1}']
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
+@pytest.mark.parametrize("maker", ["create", "migration"])
+def test_alembic_makes_and_keeps_the_outbox_and_the_inbox(request, kind, maker):
+    from alembic.autogenerate import compare_metadata, produce_migrations, render_python_code
+    from alembic.migration import MigrationContext
+    from alembic.operations import Operations
+
+    metadata = sqlalchemy.MetaData(
+        naming_convention={"ix": "ix_%(constraint_name)s", "pk": "pk_%(table_name)s"}
+    )
+    outbox = SqlAlchemyOutbox(metadata=metadata)
+    inbox, _ = (SqlAlchemyInbox(name, metadata=metadata) for name in "ab")
+    if kind == "sqlite":
+        engine = sqlalchemy.create_engine("sqlite://")
+    else:
+        dsn = request.getfixturevalue("server").dsn
+        engine = sqlalchemy.create_engine("postgresql+psycopg://", creator=lambda: psycopg.connect(dsn))
+    request.addfinalizer(engine.dispose)
+    with engine.connect() as db:
+        if kind == "postgresql":
+            db.exec_driver_sql("CREATE SCHEMA migrated; SET LOCAL search_path = migrated")
+        context = MigrationContext.configure(db, opts={"compare_server_default": True})
+        if maker == "migration":
+            code = render_python_code(produce_migrations(context, metadata).upgrade_ops)
+            exec(f"if True:\n{code}", {"op": Operations(context), "sa": sqlalchemy})
+        else:
+            outbox.create(db)
+            inbox.create(db)
+        steps = [step[0] for step in compare_metadata(context, metadata)]
+        assert steps == (["add_index"] if (kind, maker) == ("sqlite", "create") else [])
+        for number in (1, 2):
+            outbox.put(db, "parcels", b"")
+            assert db.exec_driver_sql("DELETE FROM holdfast_outbox RETURNING id").all() == [(number,)]
+        assert outbox.resend(db) == 0
+        record = SimpleNamespace(topic="t", partition=0, offset=0, append_time_us=0, headers=(), replay="")
+        assert [inbox.begin(db, record) for _ in range(2)] == [True, False]

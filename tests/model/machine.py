@@ -33,6 +33,7 @@ from .reference import (
     Route,
     Window,
     is_valid,
+    judge,
 )
 from .system import System, logged
 
@@ -235,9 +236,11 @@ class Shop(RuleBasedStateMachine):
         await self.bus.restore(group.name, discard=discard)
         for record in group.waiting():
             if group.states[record] == "parked":
-                group.put(record, "discarded" if discard else "restored")
-        if discard:
-            group.sure_from = self.model.index
+                if discard or (not record.removed and judge(group.where, record) == "filtered"):
+                    group.put(record, "discarded")
+                    group.sure_from = self.model.index
+                else:
+                    group.put(record, "restored")
 
     @step(action=one_of("retry", "dead_letter", "discard"), topic=sources, key=keys, parks=st.booleans())
     async def resolve(self, action, topic=ORDERS, key="a", parks=False):

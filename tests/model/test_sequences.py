@@ -165,3 +165,11 @@ def test_every_reader_begins_with_archived_records_that_are_not_cached():
             assert shop.system.bucket.requests["read"]
         shop.redrive()
         shop.expire(ORDERS, 1)
+
+
+def test_a_new_filter_applies_to_restored_records():
+    with started(ordering="key", orders=[("a", SMALL, 1), ("a", LARGE, 1), ("b", TEXT, 1)]) as shop:
+        shop.consume("join", dict.fromkeys("ab", "park"))
+        shop.change_filter("billing", ABOVE_FIVE)
+        shop.restore(False)
+        shop.check_status()

@@ -1050,6 +1050,16 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.replica_digests(topic, timeout=timeout))
 
+    def report_outbox(self, table: str, topic: str, rows: int, *, timeout: Duration | None = None) -> None:
+        """Show in ``holdfast doctor``, for five minutes, how many rows an outbox has set aside.
+
+        ``Relay`` makes this call by itself. It needs only the permission to publish to the topic.
+
+        Raises:
+            FailedPreconditionError: the cluster runs release 0.5 or earlier.
+        """
+        self._inner.run(self._client.report_outbox(table, topic, rows, timeout=timeout))
+
     @deprecated("use restore_parked; this call does not restore a backup", category=None)
     def restore(
         self,
@@ -1075,6 +1085,8 @@ class BlockingCalls:
         timeout: Duration | None = None,
     ) -> int:
         """Deliver parked records again, or discard them.
+
+        Brokers skip the records that the group's filter no longer selects, and the call logs their number.
 
         Args:
             places: records from ``retries``, or tuples of topic, partition and offset. The default is all

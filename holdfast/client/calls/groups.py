@@ -279,6 +279,8 @@ class GroupCalls(Calls):
     ) -> int:
         """Deliver parked records again, or discard them.
 
+        Brokers skip the records that the group's filter no longer selects, and the call logs their number.
+
         Args:
             places: records from ``retries``, or tuples of topic, partition and offset. The default is all
                 parked records.
@@ -333,4 +335,9 @@ class GroupCalls(Calls):
         timeout: Duration | None,
     ) -> int:
         request = groups_pb2.RestoreRequest(group=group, places=places, discard=discard, replay=replay)
-        return (await self._connected.call(_RESTORE, request, timeout)).records
+        answer = await self._connected.call(_RESTORE, request, timeout)
+        if answer.filtered:
+            logger.warning(
+                "group %s: its filter has skipped %d of the restored records", group, answer.filtered
+            )
+        return answer.records

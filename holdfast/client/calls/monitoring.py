@@ -28,6 +28,9 @@ _ACTIVITY: Method[pb.GetActivityRequest, pb.GetActivityResponse] = Method(
 _SUMMARY: Method[pb.GetSummaryRequest, pb.GetSummaryResponse] = Method(
     "Monitoring", "GetSummary", pb.GetSummaryResponse
 )
+_OUTBOX: Method[pb.OutboxReport, pb.ReportOutboxResponse] = Method(
+    "Monitoring", "ReportOutbox", pb.ReportOutboxResponse
+)
 _STUCK: Method[pb.ListStuckRecordsRequest, pb.ListStuckRecordsResponse] = Method(
     "Monitoring", "ListStuckRecords", pb.ListStuckRecordsResponse
 )
@@ -119,6 +122,23 @@ class MonitoringCalls(Calls):
             answers = await survey.ask_known(_ACTIVITY, request)
         by_node = {each.node_id: each for each in answers.values() if not isinstance(each, NoAnswer)}
         return merge_activity([by_node[node_id] for node_id in sorted(by_node)])
+
+    async def report_outbox(
+        self, table: str, topic: str, rows: int, *, timeout: Duration | None = None
+    ) -> None:
+        """Show in ``holdfast doctor``, for five minutes, how many rows an outbox has set aside.
+
+        ``Relay`` makes this call by itself. It needs only the permission to publish to the topic.
+
+        Raises:
+            FailedPreconditionError: the cluster runs release 0.5 or earlier.
+        """
+        report = pb.OutboxReport(
+            table=to_key(table, "table").decode(),
+            topic=to_key(topic, "topic").decode(),
+            rows=to_whole(rows, "rows"),
+        )
+        await self._connected.call(_OUTBOX, report, timeout)
 
     async def summary(
         self,

@@ -51,6 +51,8 @@ class Activity:
     samples: tuple[ActivitySample, ...] = ()
     elections: tuple[Election, ...] = ()
     certificates: tuple[tuple[str, datetime], ...] = ()
+    #: The table, the topic and the number of the rows that relays of outboxes have set aside.
+    set_aside: tuple[tuple[str, str, int], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,10 +151,13 @@ def merge_activity(answers: Sequence[pb.GetActivityResponse]) -> Activity:
     elections: dict[int, Election] = {}
     for each in sorted((each for answer in answers for each in answer.elections), key=lambda it: it.time_us):
         elections.setdefault(each.term, Election(each.term, each.leader_id, moment(each.time_us)))
+    reports = sorted((each for answer in answers for each in answer.outboxes), key=lambda it: it.time_us)
+    set_aside = {(each.table, each.topic): each.rows for each in reports}
     return Activity(
         tuple(_merge_samples(period, periods[period]) for period in sorted(periods)),
         tuple(elections[term] for term in sorted(elections)),
         tuple((it.node_id, moment(it.certificate_expires_us)) for it in answers if it.certificate_expires_us),
+        set_aside=tuple((*names, rows) for names, rows in sorted(set_aside.items()) if rows),
     )
 
 

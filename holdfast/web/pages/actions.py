@@ -11,7 +11,8 @@ from holdfast.web.pages.wording import link
 DONE = {
     "published": "The record was published.",
     "moved": "The group was moved.",
-    "restored": "The record will be delivered again.",
+    "restored": "The record will be delivered again, unless the group's filter now skips it.",
+    "retried": "The record will be delivered again.",
     "discarded": "The record was discarded.",
     "given-up": "The record is a dead letter now.",
     "held": "Nothing was changed, because a worker already holds the record.",

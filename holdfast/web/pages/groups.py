@@ -81,7 +81,7 @@ async def confirm_action(request: Request, name: str, action: Action, form: Form
 async def resolve_record(bus: Bus, name: str, action: Action, form: Form) -> Response:
     """Retry, dead-letter or discard a stuck record."""
     act, done, done_if_held = {
-        "retry": (bus.retry_record, "restored", "held"),
+        "retry": (bus.retry_record, "retried", "held"),
         "dead-letter": (bus.dead_letter_record, "given-up", "settled-held"),
         "discard": (bus.discard_record, "discarded", "settled-held"),
     }[action]

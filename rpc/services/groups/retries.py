@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import asyncio
+from functools import partial
 
-from holdfast.cluster.state.group_view import unknown_group
+from holdfast.cluster.delivery.fetching.record_filter import RecordFilter, Verdict
+from holdfast.cluster.delivery.log.batch_cache import BatchCache
+from holdfast.cluster.state.group_view import stored, unknown_group
 from holdfast.cluster.state.names import check_name, check_replay_name
 from holdfast.cluster.state.replay_view import find_replay, unknown_replay
 from holdfast.cluster.state.retry_view import Place, waiting
@@ -15,7 +18,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.groups.service import MAX_PAGE, check_number, page_limit
-from holdfast.storage import groups, retries, topics
+from holdfast.storage import groups, partitions, retries, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow, State
 from holdfast.v1 import groups_pb2, log_pb2
@@ -78,34 +81,65 @@ class GroupRetriesService(Service):
         with self._store.read() as reader:
             group = stored_group(reader, request.group, request.replay)
             named = [find_place(reader, each) for each in request.places]
+        answer = groups_pb2.RestoreResponse()
+
+        async def take(places: list[Place]) -> None:
+            unwanted = set(places) if request.discard else await self._filtered(group, places, timeout)
+            settled = await self._restore(group, unwanted, end, event, settle=True)
+            restored = await self._restore(group, set(places) - unwanted, end, event, settle=False)
+            answer.records += settled + restored
+            answer.filtered += 0 if request.discard else settled
+
         if named:
-            return groups_pb2.RestoreResponse(records=await self._restore(group, request, named, end, event))
-        restored = 0
+            await take(named)
+            return answer
         after: Place | None = None
         while True:
             with self._store.read() as reader:
                 page = waiting(reader, group, after=after, limit=MAX_PAGE, parked_only=True)
-            if page.found:
-                restored += await self._restore(
-                    group, request, [each.place for each in page.found], end, event
-                )
+            await take([each.place for each in page.found])
             if page.after is None:
-                return groups_pb2.RestoreResponse(records=restored)
+                return answer
             after = page.after
 
+    async def _filtered(self, group: str, places: list[Place], timeout: float) -> set[Place]:
+        """Return the records for which the group's filter is false, but not those on which it fails."""
+        with self._store.read() as reader:
+            row = groups.read(reader, group)
+        if row is None or not (where := stored(row).definition.where):
+            return set()
+        selection, cache, pacer = RecordFilter((where,)), BatchCache(), self._node.pacer
+
+        def judge(topic_id: int, partition: int, offset: int) -> bytes:
+            with self._store.read() as reader:
+                topic = topics.read(reader, topic_id)
+                batch = partitions.index_at(reader, topic_id, partition, offset)
+                if topic is None or batch is None or batch.is_removed(offset):
+                    return bytes([Verdict.REMOVED])
+                columns = cache.at(reader, topic_id, partition, offset)
+            return (
+                selection.judge(topic, columns, offset, offset + 1, pacer) if selection.resume(pacer) else b""
+            )
+
+        found = set()
+        for place in sorted(places):
+            while not (verdicts := await self._bridge.read_repaired(partial(judge, *place), timeout)):
+                await pacer.wait()
+            if Verdict.FILTERED in verdicts:
+                found.add(place)
+            await asyncio.sleep(0)  # Each record may need another batch to be decoded.
+        return found
+
     async def _restore(
-        self,
-        group: str,
-        request: groups_pb2.RestoreRequest,
-        places: Iterable[Place],
-        end: float,
-        event: AuditEvent,
+        self, group: str, places: set[Place], end: float, event: AuditEvent, *, settle: bool
     ) -> int:
-        """How many of these records were parked and are not any more."""
+        """Return how many of these records were parked and are not any more."""
+        if not places:
+            return 0
         by_flow: dict[tuple[int, int], list[int]] = {}
-        for topic_id, partition, offset in sorted(set(places)):
+        for topic_id, partition, offset in sorted(places):
             by_flow.setdefault((topic_id, partition), []).append(offset)
-        op = log_pb2.Op(restore=log_pb2.RestoreOp(group=group, settle=request.discard))
+        op = log_pb2.Op(restore=log_pb2.RestoreOp(group=group, settle=settle))
         for (topic_id, partition), offsets in by_flow.items():
             op.restore.flows.add(topic_id=topic_id, partition=partition, base=offsets[0], runs=_runs(offsets))
         restored = 0

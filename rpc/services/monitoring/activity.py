@@ -13,11 +13,12 @@ from holdfast.common.missed import recent_loss_in_words
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.errors import HoldfastError
 from holdfast.rpc.access.policy import Need
-from holdfast.rpc.access.rules import Free
+from holdfast.rpc.access.rules import Free, on_topic
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.service import Service, call
 from holdfast.rpc.services.groups.service import page_limit
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
+from holdfast.rpc.services.monitoring.outbox_reports import OutboxReports
 from holdfast.rpc.services.monitoring.scans import Scanner, scan_groups, scan_route_targets, scan_topics
 from holdfast.v1 import monitoring_pb2 as pb
 
@@ -36,6 +37,7 @@ class ActivityService(Service):
         self._topic_scan = Scanner(node, scan_topics)
         self._group_scan = Scanner(node, scan_groups)
         self._route_scan = Scanner(node, scan_route_targets)
+        self._outboxes = OutboxReports(node.clock)
         self._commits = CommitTimes(node.clock)
         self._samples: deque[pb.ActivitySample] = deque(maxlen=MAX_SAMPLES)
         self._elections: deque[pb.Election] = deque(maxlen=MAX_ELECTIONS)
@@ -82,8 +84,15 @@ class ActivityService(Service):
             node_id=self._node.topology.node_id,
             samples=[sample for sample in self._samples if sample.time_us > request.after_us],
             elections=self._elections,
+            outboxes=[each for each in self._outboxes.recent() if self._shows_topic(each.topic)],
             certificate_expires_us=0 if expiry is None else int(expiry().timestamp() * 1_000_000),
         )
+
+    @call("Monitoring/ReportOutbox", on_topic("publish"))
+    async def report_outbox(self, request: pb.OutboxReport, timeout: float) -> pb.ReportOutboxResponse:
+        """Note how many rows of a topic a relay has set aside."""
+        self._outboxes.add(request.table, request.topic, request.rows)
+        return pb.ReportOutboxResponse()
 
     @call("Monitoring/GetSummary", Free.SERVICE)
     async def get_summary(self, request: pb.GetSummaryRequest, timeout: float) -> pb.GetSummaryResponse:

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import sqlalchemy
@@ -409,3 +410,23 @@ async def test_a_throttled_topic_delays_only_its_own_rows(database, monkeypatch,
         await eventually(lambda: not left(database))
     assert bus.stored == [("orders", b"1"), ("orders", b"2"), *reports]
     assert bus.calls == 11
+
+
+async def test_a_new_relay_reports_old_failures_and_resends_although_reports_fail(
+    database: Any, caplog
+) -> None:
+    bus = Bus()
+    bus.refuse = lambda topic, value: InvalidArgumentError("invalid")
+    put(database, ("a", b"1"), ("b", b"2"))
+    async with running(database, bus):
+        await eventually(lambda: all(failed for _, failed in left(database)))
+
+    bus = Bus()
+    bus.report_outbox = AsyncMock(side_effect=UnavailableError("away"))
+    async with running(database, bus):
+        await eventually(lambda: "rows of topic 'b' are set aside: away" in caplog.text)
+        connection = database.open()
+        assert database.outbox.resend(connection, "b") == 1
+        connection.commit()
+        await eventually(lambda: len(left(database)) == 1)
+    assert bus.stored == [("b", b"2")]

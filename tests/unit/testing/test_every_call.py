@@ -70,6 +70,7 @@ async def groups(test, bus):
     assert [broker.unready for broker in (await bus.cluster_health(readiness=True)).brokers] == [""]
     assert await bus.replica_digests() == {"test": await bus.digest()}
     assert not await bus.found_cluster()
+    await bus.report_outbox("outbox", "jobs", 0)
     assert (await bus.activity()).samples == ()
     assert not await bus.retries("g")
     await bus.restore("g")

@@ -219,3 +219,19 @@ async def test_a_route_with_an_error_is_printed_with_its_time(bus, test, capsys)
     assert "double()" in printed["last_error"]
     route_command._show(await bus.route("copy"), as_json=False)
     assert f"error time   {printed['last_error_at']}" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("places", [None, [("payments", 0, offset) for offset in range(5)]])
+async def test_a_restore_skips_only_the_parked_records_for_which_the_filter_is_false(
+    bus, test, places, caplog
+):
+    await bus.publish("payments", {"amount": 1, "takes many turns": [[1]] * 100_000})
+    assert await take(bus, test, replace(FRAUD, where=""), nack="park") == [0, 1, 2, 3]
+    await pay(bus, 7)
+    await bus.put_group("fraud", FRAUD)
+    assert await bus.restore_parked("fraud", places) == 4
+    assert "its filter has skipped 2 of the restored records" in caplog.text
+    test.restart_broker()
+    await test.advance(10)
+    assert await take(bus, test) == [0, 2]
+    assert not await bus.retries("fraud")

@@ -10,7 +10,7 @@ import holdfast
 from holdfast import GroupDefinition, Retry
 from holdfast.client.model.monitoring import merge_activity
 from holdfast.cluster.delivery.partition.handout_times import HandoutTimes
-from holdfast.errors import InvalidArgumentError, UnknownGroupError
+from holdfast.errors import InvalidArgumentError, LimitExceededError, UnknownGroupError
 from holdfast.rpc.services.monitoring import scans
 from holdfast.testing import TestBus
 from holdfast.v1 import monitoring_pb2
@@ -124,3 +124,15 @@ def test_the_age_of_a_delivery_stays_roughly_right_in_bounded_memory():
     assert len(times._marks) <= 48
     for lease in range(1, 4_990):
         assert 0.6 <= (5_001 - times.of(lease)) / (5_001 - lease) <= 1
+
+
+async def test_reports_of_outboxes_are_bounded_and_expire(client, test, monkeypatch):
+    monkeypatch.setattr("holdfast.rpc.services.monitoring.outbox_reports.MAX_REPORTS", 1)
+    async with client:
+        for rows in (1, 2):
+            await client.report_outbox("outbox", "a", rows)
+        with pytest.raises(LimitExceededError):
+            await client.report_outbox("outbox", "b", 1)
+        assert (await client.activity()).set_aside == (("outbox", "a", 2),)
+        await test.advance(301)
+        assert not (await client.activity()).set_aside
