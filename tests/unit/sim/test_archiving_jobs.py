@@ -99,7 +99,7 @@ def cluster(caplog):
     assert not [record for record in caplog.get_records("call") if record.exc_info]
 
 
-def test_young_records_stay_and_an_idle_cluster_makes_no_requests_litestream_242_422(cluster):
+def test_young_records_stay_and_an_idle_cluster_makes_no_requests_between_traces_litestream_242_422(cluster):
     cluster.begin()
     assert cluster.archived() == VALUES
     cluster.limit(archive_after_ms=60_000)
