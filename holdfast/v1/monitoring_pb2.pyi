@@ -18,6 +18,16 @@ class OutboxReport(_message.Message):
     time_us: int
     def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., time_us: _Optional[int] = ...) -> None: ...
 
+class ReportOutboxRequest(_message.Message):
+    __slots__ = ("table", "topic", "rows")
+    TABLE_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    table: str
+    topic: str
+    rows: int
+    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ...) -> None: ...
+
 class ReportOutboxResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...

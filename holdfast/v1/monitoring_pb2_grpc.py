@@ -51,7 +51,7 @@ class MonitoringStub(object):
                 _registered_method=True)
         self.ReportOutbox = channel.unary_unary(
                 '/holdfast.v1.Monitoring/ReportOutbox',
-                request_serializer=holdfast_dot_v1_dot_monitoring__pb2.OutboxReport.SerializeToString,
+                request_serializer=holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxResponse.FromString,
                 _registered_method=True)
 
@@ -108,7 +108,7 @@ def add_MonitoringServicer_to_server(servicer, server):
             ),
             'ReportOutbox': grpc.unary_unary_rpc_method_handler(
                     servicer.ReportOutbox,
-                    request_deserializer=holdfast_dot_v1_dot_monitoring__pb2.OutboxReport.FromString,
+                    request_deserializer=holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxResponse.SerializeToString,
             ),
     }
@@ -218,7 +218,7 @@ class Monitoring(object):
             request,
             target,
             '/holdfast.v1.Monitoring/ReportOutbox',
-            holdfast_dot_v1_dot_monitoring__pb2.OutboxReport.SerializeToString,
+            holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxRequest.SerializeToString,
             holdfast_dot_v1_dot_monitoring__pb2.ReportOutboxResponse.FromString,
             options,
             channel_credentials,

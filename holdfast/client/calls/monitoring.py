@@ -28,7 +28,7 @@ _ACTIVITY: Method[pb.GetActivityRequest, pb.GetActivityResponse] = Method(
 _SUMMARY: Method[pb.GetSummaryRequest, pb.GetSummaryResponse] = Method(
     "Monitoring", "GetSummary", pb.GetSummaryResponse
 )
-_OUTBOX: Method[pb.OutboxReport, pb.ReportOutboxResponse] = Method(
+_OUTBOX: Method[pb.ReportOutboxRequest, pb.ReportOutboxResponse] = Method(
     "Monitoring", "ReportOutbox", pb.ReportOutboxResponse
 )
 _STUCK: Method[pb.ListStuckRecordsRequest, pb.ListStuckRecordsResponse] = Method(
@@ -133,7 +133,7 @@ class MonitoringCalls(Calls):
         Raises:
             FailedPreconditionError: the cluster runs release 0.5 or earlier.
         """
-        report = pb.OutboxReport(
+        report = pb.ReportOutboxRequest(
             table=to_key(table, "table").decode(),
             topic=to_key(topic, "topic").decode(),
             rows=to_whole(rows, "rows"),

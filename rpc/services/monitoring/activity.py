@@ -89,7 +89,7 @@ class ActivityService(Service):
         )
 
     @call("Monitoring/ReportOutbox", on_topic("publish"))
-    async def report_outbox(self, request: pb.OutboxReport, timeout: float) -> pb.ReportOutboxResponse:
+    async def report_outbox(self, request: pb.ReportOutboxRequest, timeout: float) -> pb.ReportOutboxResponse:
         """Note how many rows of a topic a relay has set aside."""
         self._outboxes.add(request.table, request.topic, request.rows)
         return pb.ReportOutboxResponse()
