@@ -271,6 +271,7 @@ class Engine:
                 follower.applied_index,
                 core.roster.has_lost_data(follower),
                 core.lag_meter.read(follower),
+                silent=follower.votes and core.is_silent(follower),
             )
             for follower in list(core.followers.values())
             if follower.member is not None
@@ -302,6 +303,7 @@ class Engine:
             parent_histories=() if fence else tuple(parent.history for parent in core.succession.parents),
             fence=fence,
             waits_for_founding=core.rejoin.waits_for_founding,
+            transfer_aborted=core.hand_over.is_aborted,
             usage=self._usage,
             queue=self._requests.queue_clock.read(),
         )

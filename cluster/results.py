@@ -90,6 +90,7 @@ class PeerStatus:
     ``confirmed_index`` is what it has told this leader of its log; None: nothing yet.
     ``applied_index`` is how far it has told this leader that it has applied the log.
     ``lost_data`` is set for a voter that is connected, but runs on an empty or outdated data directory.
+    ``silent`` is set for a voter that has not replied to this leader recently, even if its link is open.
     """
 
     node_id: str
@@ -99,6 +100,7 @@ class PeerStatus:
     applied_index: int = 0
     lost_data: bool = False
     standby_lag: StandbyLag | None = None
+    silent: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,6 +171,8 @@ class EngineStatus:
     fence: str = ""
     #: It is empty, knows of no cluster, and may not found one without an operator.
     waits_for_founding: bool = False
+    #: This node has given up the transfer of leadership that was requested last.
+    transfer_aborted: bool = False
     #: The space that the store used at the last measurement.
     usage: Usage | None = None
     queue: QueueTimes = QueueTimes()

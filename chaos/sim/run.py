@@ -152,7 +152,7 @@ class Run:
         self.plan = plan
         settings = plan.engine_settings
         if plan.spares is not None:
-            settings = replace(settings, max_level=LATEST, upgrade_wait=_UPGRADE_WAIT_S, promote_within=20)
+            settings = replace(settings, max_level=LATEST, upgrade_wait=_UPGRADE_WAIT_S)
         if "floods" in plan.guests:
             settings = replace(settings, max_proposal_bytes=NARROW_BYTES)
         self.cluster = cluster = SimCluster(

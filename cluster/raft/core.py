@@ -292,7 +292,7 @@ class RaftCore(Following, Leading, Voting, Applying):
             follower.hello_boot_id = event.boot_id
             self.snapshots.peer_restarted(follower)
         follower.connected = True
-        follower.connected_at = now
+        follower.connected_at = follower.silent_since = now
         follower.hello = event.hello
         follower.joining = event.hello.joining
         self.greeting.met(event.hello, event.boot_id)

@@ -6,6 +6,7 @@ from collections import deque
 
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.raft.adapter import PeerNode
+from holdfast.cluster.raft.membership.catch_up import CatchUp
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.v1 import peer_pb2
 
@@ -22,12 +23,14 @@ class Follower:
         "answered_round",
         "applied_index",
         "boot_id",
+        "catch_up",
         "confirmed_directory",
         "confirmed_index",
         "confirmed_term",
         "connected",
         "connected_at",
         "decisive_index",
+        "has_replied",
         "hello",
         "hello_boot_id",
         "inflight",
@@ -45,6 +48,7 @@ class Follower:
         "probing",
         "reached_index",
         "sent_round",
+        "silent_since",
         "standby",
         "storage_low",
         "told_commit",
@@ -70,6 +74,8 @@ class Follower:
         self.trusted = True
         self.connected = False
         self.connected_at = 0.0
+        #: The time of the peer's last reply to this leader, or else the start of the link or of the term.
+        self.silent_since = 0.0
         #: The peer's handshake on the current or the last link.
         self.hello = peer_pb2.Hello()
         #: The id of the run of the peer's process in that handshake. It is known before the first frame.
@@ -109,6 +115,8 @@ class Follower:
 
     def reset(self) -> None:
         """Reset flow control for a new link or a new term."""
+        self.has_replied = False
+        self.catch_up = CatchUp()
         self.probing = True
         self.probe_sent = False
         self.inflight.clear()
@@ -131,6 +139,10 @@ class Follower:
         self.updated_at = float("-inf")
         self.updated_index = 0
         self.updated_bytes = 0
+
+    def replied(self, now: float) -> None:
+        self.has_replied = True
+        self.silent_since = now
 
     def can_send(self, settings: EngineSettings) -> bool:
         if self.probing:

@@ -35,6 +35,7 @@ class Leading(RaftParts):
             # An ack for a log that is already fully committed needs no tick: there is nothing to commit or
             # send.
             self.stirred = True
+        follower.replied(now)
         follower.storage_low = reply.storage_low
         follower.joining = reply.joining
         follower.applied_index = reply.applied_index
@@ -55,6 +56,7 @@ class Leading(RaftParts):
     def answered(self, follower: Follower, round_number: int, now: float) -> None:
         """Note a reply of the current term, which shows that the follower still accepts this leader."""
         self._SyncObj__lastResponseTime[follower.node] = now
+        follower.replied(now)
         if round_number > follower.answered_round:
             follower.answered_round = round_number
             self.host.round_answered()
@@ -76,6 +78,8 @@ class Leading(RaftParts):
         if self.cures.next_index_forward:  # See fault 2.
             self._SyncObj__raftNextIndex[node] = max(before, match + 1)
         follower.acked(match, now)
+        if not follower.votes:
+            follower.catch_up.acked(match, self.journal.last_index, now)
 
     def follower_has(self, follower: Follower, index: int, now: float, *, counts: bool = True) -> None:
         """Resume sending the log to a follower that has installed a snapshot up to ``index``."""

@@ -23,7 +23,7 @@ class EngineSettings:
     #: If a majority of the members is empty, a node waits this long for the rest before it founds a
     #: cluster.
     birth_wait: float = 1.0
-    #: A leader that hears no majority for this long steps down.
+    #: A leader that hears no majority for this long steps down. A peer that is silent for this long is down.
     leader_fallback: float = 1.2
     #: Followers wait at most so much longer for a leader that has announced a pause.
     max_pause: float = 5.0
@@ -106,8 +106,6 @@ class EngineSettings:
     max_level: int = FIRST
     #: All members can go back to the release before for this long after the last one was upgraded.
     upgrade_wait: float = 24 * 3600.0
-    #: A learner may vote when it lacks no more entries than this.
-    promote_within: int = 256
 
     #: Deliver results before the turn's flush (they are durable on a majority already).
     early_results: bool = True

@@ -147,6 +147,14 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def set_next_index(self, follower: Follower, index: int) -> None:
         self._SyncObj__raftNextIndex[follower.node] = index
 
+    def is_silent(self, follower: Follower) -> bool:
+        """Tell whether this leader lacks a recent reply of a peer. A frozen peer keeps its link open."""
+        return self.leading and self.clock.monotonic() - follower.silent_since > self.settings.leader_fallback
+
+    def is_up(self, follower: Follower) -> bool:
+        """Tell whether a peer has recently replied to this leader."""
+        return follower.connected and follower.has_replied and not self.is_silent(follower)
+
     def skips_heartbeat(self, follower: Follower) -> bool:
         """Tell whether a heartbeat would only wait in memory, behind other frames for a slow standby."""
         return follower.standby and self.transport.backlog(follower.node_id) > 0

@@ -211,6 +211,7 @@ class Voting(RaftParts):
         """Take over as the leader after winning an election."""
         for follower in self.followers.values():
             follower.reset()
+            follower.silent_since = self.clock.monotonic()
         self._stock_become_leader()
         self._commit_floor = self._SyncObj__raftCommitIndex
         self.host.leadership_changed(True, self.clock.monotonic())

@@ -272,7 +272,7 @@ class AutomaticChanges:
             and follower.hello.directory == member.directory
             # While its log lists its lost directory, a learner refuses votes that an election may need.
             and (core.confirmed_index(follower) or 0) >= core.journal.configuration_index
-            and core.match_index(follower) + core.settings.promote_within >= core.journal.last_index
+            and follower.catch_up.round_time(core.clock.monotonic()) < core.settings.election_max
         )
 
     def _with_addresses(self, old: Configuration) -> Configuration | None:

@@ -96,7 +96,7 @@ class Changes:
             while self._waiting:
                 self._fail(self._waiting.popleft(), self._no_leader())
             return
-        while self._waiting and self._appended is None and self.ready:
+        while self._waiting and self._appended is None and self.ready and self._knows_who_is_up():
             self._begin(self._waiting.popleft())
 
     def append(self, new: Configuration) -> int:
@@ -113,14 +113,22 @@ class Changes:
                 raise FailedPreconditionError(
                     f"{follower.node_id} is up and does not know feature level {new.level}; upgrade it first"
                 )
-        away = self._roster.out_of_reach(new)
-        if away:
-            raise FailedPreconditionError(
-                f"the members would have no majority: {', '.join(away)} cannot be reached or lost its data"
-            )
+        self._check_majority(new)
         index = core.append_configuration(new.encode())
         self._roster.refresh()
         return index
+
+    def _knows_who_is_up(self) -> bool:
+        """Tell whether each voter has had the time to reply since the election, and since its link began."""
+        linked = (voter for voter in self._roster.voters if voter.connected)
+        return all(voter.has_replied or self._core.is_silent(voter) for voter in linked)
+
+    def _check_majority(self, new: Configuration) -> None:
+        if away := self._roster.out_of_reach(new):
+            raise FailedPreconditionError(
+                f"the change would leave no majority that is up: {', '.join(away)} cannot be reached or "
+                "lost its data. Nothing was changed"
+            )
 
     def _begin(self, asked: _Asked) -> None:
         core = self._core
@@ -134,6 +142,7 @@ class Changes:
                 return
             check_step(old, new)  # Check first, so that the leader does not hand over for an invalid change.
             if core.node_id not in new.voters:
+                self._check_majority(new)
                 # A leader always counts itself as a voter, so another leader must remove it.
                 self._hand_over.ask("", asked.deadline)
                 raise NoLeaderError(

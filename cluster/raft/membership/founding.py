@@ -92,8 +92,10 @@ class Founding:
         if len(self._roster.voters) + 1 - len(missing) < self._roster.majority:
             return
         members = tuple(self._introduced(member) for member in self._roster.configuration.members)
-        self._changes.append(Configuration(members, number, level(number).release, self._histories.new_id()))
-        self.holds_appends = False
+        first = Configuration(members, number, level(number).release, self._histories.new_id())
+        if not self._roster.out_of_reach(first):
+            self._changes.append(first)
+            self.holds_appends = False
 
     def _answer(self, token: object) -> None:
         try:

@@ -2,7 +2,8 @@
 
 The leader stops appending, waits until the successor has the whole log, and tells the successor to stand for
 election. The leader appends nothing until the term changes, because voters refuse a candidate that lacks
-their newest entry. If a step takes longer than an election timeout, the leader resumes and tries again later.
+their newest entry. If a step takes longer than an election timeout, the leader resumes and aborts the
+transfer. A request for any voter gets as many attempts as there are successors.
 """
 
 from __future__ import annotations
@@ -41,10 +42,18 @@ class HandOver:
         self._attempted_for = ""
         #: The voter that was told in the attempt before, and did not stand.
         self._failed: str | None = None
+        #: The request that ``tick`` has last seen, and the number of attempts that began for it.
+        self._served, self._attempts = self._request, 0
+        self._aborted: _Request | None = None
 
     def ask(self, node_id: str, deadline: float) -> None:
         """Let a voter lead as soon as it has the whole log; any voter if ``node_id`` is empty."""
         self._request = _Request(self._core.term, deadline, node_id)
+
+    @property
+    def is_aborted(self) -> bool:
+        """Tell whether the leader has given up the newest request; from any thread."""
+        return self._aborted is self._request
 
     @property
     def holds_appends(self) -> bool:
@@ -58,19 +67,27 @@ class HandOver:
             voter
             for voter in self._roster.voters
             if voter.connected and voter.trusted and not voter.joining and node_id in ("", voter.node_id)
+            if not self._core.is_silent(voter)
         ]
 
     def tick(self, now: float) -> None:
         """Take the next step of the requested transfer."""
         core, request, attempt = self._core, self._request, self._attempt
-        if request.term != core.term or now >= request.deadline or not core.leading:
+        if request.term != core.term or now >= request.deadline or not core.leading or self.is_aborted:
             return
+        if request is not self._served:
+            self._served, self._attempts = request, 0
         # Between two attempts at the same transfer, the leader appends for a while.
         pause = core.settings.election_max if request.node_id == self._attempted_for else 0.0
         is_first = attempt.term != core.term
-        if (is_first or now >= attempt.holds_until + pause) and self.successors(request.node_id):
-            self._attempted_for, self._failed = request.node_id, None if is_first else attempt.told
-            self._hold(told=None)
+        if is_first or now >= attempt.holds_until + pause:
+            if self._attempts < len(self.successors(request.node_id)):
+                self._attempts += 1
+                self._attempted_for, self._failed = request.node_id, None if is_first else attempt.told
+                self._hold(told=None)
+            elif self._attempts:
+                self._aborted = request
+                return
         if self._attempt.told is None:
             self.tell_successor(request.node_id)
 

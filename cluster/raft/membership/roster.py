@@ -165,13 +165,13 @@ class Roster:
     def out_of_reach(self, wanted: Configuration) -> list[str]:
         """List the unreachable voters of ``wanted`` if the others are no majority; else nothing.
 
-        Voters that have lost their data count as unreachable.
+        Voters that have lost their data, or have not replied recently, count as unreachable.
         """
         core = self._core
         away = [
             node_id
             for node_id in sorted(wanted.voters - {core.node_id})
-            if (peer := core.followers.get(node_id)) is None or not peer.connected or not peer.trusted
+            if (peer := core.followers.get(node_id)) is None or not core.is_up(peer) or not peer.trusted
         ]
         return [] if quorum.is_majority(len(wanted.voters) - len(away), len(wanted.voters)) else away
 

@@ -100,5 +100,5 @@ def leave_former_site(core: RaftState, hand_over: HandOver, old: Configuration) 
         return None
     # Absent and stalled voters go first, because the remaining voters need a majority.
     peers = [core.followers[node_id] for node_id in leaving]
-    weakest = min(peers, key=lambda peer: (peer.connected, core.match_index(peer)))
+    weakest = min(peers, key=lambda peer: (core.is_up(peer), core.match_index(peer)))
     return old.with_member(replace(leaving[weakest.node_id], votes=False))

@@ -76,6 +76,11 @@ def still_to_add(status: ClusterInfo, brokers: Addresses) -> Addresses:
 
 def describe_progress(status: ClusterInfo, adding: Collection[str], removing: Collection[str]) -> list[str]:
     """Return lines that say how far an interrupted change has come, and how to finish or undo it."""
+    if status.configuration_index > status.commit_index:
+        return [
+            "no majority has confirmed the last step, so it may still be undone; keep all data directories",
+            "start the brokers that are down, and run the same command again to finish",
+        ]
     members = {member.node_id: member for member in status.members}
     added = [node_id for node_id in adding if node_id in members]
     lines = [

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -20,6 +20,7 @@ _LOOK_S = 0.25
 _STATUS_S = 2.0
 _BROKER_HINT = "'ID=HOST:PORT/PEERPORT'"
 _CATCHES_UP = "catches up"
+_KEEP_DATA = "keep its data directory until `holdfast export-lost` has saved the records that only it has"
 #: That a new broker catches up is worth a line after so long, seconds.
 _SOON_S = 5.0
 #: A new broker that the leader has not reached for so long is not waited for any more, seconds.
@@ -161,17 +162,24 @@ def remove(
     The process of a removed broker exits. To shrink from three brokers to one, name two.
     """
     from holdfast.cli.actions.member_checks import fragile_pair, still_to_remove
+    from holdfast.errors import UnknownBrokerError
 
     with _connect(endpoints, timeout) as bus:
         status = _status(bus)
         leaving = still_to_remove(status, brokers)
         for node_id in dict.fromkeys(brokers):
             if node_id not in leaving:
+                # The status also shows removals that are not committed. The leader answers after the commit.
+                with suppress(UnknownBrokerError):
+                    bus.remove_broker(node_id)
                 note(f"{node_id} was removed already")
         with _reporting_progress(bus, removing=leaving):
             for node_id in leaving:
                 bus.remove_broker(node_id)
-                note(f"{node_id} was removed; its data directory is no longer needed")
+                advice = (
+                    _KEEP_DATA if node_id in status.unfenced else "its data directory is no longer needed"
+                )
+                note(f"{node_id} was removed; {advice}")
     for line in fragile_pair(status, without=brokers):
         note(line)
     if as_json:

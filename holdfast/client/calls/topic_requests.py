@@ -249,6 +249,7 @@ def to_cluster_info(status: cluster_pb2.ClusterStatus) -> ClusterInfo:
         active_site=status.active_site,
         removed=tuple(status.removed),
         unfenced=tuple(status.unfenced),
+        configuration_index=status.configuration_index,
         needs_vacuum=status.needs_vacuum,
         level=max(status.level, 1),
         highest_level=max(status.highest_level, 1),

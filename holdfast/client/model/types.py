@@ -541,6 +541,8 @@ class ClusterInfo:
     active_site: str = ""
     #: After a promotion, the brokers of the lost site that are not known to be fenced.
     unfenced: tuple[str, ...] = ()
+    #: The log index of the newest change of members. The change is final once ``commit_index`` reaches it.
+    configuration_index: int = 0
 
 
 @dataclass(frozen=True, slots=True)

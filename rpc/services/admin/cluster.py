@@ -119,7 +119,7 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
             member.connected = True
             member.match_index = status.durable_index
         elif node_id in peers:
-            member.connected = peers[node_id].connected
+            member.connected = peers[node_id].connected and not peers[node_id].silent
             member.match_index = peers[node_id].match_index
             if leading:
                 member.lag_entries = max(0, status.last_log_index - member.match_index)

@@ -16,7 +16,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.raft.log_clock import LARGE_JUMP_US
-from holdfast.cluster.raft.membership import quorum, sites
+from holdfast.cluster.raft.membership import sites
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Role
 from holdfast.common.members import Address, is_node_id
@@ -152,16 +152,9 @@ class MembershipService(Service):
         present = self._check_level()
         node_id = request.node_id
         if node_id not in present and not present.is_unfenced(node_id):
+            # A caller that retries takes this error for success, so an earlier removal must be committed.
+            await self._change(lambda old: old, timeout)
             raise self._unknown(node_id, present)
-        left = present.voters - {node_id}
-        if not left:
-            raise FailedPreconditionError(f"{node_id} is the only broker that votes; a cluster needs one")
-        up = {m.node_id for m in self._status().members if m.connected} & left
-        if not quorum.is_majority(len(up), len(left)):
-            away = ", ".join(sorted(left - up))
-            raise FailedPreconditionError(
-                f"without {node_id} the cluster has no majority that is up: {away} cannot be reached"
-            )
         await self._change(partial(_without, node_id), timeout)
 
     @_cluster_change("TransferLeadership", "transfer leadership")
@@ -170,7 +163,7 @@ class MembershipService(Service):
 
         Raises:
             UnknownBrokerError: it is no member.
-            FailedPreconditionError: it does not vote.
+            FailedPreconditionError: it does not vote, or the leader has aborted the transfer.
             DeadlineExceededError: it has not taken over in time.
             NoLeaderError: another broker has won. Clients repeat the call at that broker.
         """
@@ -190,6 +183,11 @@ class MembershipService(Service):
         self._engine.hand_over(wanted, timeout)
 
         def taken() -> bool:
+            if self._engine.status().transfer_aborted:
+                raise FailedPreconditionError(
+                    f"{wanted or 'another broker'} has not taken over within an election timeout, so {own} "
+                    "has aborted the transfer; `holdfast cluster status` shows which brokers lag"
+                )
             leader = self._bridge.progress.leader_id
             return leader is not None and leader != own
 
@@ -355,10 +353,7 @@ class MembershipService(Service):
                 f"{found.node_id} is of cluster {found.cluster_id!r}, this is {self._topology.cluster_id!r}"
             )
         if not found.joining or found.configuration_index or found.members:
-            raise FailedPreconditionError(
-                f"{found.node_id} belongs to a separate cluster; start it on an empty data directory with "
-                "--join"
-            )
+            raise FailedPreconditionError(_why_not_waiting(found))
         return Member(
             broker.node_id,
             client=address,
@@ -399,6 +394,18 @@ class MembershipService(Service):
         return UnknownBrokerError(
             f"{node_id!r} is not a member of the cluster; it has {members}", metadata={"members": members}
         )
+
+
+def _why_not_waiting(found: cluster_pb2.ClusterStatus) -> str:
+    """Say what keeps a broker from being added, with advice that loses none of its records."""
+    option = "--join (or the setting join_only)"
+    if not found.term:
+        return f"{found.node_id} is empty, but waits to found a separate cluster; restart it with {option}"
+    save = found.fence or (
+        f"{found.node_id} belongs to a separate cluster, and may have the only copy of that cluster's "
+        "records. Save them with `holdfast export --endpoint ADDRESS`"
+    )
+    return f"{save}. Then start it on a new, empty data directory with {option}"
 
 
 def _with(member: Member, leader_site: str, old: Configuration) -> Configuration:

@@ -52,7 +52,7 @@ def test_a_leader_that_stops_stays_until_its_successor_has_won_the_next_term(see
     assert cluster.leader().engine.core.term == term + 1
 
 
-def test_a_leader_resumes_and_tries_again_if_its_successor_does_not_stand():
+def test_a_leader_resumes_and_aborts_the_transfer_if_its_successor_does_not_stand():
     cluster, leader = busy()
     successor = cluster.followers()[0]
     cluster.network.taps.append(lambda _, __, frame: None if frame.HasField("timeout_now") else frame)
@@ -60,14 +60,20 @@ def test_a_leader_resumes_and_tries_again_if_its_successor_does_not_stand():
     assert cluster.publish(b"held for a moment", leader.node_id, timeout=0.7).ok
     assert cluster.leader() is leader
     cluster.network.taps.pop()
+    cluster.run_for(3.0)
+    assert cluster.leader() is leader
+    assert leader.engine.status().transfer_aborted
+    leader.engine.hand_over(successor.node_id, 5.0)
+    assert not leader.engine.status().transfer_aborted
     assert cluster.run_until(lambda: cluster.leader() is successor, 2.0)
 
 
-def test_a_successor_that_is_down_delays_no_publish():
+@pytest.mark.parametrize(("fault", "seconds"), [("crash", 0.2), ("pause", 1.5)])
+def test_a_successor_that_is_down_delays_no_publish(fault, seconds):
     cluster, leader = busy()
     down = cluster.followers()[0].node_id
-    cluster.crash(down)
-    cluster.run_for(0.2)
+    getattr(cluster, fault)(down)
+    cluster.run_for(seconds)
     leader.engine.hand_over(down, 5.0)
     assert cluster.publish(b"at once", leader.node_id, timeout=0.1).ok
 

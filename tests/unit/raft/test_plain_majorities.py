@@ -8,6 +8,7 @@ from holdfast.chaos.sim.cluster import SimCall
 from holdfast.chaos.sim.disk import SimStore
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.cluster.raft.membership.catch_up import CatchUp
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.recovery import recover
 from holdfast.storage.journal import FIRST_BASE_INDEX
@@ -121,6 +122,7 @@ def test_a_learner_that_its_log_does_not_name_blocks_no_election(leader_of_0_3, 
     if leader_of_0_3:
         # Release 0.3 promotes a learner without asking whether it has the newest configuration.
         monkeypatch.setattr(core, "confirmed_index", lambda _: core.journal.last_index)
+        monkeypatch.setattr(CatchUp, "round_time", lambda *_: 0.0)
 
     def lose_the_rest(_, receiver, frame):
         is_past_probe = receiver == "n2" and new.engine.core.journal.last_index > FIRST_BASE_INDEX

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from holdfast.cluster.configuration import Member
+
 from .test_members import add, born, configuration, votes
 
 
@@ -66,7 +68,10 @@ def test_a_record_from_before_the_promotion_needs_both_of_the_first_two():
     cluster = born(2, spares=1)
     leader = cluster.elect()
     unaware = next(node_id for node_id in cluster.founders if node_id != leader.node_id)
-    add(cluster, "n3")
+    # The member comes with its addresses, so that its promotion is the leader's next change.
+    directory = cluster.start("n3").engine.status().directory
+    third = Member("n3", "n3:7450", "n3:7451", directory=directory, votes=False)
+    assert cluster.reconfigure(lambda old: old.with_member(third)).ok
     assert "n3" not in configuration(leader).voters
     cluster.network.taps.append(lambda _, receiver, frame: None if receiver == unaware else frame)
     call = cluster.propose(b"on one of the first two", leader.node_id)
