@@ -44,7 +44,7 @@ from holdfast.rpc.peer.tcp import TcpTransport
 from holdfast.rpc.peer.tls import BrokerTls
 from holdfast.rpc.process import server as grpc_server
 from holdfast.rpc.process.engine_thread import EngineLike, EngineThread
-from holdfast.rpc.process.founding import check_start
+from holdfast.rpc.process.founding import check_start, must_wait
 from holdfast.rpc.process.health import HealthReporter
 from holdfast.rpc.process.node_services import RULES, NodeServices
 from holdfast.rpc.process.watchdog import INTERVAL_S, Watchdog, WatchedThread
@@ -301,6 +301,7 @@ class Broker:
             map_size=max(DEFAULT_MAP_SIZE, 2 * settings.quota_bytes),
         )
         await asyncio.to_thread(check_start, settings, store)
+        self.topology.joins |= must_wait(settings, store)
         if settings.site:
             await asyncio.to_thread(mark_original, settings.data_path)
         if not settings.members and not settings.advertise:

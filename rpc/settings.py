@@ -287,6 +287,9 @@ class Settings(Section, frozen=True):
     #: With an empty data directory, wait to be added to a cluster instead of founding a new one. A broker
     #: that `members` names ignores this setting, so founders and later brokers can share their settings.
     join: bool = False
+    #: With an empty data directory, wait to be added to a cluster even if `members` names this broker. The
+    #: option `--join` turns this setting on.
+    join_only: bool = False
     #: Let empty brokers found a cluster automatically. If false, they wait for `holdfast cluster found`.
     auto_found: bool = True
     #: Directory that holds all data of this broker.
@@ -373,6 +376,8 @@ def make(values: Mapping[str, Any] | None = None, /, **more: Any) -> Settings:
         settings = msgspec.convert(data, Settings, strict=False)
     except msgspec.ValidationError as error:
         raise ConfigurationError(f"settings: {_readable(error)}") from None
+    if settings.join_only:
+        settings = msgspec.structs.replace(settings, join=True)
     if settings.join and settings.node_id not in settings.members:
         # The pods of a StatefulSet share their settings, and the list of founders is not for the later ones.
         settings = msgspec.structs.replace(settings, members={})

@@ -26,6 +26,8 @@ class Topology:
         if settings.peer_advertise:
             self._peer[self.node_id] = settings.peer_advertise
         self._settings = settings
+        #: This broker founds no cluster. With ``join_only``, that also depends on its data directory.
+        self.joins = settings.join and not settings.members
         self._newest: Callable[[], Configuration] | None = None
 
     def follow(self, newest: Callable[[], Configuration]) -> None:
@@ -40,7 +42,7 @@ class Topology:
     @property
     def founding(self) -> Configuration:
         """The members that the settings name; none for a broker that waits to be added."""
-        if self._settings.join and not self._settings.members:
+        if self.joins:
             return Configuration(())
         others = (Member(node, m.client, m.peer) for node, m in self._settings.members.items())
         return Configuration((*(other for other in others if other.node_id != self.node_id), self.own))

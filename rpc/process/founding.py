@@ -16,6 +16,12 @@ from holdfast.storage import configuration, journal
 from holdfast.storage.port import Store
 
 
+def must_wait(settings: Settings, store: Store) -> bool:
+    """Tell whether the broker is empty and has to wait until it is added, whatever `members` says."""
+    with store.read() as reader:
+        return settings.join_only and journal.is_blank(reader)
+
+
 def check_start(settings: Settings, store: Store) -> None:
     """Hold the settings against what the data directory knows of its cluster.
 
@@ -24,6 +30,10 @@ def check_start(settings: Settings, store: Store) -> None:
     Raises:
         DataDirectoryError: the broker would start as something else than before; says what to do.
     """
+    if must_wait(settings, store):
+        configuration.write_founders(store.writer(), ())
+        store.commit()
+        return
     with store.read() as reader:
         notes = configuration.read_notes(reader)
         founders = configuration.read_founders(reader)
@@ -40,14 +50,17 @@ def check_start(settings: Settings, store: Store) -> None:
             configuration.write_founders(store.writer(), named)
             store.commit()
         return
-    if blank and not founders and not notes and settings.members:
-        # It waited to be added, and never was: it is as good as new.
+    if not founders and not notes and settings.members:
+        # It waited to be added, and its log names no members yet.
         configuration.write_founders(store.writer(), named)
         store.commit()
         return
     known = set(founders or ())
     if notes:
-        known |= {member.node_id for member in Configuration.decode(notes[-1].content).members}
+        newest = Configuration.decode(notes[-1].content)
+        if settings.members and (founders == () or newest.parents):
+            return  # An added or promoted broker may have `members` that never founded this cluster.
+        known |= {member.node_id for member in newest.members}
     if settings.members:
         if not named <= known or (not notes and named != known):
             raise _refused(

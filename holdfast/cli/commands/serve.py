@@ -90,7 +90,7 @@ def serve(
         "peer_listen": peer_listen,
         "node_id": node_id,
         "members": members,
-        "join": True if join else None,
+        "join_only": True if join else None,
         "quota_bytes": None if quota is None else parse_size(quota, "--quota"),
         "log.format": "json" if as_json else None,
     }

@@ -8,7 +8,7 @@ import pytest
 
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.errors import DataDirectoryError
-from holdfast.rpc.process.founding import check_start
+from holdfast.rpc.process.founding import check_start, must_wait
 from holdfast.rpc.settings import Settings, make
 from holdfast.storage import configuration, journal
 from holdfast.storage.configuration import StoredConfiguration
@@ -102,3 +102,15 @@ def test_a_broker_that_waits_to_be_added_founds_nothing() -> None:
     with pytest.raises(DataDirectoryError, match="start it with --join"):
         check_start(settings(), store)
     check_start(settings(), with_members(store, "n1", "n2"))
+
+
+def test_only_an_empty_broker_with_join_only_ignores_its_members() -> None:
+    assert must_wait(settings(THREE, join_only=True), MemoryStore())
+    assert not must_wait(settings(THREE, join=True), MemoryStore())
+    assert not must_wait(settings(THREE, join_only=True), used(THREE))
+
+
+@pytest.mark.parametrize("join_only", [False, True])
+def test_an_added_broker_restarts_before_its_other_members_are_added(join_only: bool) -> None:
+    check_start(settings(THREE, join_only=join_only), used(THREE, join_only=True))
+    check_start(settings(THREE, join_only=join_only), with_members(used(THREE, join_only=True), "n1", "w1"))
