@@ -122,6 +122,12 @@ def decode_entry(entry: bytes) -> tuple[int, list[DecodedOp]]:
     return time_us, ops
 
 
+def blank_op(entry: bytes, position: int) -> bytes:
+    """Replace one operation of an entry with an empty one, which every release refuses without effect."""
+    ends = [ENTRY_OVERHEAD, *(each.blob_start + each.blob_length for each in decode_entry(entry)[1])]
+    return entry[: ends[position]] + encode_op(log_pb2.Op()) + entry[ends[position + 1] :]
+
+
 def _parse_op(data: bytes) -> log_pb2.Op:
     try:
         return log_pb2.Op.FromString(data)

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from holdfast.cluster.configuration import Parent
 from holdfast.cluster.delivery.dead_letters.record_format import column
 from holdfast.cluster.promotion import read_successor, shared_index
-from holdfast.cluster.state.machine import StateMachine
+from holdfast.cluster.recovery import apply_rest
 from holdfast.errors import FailedPreconditionError
 from holdfast.records import decode_batch
-from holdfast.storage import archive, configuration, delayed, erasures, journal, partitions, rewrites, topics
+from holdfast.storage import archive, delayed, erasures, journal, partitions, rewrites, topics
 from holdfast.storage.port import ChunkSource, Writer
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import erasures_pb2, log_pb2, records_pb2
@@ -41,18 +41,8 @@ class LostRecords:
         self.parent = Parent.from_proto(successor.parents[0])
         self.shared_index = shared_index(w, self.parent)
         self.last_index = journal.read_meta(w).last_index
-        self._apply_rest()
-
-    def _apply_rest(self) -> None:
-        """Apply the rest of the log, because a leader acknowledges entries before this disk knows of that."""
-        w, machine = self._w, StateMachine()
-        for index in range(journal.read_meta(w).applied_index + 1, self.last_index + 1):
-            row = journal.expect(w, index)
-            if row.kind == journal.EntryKind.COMMAND:
-                machine.apply(w, index, row.command)
-            elif row.kind == journal.EntryKind.CONFIGURATION:
-                configuration.write_applied(w, configuration.StoredConfiguration(index, row.command))
-                machine.reset()
+        # A leader acknowledges entries before this disk knows that they are committed.
+        apply_rest(w)
 
     def appended(self, topic: TopicRow) -> Iterator[records_pb2.Record]:
         """Yield a topic's lost records by partition and offset, without erased and compacted ones."""

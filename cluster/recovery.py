@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST, LATEST, level, mark_store
+from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import StorageError
 from holdfast.storage import configuration, incarnation, journal, membership
 from holdfast.storage.configuration import StoredConfiguration
@@ -51,6 +52,18 @@ def examine(r: Reader, node_id: str) -> Survivor:
         members = tuple(member.node_id for member in newest.members)
         learner = node_id not in newest.voters
     return Survivor(members, meta.last_index, max(meta.commit_index, meta.applied_index), learner)
+
+
+def apply_rest(w: Writer) -> None:
+    """Apply the rest of the log, in a transaction that the caller must not commit."""
+    machine, meta = StateMachine(), journal.read_meta(w)
+    for index in range(meta.applied_index + 1, meta.last_index + 1):
+        row = journal.expect(w, index)
+        if row.kind == journal.EntryKind.COMMAND:
+            machine.apply(w, index, row.command)
+        elif row.kind == journal.EntryKind.CONFIGURATION:
+            configuration.write_applied(w, StoredConfiguration(index, row.command))
+            machine.reset()
 
 
 def recover(w: Writer, own: Member, history: bytes) -> None:

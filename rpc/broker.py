@@ -24,7 +24,7 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 from holdfast.cluster.engine import Engine
 from holdfast.cluster.ports import Clock, EventSink
 from holdfast.cluster.results import Progress, Role
-from holdfast.cluster.state.machine import StateMachine
+from holdfast.cluster.state.machine import ApplyError, StateMachine
 from holdfast.common.members import Address
 from holdfast.errors import HoldfastError, NoLeaderError, RemovedError, UnavailableError
 from holdfast.rpc.access.certified import CallerCertificates
@@ -528,10 +528,13 @@ class Broker:
         if isinstance(error, RemovedError):
             self._say_farewell(error)
             return
-        logger.critical(
-            "the engine has failed; this broker has stopped serving: %s. Remove the cause and restart it",
-            error,
-        )
+        advice = "Remove the cause and restart it"
+        if isinstance(error, ApplyError):
+            advice = (
+                "This is a bug in Holdfast. If all brokers stop here and no release corrects it, give up the "
+                f"operation with `holdfast recover {self.settings.data_path} --skip-entry {error.index}`"
+            )
+        logger.critical("the engine has failed; this broker has stopped serving: %s. %s", error, advice)
         if self._bridge is not None:
             reason = error.message if isinstance(error, HoldfastError) else "see the broker's log"
             self._bridge.close(UnavailableError(f"this broker has failed ({reason}); use another one"))

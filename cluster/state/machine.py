@@ -1,7 +1,7 @@
 """Applies log entries deterministically, and returns their results.
 
 Whatever an entry holds, ``apply`` returns one result per operation and leaves the same state on every
-replica. It raises only failures of the store, because this replica cannot continue after one.
+replica. It raises only for a failure of the store or a bug, because this replica cannot continue after one.
 """
 
 from __future__ import annotations
@@ -26,6 +26,19 @@ from holdfast.v1 import log_pb2
 #: Where the number of operations stands in an entry (cluster/commands.py).
 _OP_COUNT = struct.Struct(">I")
 _OP_COUNT_AT = ENTRY_OVERHEAD - _OP_COUNT.size
+
+
+class ApplyError(Exception):
+    """Reports that a bug keeps an entry from being applied. The open transaction must be aborted.
+
+    Attributes:
+        position: the place of the failing operation in the entry, from 0.
+    """
+
+    def __init__(self, index: int, position: int, cause: Exception) -> None:
+        super().__init__(f"log entry {index} cannot be applied: operation {position + 1} raises {cause!r}")
+        self.index = index
+        self.position = position
 
 
 @dataclass(slots=True)
@@ -76,6 +89,7 @@ class StateMachine:
         Raises:
             StorageError, StorageFullError: the store failed; abort the
                 transaction and call ``reset``. Also: this program does not know the feature level.
+            ApplyError: a rule has a bug.
         """
         level = self._level
         if level is None:
@@ -95,7 +109,7 @@ class StateMachine:
             self.limits or limits_of(level),
             self._events,
         )
-        results = [self._apply_op(context, decoded) for decoded in ops]
+        results = [self._apply_op(context, decoded, position) for position, decoded in enumerate(ops)]
         context.count_references()
         return Applied(
             results,
@@ -105,12 +119,12 @@ class StateMachine:
             context.access_changed,
         )
 
-    def _apply_op(self, context: EntryContext, decoded: DecodedOp) -> log_pb2.OpResult:
+    def _apply_op(self, context: EntryContext, decoded: DecodedOp, position: int) -> log_pb2.OpResult:
         op = decoded.op
-        forget_later(op, context.level)
         try:
+            forget_later(op, context.level)
             return apply_op(context, op, decoded.blob_start, decoded.blob_length)
-        except (StorageError, StorageFullError):
+        except (StorageError, StorageFullError, MemoryError, OSError):
             raise
         except HoldfastError as error:
             kind = op.WhichOneof("op")
@@ -118,6 +132,8 @@ class StateMachine:
                 kind = op.audited.op.WhichOneof("op")
             context.emit(OperationRefused(kind or "unknown", error.reason))
             return error_result(error)
+        except Exception as error:
+            raise ApplyError(context.index, position, error) from error
 
 
 def _undecodable(entry: bytes, error: StorageError) -> list[log_pb2.OpResult]:

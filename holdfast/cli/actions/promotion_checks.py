@@ -27,7 +27,7 @@ async def objections(
         history, last_index: the standby's history, and the end of its log.
     """
     running, infos = await asyncio.gather(
-        _check_down(must_be_down), asyncio.gather(*map(_ask, siblings, siblings.values()))
+        _check_down(must_be_down), asyncio.gather(*map(ask_broker, siblings, siblings.values()))
     )
     if running:
         return [running]
@@ -88,7 +88,7 @@ def _check_sibling(node_id: str, info: holdfast.ClusterInfo | None, history: str
     return ""
 
 
-async def _ask(node_id: str, address: str) -> holdfast.ClusterInfo | None:
+async def ask_broker(node_id: str, address: str) -> holdfast.ClusterInfo | None:
     """Ask one broker, with the credentials of the current context."""
     target = find_target("")[1]
     bus = holdfast.connect(target.endpoint_of(address), context="", discover=False, **target.security)

@@ -30,6 +30,12 @@ def recover(
     moved: Annotated[
         bool, typer.Option("--moved", help="Promote a copied directory whose original will never run again.")
     ] = False,
+    skip_entry: Annotated[
+        int | None,
+        typer.Option(
+            "--skip-entry", metavar="N", help="Give up the operation that stops the brokers at log entry N."
+        ),
+    ] = None,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     as_json: Json = False,
 ) -> None:
@@ -40,28 +46,37 @@ def recover(
     `holdfast cluster add`. With --promote, the other standbys keep their data and follow by themselves.
     """
     require_broker_system("a recovery")
+    if promote and skip_entry is not None:
+        raise typer.BadParameter("it cannot be combined with --promote.", param_hint="'--skip-entry'")
     if promote:
         _promote(data_dir, force=force, moved=moved, yes=yes, as_json=as_json)
     elif force or moved:
         raise typer.BadParameter("it needs --promote.", param_hint="'--force'" if force else "'--moved'")
     else:
-        _recover(data_dir, yes=yes, as_json=as_json)
+        _recover(data_dir, skip_entry, yes=yes, as_json=as_json)
 
 
-def _recover(data_dir: Path, *, yes: bool, as_json: bool) -> None:
+def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool, as_json: bool) -> None:
     import secrets
     import time
 
+    from holdfast.cli.actions import entry_skipping
     from holdfast.cli.output.printing import note, print_result
+    from holdfast.cluster import entry_skip
     from holdfast.cluster.configuration import Member
     from holdfast.cluster.recovery import examine
     from holdfast.cluster.recovery import recover as go_on
     from holdfast.rpc.access.audit import AuditEvent, append_offline
+    from holdfast.storage import journal
     from holdfast.storage.identity import open_existing
 
     with open_existing(data_dir) as (store, cluster_id, node_id):
+        skip = None if skip_entry is None else entry_skip.plan(store, skip_entry)
         with store.read() as reader:
             found = examine(reader, node_id)
+            if skip:
+                entry_skipping.check_others(reader, node_id, skip.original.index)
+                report = entry_skipping.show(reader, skip)
         others = [member for member in found.members if member != node_id]
         members = ", ".join(found.members) or node_id
         note(f"{data_dir}: {node_id} of cluster {cluster_id}, whose members were {members}")
@@ -81,15 +96,20 @@ def _recover(data_dir: Path, *, yes: bool, as_json: bool) -> None:
         if not yes and not _agrees():
             raise typer.Exit(1)
         writer = store.writer()
+        skipped = {"skipped_entry": skip_entry} if skip else {}
+        facts = {"user": _system_user(), "members": found.members, "last_index": found.last_index, **skipped}
+        if skip:
+            entry_skipping.save(data_dir / f"skipped-entry-{skip_entry}.json", facts | report)
+            journal.rewrite(writer, skip.replacement)
         go_on(writer, Member(node_id, directory=secrets.token_bytes(16)), secrets.token_bytes(16))
-        facts = {"user": _system_user(), "members": found.members, "last_index": found.last_index}
         append_offline(writer, AuditEvent("recover", "cluster", facts), node_id, time.time_ns() // 1000)
         store.commit()
-    print_result(
-        f"{node_id} is a cluster of its own now: start it without `members`",
-        {"node_id": node_id, "cluster_id": cluster_id, "last_index": found.last_index, "removed": others},
-        as_json=as_json,
-    )
+    step = "start it without `members`"
+    if skip and skip.next_failure:
+        skipped["next_failing_entry"] = index = skip.next_failure.index
+        step = f"entry {index} fails too, so run this command again with --skip-entry {index}"
+    result = {"node_id": node_id, "cluster_id": cluster_id, "last_index": found.last_index, "removed": others}
+    print_result(f"{node_id} is a cluster of its own now: {step}", result | skipped, as_json=as_json)
 
 
 def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool, as_json: bool) -> None:

@@ -47,7 +47,7 @@ async def test_a_standby_that_has_a_leader_prevents_a_promotion(monkeypatch, las
     async def ask(*_):
         return SimpleNamespace(history="aa", last_log_index=last_index, leader_id="w3")
 
-    monkeypatch.setattr(promotion_checks, "_ask", ask)
+    monkeypatch.setattr(promotion_checks, "ask_broker", ask)
     [reason] = await promotion_checks.objections({}, {"w2": ""}, "aa", 7)
     assert "w2 has the leader w3" in reason
 
@@ -60,7 +60,7 @@ async def test_the_other_standbys_are_compared(monkeypatch, capsys, history, las
     async def ask(*_):
         return SimpleNamespace(history=history, last_log_index=last_index, leader_id=None)
 
-    monkeypatch.setattr(promotion_checks, "_ask", ask)
+    monkeypatch.setattr(promotion_checks, "ask_broker", ask)
     reasons = await promotion_checks.objections({}, {"w2": ""}, "aa", 7)
     assert [wanted in reason for reason in reasons] == [True] * bool(wanted)
     assert ("could not be asked" in capsys.readouterr().err) == (not last_index)
@@ -79,6 +79,6 @@ async def test_the_first_reason_names_the_standby_to_continue_with(monkeypatch, 
         history, last_index = {"w2": ("aa", 8), "w3": w3}[node_id]
         return SimpleNamespace(history=history, last_log_index=last_index, leader_id=None)
 
-    monkeypatch.setattr(promotion_checks, "_ask", ask)
+    monkeypatch.setattr(promotion_checks, "ask_broker", ask)
     reasons = await promotion_checks.objections({}, {"w2": "", "w3": ""}, "aa", 7)
     assert wanted in reasons[0]
