@@ -227,3 +227,11 @@ def test_the_archive_waits_for_level_5():
     replica.follow(5)
     archive_topic(replica, 1, objects := {})
     assert records(loaded(replica, objects), 1) == {0: "a=0"}
+
+
+def test_the_row_and_the_name_of_a_salted_object_never_change():
+    w, row = MemoryStore().writer(), archive.ObjectRow(1, 2, b"\xab", 3, True, 5, 4, b"saltsalt")
+    archive.write_object(w, row)
+    _, stored = next(w.scan(Table.ARCHIVE))
+    assert stored == bytes.fromhex("00000002 0000000000000003 03 00000005 00000004") + b"saltsalt\xab"
+    assert (archive.read_object(w, 1), row.name) == (row, "ab/2/000000000001-73616c7473616c74.chunks")
