@@ -86,27 +86,60 @@ def _is_alias(kind: Any) -> bool:
 
 def custom_types(kind: Any) -> set[Any]:
     """Return the classes within a type that msgspec cannot decode."""
-    return {custom.cls for custom in _customs(msgspec.inspect.type_info(kind))}
-
-
-def _customs(info: Any, seen: set[int] | None = None) -> Iterator[msgspec.inspect.CustomType]:
-    """Yield the nested types that msgspec does not know, or would only half honour: pydantic's."""
-    seen = set() if seen is None else seen
-    if isinstance(info, msgspec.inspect.CustomType):
-        yield info
-    elif isinstance(info, list | tuple):
-        for each in info:
-            yield from _customs(each, seen)
-    elif isinstance(info, msgspec.inspect.Type | msgspec.inspect.Field):
-        if id(info) in seen:
-            return  # a type that holds itself
-        seen.add(id(info))
-        if isinstance(info, msgspec.inspect.DataclassType) and is_pydantic(info.cls):
-            yield msgspec.inspect.CustomType(info.cls)
-            return
-        fields = getattr(info, "cls", None)
-        for hint in get_type_hints(get_origin(fields) or fields or object, include_extras=True).values():
+    found = set()
+    for info in type_infos(msgspec.inspect.type_info(kind)):
+        cls = getattr(info, "cls", object)
+        if isinstance(info, msgspec.inspect.CustomType) or _is_pydantic_dataclass(info):
+            found.add(cls)
+            continue
+        for hint in get_type_hints(get_origin(cls) or cls, include_extras=True).values():
             # Of what a field is annotated with, msgspec keeps only what is its own.
-            yield from map(msgspec.inspect.CustomType, filter(is_pydantic, type_parts(hint)))
-        for field in info.__struct_fields__:
-            yield from _customs(getattr(info, field), seen)
+            found.update(filter(is_pydantic, type_parts(hint)))
+    return found
+
+
+def _is_pydantic_dataclass(info: Any) -> bool:
+    return isinstance(info, msgspec.inspect.DataclassType) and is_pydantic(info.cls)
+
+
+def type_infos(info: Any) -> Iterator[Any]:
+    """Yield msgspec's descriptions of a type and of all types and fields within it, each once."""
+    seen, waiting = set(), [info]
+    while waiting:
+        if isinstance(info := waiting.pop(), list | tuple):
+            waiting += info
+        elif isinstance(info, msgspec.inspect.Type | msgspec.inspect.Field) and id(info) not in seen:
+            seen.add(id(info))
+            yield info
+            if not _is_pydantic_dataclass(info):
+                waiting += msgspec.structs.astuple(info)
+
+
+def is_users_serializer(serializer: Any) -> bool:
+    """Tell whether a serializer in a core schema of pydantic is a function that is not pydantic's own."""
+    function = serializer.get("function")
+    module = getattr(getattr(function, "func", function), "__module__", None) or ""
+    return function is not None and module.partition(".")[0] != "pydantic"
+
+
+def core_fields(schema: Any, owner: Any = None) -> Iterator[tuple[Any, str, Any]]:
+    """Yield each field in a core schema of pydantic, after the schema of its class and its name."""
+    if isinstance(schema, list | tuple):
+        for each in schema:
+            yield from core_fields(each, owner)
+    elif isinstance(schema, dict):
+        kind = schema.get("type")
+        owner = schema if kind in ("model", "dataclass", "typed-dict") else owner
+        if kind in ("model-fields", "typed-dict"):
+            yield from ((owner, name, field) for name, field in schema["fields"].items())
+        elif kind == "dataclass-field":
+            yield owner, schema["name"], schema
+        elif kind == "computed-field":
+            name = schema["property_name"]
+            yield (
+                owner,
+                name,
+                dict.fromkeys(("serialization_alias", "validation_alias"), schema.get("alias", name)),
+            )
+        skipped = ("metadata", "default") if isinstance(kind, str) else ()
+        yield from core_fields([each for key, each in schema.items() if key not in skipped], owner)

@@ -1,6 +1,7 @@
 """From what a program publishes to a record's value: the way back of ``handlers.payloads``.
 
-What a handler annotated with the value's type is called with equals what was published.
+What a handler annotated with the value's type is called with equals what was published, or a warning says
+where it differs.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from holdfast.client.model.inputs import to_key
+from holdfast.client.model.round_trips import describe_loss, field_names
 from holdfast.client.model.types import Record
 from holdfast.common.payload_types import is_pydantic, needs_pydantic
 from holdfast.errors import InvalidArgumentError
@@ -41,11 +43,23 @@ def to_value(value: Value) -> bytes:
     """
     kind: Any = type(value)
     try:
-        return _encoder(kind)(value)
+        return _reading_back(kind)(value)
     except (InvalidArgumentError, MemoryError):
         raise
     except Exception as error:
         raise _refused(f"value, a {kind.__qualname__}, has no form in JSON: {error}; give bytes") from error
+
+
+def to_json(value: object) -> bytes:
+    """Encode an object that was read. Text, and an object without a form in JSON, becomes a JSON string."""
+
+    def convert(part: object) -> object:
+        try:
+            return _convert(part, _encoder)
+        except TypeError:
+            return str(part)
+
+    return msgspec.json.encode(value, enc_hook=convert)
 
 
 def to_values(values: Iterable[Value]) -> Sequence[bytes]:
@@ -71,6 +85,30 @@ def _is_one(values: object) -> bool:
         or hasattr(values, "_fields")
         or is_pydantic(type(values))
     )
+
+
+@lru_cache(_MAX_TYPES)
+def _reading_back(kind: Any) -> Callable[[Any], bytes]:
+    """Return a class's encoder, which warns once if a value is not read as it was published.
+
+    Decoding costs more than encoding, so only the first, second, fourth, eighth value and so on are tried.
+    """
+    encode, count, due = _encoder(kind), 0, 1
+    if not field_names(kind):
+        return encode
+
+    def checked(value: Any) -> bytes:
+        nonlocal count, due
+        encoded = encode(value)
+        count += 1
+        if count == due:
+            due *= 2
+            if loss := describe_loss(value, encoded):
+                due = 0
+                logger.warning("a published %s is not read back as it was: %s", kind.__qualname__, loss)
+        return encoded
+
+    return checked
 
 
 @lru_cache(_MAX_TYPES)
@@ -174,11 +212,11 @@ def _to_plain(value: object) -> object:
     return None if type(found) is kind else found  # a URL, say, stays what it is
 
 
-def _convert(value: object) -> object:
+def _convert(value: object, encoder: Callable[[Any], Callable[[Any], bytes]] = _reading_back) -> object:
     """Turn what msgspec does not know into something that it does."""
     kind: Any = type(value)
     if is_pydantic(kind):
-        return msgspec.Raw(_encoder(kind)(value))
+        return msgspec.Raw(encoder(kind)(value))
     # Subclasses, as numpy and pandas have them.
     if isinstance(value, str):
         return str.__str__(value)
