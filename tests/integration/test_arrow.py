@@ -243,10 +243,7 @@ def test_a_union_has_the_fields_and_defaults_of_all_members(bus, topic):
 @pytest.mark.parametrize(
     ("options", "text"),
     [
-        ({"value": make_dataclass("Loose", [("extra", Any)])}, "value.extra is untyped"),
-        ({"value": pydantic.create_model("Mixed", id=(int | str, ...))}, "value.id is untyped"),
-        ({"value": Tree}, "value.children is untyped, recursive"),
-        ({"value": msgspec.defstruct("Terse", [("n", int, 1)], omit_defaults=True)}, "omit_defaults"),
+        ({"value": make_dataclass("Odd", [("extra", complex)])}, "complex has no form in JSON"),
         ({"follow": True}, "cannot follow"),
         ({"on_error": "skip"}, "on_error"),
         ({"start": "-7x"}, "start: .-7x. is not"),
@@ -256,6 +253,25 @@ def test_a_union_has_the_fields_and_defaults_of_all_members(bus, topic):
 def test_mistakes_are_reported_by_the_call(bus, topic, options, text):
     with pytest.raises(InvalidArgumentError, match=text):
         scan(bus, topic, **options)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "cell"),
+    [
+        (make_dataclass("Loose", [("extra", Any)]), {"extra": {"a": [1]}}, {"extra": '{"a":[1]}'}),
+        (pydantic.create_model("Mixed", id=(int | str, ...)), {"id": "7"}, {"id": '"7"'}),
+        (Tree, {"children": [{"children": []}]}, {"children": ['{"children":[]}']}),
+        (
+            msgspec.defstruct("Terse", [("n", int, 1), ("m", list[int], [])], omit_defaults=True),
+            {},
+            {"n": 1, "m": []},
+        ),
+        (dict, {"a": 1}, [("a", "1")]),
+    ],
+)
+def test_a_scan_takes_the_types_that_no_column_matches(bus, topic, kind, value, cell):
+    bus.publish(topic, value)
+    assert values(scan(bus, topic, value=kind)) == [cell]
 
 
 def test_a_missing_topic_is_reported_by_the_call(bus):

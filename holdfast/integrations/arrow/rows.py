@@ -10,9 +10,10 @@ import pyarrow as pa
 
 from holdfast import Batch, PayloadError
 from holdfast.common.deletions import NO_DATA
-from holdfast.integrations.arrow.values import BINARY, Converter, describe
+from holdfast.integrations.arrow.values import BINARY, Converter
 from holdfast.integrations.event_attributes import data_of
 from holdfast.text.places import format_place
+from holdfast.text.plain_text import plain
 
 OnError = Literal["raise", "null"]
 
@@ -106,8 +107,8 @@ class Rows:
         try:
             yield self._values.convert(values)
             return
-        except (ValueError, TypeError, OverflowError, RecursionError) as error:
-            fault = describe(error)
+        except (PayloadError, ValueError, TypeError, OverflowError, RecursionError) as error:
+            fault = plain(str(error)[:200])
         if half := len(values) // 2:
             yield from self._convert(values[:half], first)
             yield from self._convert(values[half:], first + half)

@@ -84,7 +84,7 @@ def scan(
         start, end, skip_redriven, options: as for ``replay``, without ``follow``.
 
     Raises:
-        InvalidArgumentError: an argument is invalid, or Arrow has no type for a field of ``value``.
+        InvalidArgumentError: an argument is invalid, or no handler could take ``value``.
         UnknownTopicError: the topic does not exist.
     """
     if not isinstance(bus, SyncClient):

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import Any
 
 import pyarrow as pa
 from msgspec import inspect
+
+#: A field that is untyped, recursive or of several types holds JSON text. No other field has this type.
+JSON_TEXT = pa.large_string()
 
 _SCALARS = {
     "null": pa.null(),
@@ -14,6 +18,7 @@ _SCALARS = {
     "number": pa.float64(),
     "string": pa.string(),
 }
+_WIDER = {frozenset(pair): pair[1] for pair in ((pa.int64(), pa.float64()), (pa.string(), pa.binary()))}
 _FORMATS = {
     "date-time": pa.timestamp("us", "UTC"),
     "date": pa.date32(),
@@ -33,15 +38,11 @@ _MSGSPEC_SCALARS = {
 }
 
 
-def from_msgspec(node: inspect.Type, path: str = "value", parents: tuple[int, ...] = ()) -> pa.DataType:
-    """Return the Arrow type for a type that msgspec decodes. Its JSON Schema would not mark datetimes.
+def from_msgspec(node: inspect.Type, parents: tuple[int, ...] = ()) -> pa.DataType:
+    """Return the Arrow type for a type that msgspec decodes. Its JSON Schema would not mark datetimes."""
 
-    Raises:
-        TypeError: a field is recursive, untyped or of several types.
-    """
-
-    def convert(child: inspect.Type, suffix: str = "") -> pa.DataType:
-        return from_msgspec(child, path + suffix, (*parents, id(node)))
+    def convert(child: inspect.Type) -> pa.DataType:
+        return from_msgspec(child, (*parents, id(node)))
 
     match node:
         case _ if id(node) in parents:
@@ -49,73 +50,74 @@ def from_msgspec(node: inspect.Type, path: str = "value", parents: tuple[int, ..
         case inspect.Metadata():
             return convert(node.type)
         case inspect.UnionType(types=members):
-            return _common([convert(member) for member in members], path)
+            return common_type([convert(member) for member in members])
         case inspect.LiteralType():
-            return _common([pa.scalar(constant).type for constant in node.values], path)
+            return common_type([pa.scalar(constant).type for constant in node.values])
         case inspect.EnumType():
-            return _common([pa.scalar(member.value).type for member in node.cls], path)
-        case inspect.StructType() if node.cls.__struct_config__.omit_defaults:
-            raise TypeError(
-                f"the defaults of {path} would become null; pass a subclass with omit_defaults=False"
-            )
-        case inspect.StructType(array_like=False) | inspect.DataclassType() | inspect.TypedDictType():
-            fields = {field.encode_name: convert(field.type, f".{field.name}") for field in node.fields}
+            return common_type([pa.scalar(member.value).type for member in node.cls])
+        case inspect.NamedTupleType():
+            return pa.list_(common_type([convert(field.type) for field in node.fields]))
+        case inspect.StructType() | inspect.DataclassType() | inspect.TypedDictType():
+            fields = {field.encode_name: convert(field.type) for field in node.fields}
             if isinstance(node, inspect.StructType) and node.tag_field:
                 fields = {node.tag_field: pa.scalar(node.tag).type} | fields
             return pa.struct(fields)
         case inspect.DictType():
             return pa.map_(pa.string(), convert(node.value_type))
         case inspect.TupleType():
-            return pa.list_(_common([convert(item) for item in node.item_types], path))
+            return pa.list_(common_type([convert(item) for item in node.item_types]))
         case inspect.CollectionType():
             return pa.list_(convert(node.item_type))
         case _ if type(node) in _MSGSPEC_SCALARS:
             return _MSGSPEC_SCALARS[type(node)]
-    raise _no_type(path)
+    return JSON_TEXT
 
 
 def from_json_schema(schema: dict[str, Any]) -> pa.DataType:
-    """Return the Arrow type for the JSON Schema of a type that pydantic decodes.
+    """Return the Arrow type for the JSON Schema of a type that pydantic decodes."""
 
-    Raises:
-        TypeError: a field is recursive, untyped or of several types.
-    """
-
-    def convert(node: Any, path: str, parents: tuple[str, ...]) -> pa.DataType:
+    def convert(node: Any, parents: tuple[str, ...]) -> pa.DataType:
         match node:
             case {"$ref": reference} if reference not in parents:
-                return convert(schema["$defs"][reference.rpartition("/")[2]], path, (*parents, reference))
+                return convert(schema["$defs"][reference.rpartition("/")[2]], (*parents, reference))
             case {"anyOf": members} | {"oneOf": members}:
-                return _common([convert(member, path, parents) for member in members], path)
+                return common_type([convert(member, parents) for member in members])
             case {"enum": constants}:
-                return _common([pa.scalar(constant).type for constant in constants], path)
+                return common_type([pa.scalar(constant).type for constant in constants])
+            case {"allOf": [only]}:
+                return convert(only, parents)
             case {"properties": fields} if fields:
-                return pa.struct({name: convert(f, f"{path}.{name}", parents) for name, f in fields.items()})
+                return pa.struct({name: convert(f, parents) for name, f in fields.items()})
             case {"additionalProperties": item}:
-                return pa.map_(pa.string(), convert(item, path, parents))
+                return pa.map_(pa.string(), convert(item, parents))
+            case {"type": "object"}:
+                return pa.map_(
+                    pa.string(), convert(next(iter(node.get("patternProperties", {}).values()), {}), parents)
+                )
             case {"prefixItems": items}:
-                return pa.list_(convert({"anyOf": items}, path, parents))
+                return pa.list_(convert({"anyOf": items}, parents))
             case {"items": item}:
-                return pa.list_(convert(item, path, parents))
+                return pa.list_(convert(item, parents))
             case {"format": name} if name in _FORMATS:
                 return _FORMATS[name]
             case {"type": str(name)} if name in _SCALARS:
                 return _SCALARS[name]
-        raise _no_type(path)
+        return JSON_TEXT
 
-    return convert(schema, "value", ())
-
-
-def _common(types: list[pa.DataType], path: str) -> pa.DataType:
-    schemas = [pa.schema({"member": each}) for each in types]
-    try:
-        return pa.unify_schemas(schemas, promote_options="permissive").types[0]
-    except pa.ArrowException:
-        raise _no_type(path) from None
+    return convert(schema, ())
 
 
-def _no_type(path: str) -> TypeError:
-    return TypeError(
-        f"{path} is untyped, recursive or of several types, and a column needs one type; "
-        "pass a class or a pyarrow.Schema with only the fields that you need"
-    )
+def common_type(types: list[pa.DataType]) -> pa.DataType:
+    """Return the type of a column that holds values of all these types."""
+    if not (types := [each for each in types if each != pa.null()]):
+        return pa.null()
+    if all(map(pa.types.is_struct, types)):
+        fields: dict[str, list[pa.DataType]] = {}
+        for field in chain.from_iterable(types):
+            fields.setdefault(field.name, []).append(field.type)
+        return pa.struct({name: common_type(each) for name, each in fields.items()})
+    if all(map(pa.types.is_list, types)):
+        return pa.list_(common_type([each.value_type for each in types]))
+    if all(map(pa.types.is_map, types)):
+        return pa.map_(pa.string(), common_type([each.item_type for each in types]))
+    return types[0] if len({*types}) == 1 else _WIDER.get(frozenset(types), JSON_TEXT)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from functools import partial
@@ -14,10 +13,18 @@ import pyarrow as pa
 import pyarrow.json
 from msgspec import inspect
 
-from holdfast.common.payload_types import needs_pydantic
+from holdfast.client.model.payloads import decoder_for
+from holdfast.common.payload_types import (
+    core_fields,
+    is_users_serializer,
+    needs_pydantic,
+    separate_members,
+    type_infos,
+    without_alias,
+)
 from holdfast.errors import InvalidArgumentError
-from holdfast.integrations.arrow.schemas import from_json_schema, from_msgspec
-from holdfast.text.plain_text import plain
+from holdfast.integrations.arrow.objects import cell_reader
+from holdfast.integrations.arrow.schemas import JSON_TEXT, common_type, from_json_schema, from_msgspec
 
 _NATIVE = (
     inspect.NoneType,
@@ -27,6 +34,13 @@ _NATIVE = (
     inspect.StrType,
     inspect.DateTimeType,
 )
+_PYTHON_FORMATS = {
+    "datetime": "date-time",
+    "date": "date",
+    "time": "time",
+    "timedelta": "duration",
+    "bytes": "binary",
+}
 _check_json = msgspec.json.Decoder(msgspec.Raw).decode
 _to_builtins = partial(
     msgspec.to_builtins,
@@ -69,25 +83,27 @@ def converter_for(kind: Any) -> Converter:
         raise InvalidArgumentError(f"value: {error}", metadata={"field": "value"}) from error
 
 
-def describe(error: Exception) -> str:
-    """Say in one short line why a value does not fit."""
-    text = str(error)
-    if (pydantic := sys.modules.get("pydantic")) and isinstance(error, pydantic.ValidationError):
-        # The text of pydantic's error quotes the whole value.
-        first = error.errors()[0]
-        text = f"{'.'.join(map(str, first['loc'])) or 'value'}: {first['msg']}"
-    return plain(text[:200])
-
-
 def _for_type(kind: Any) -> Converter:
-    """Decode with the type's own library, so that defaults and validators apply as in a handler."""
-    column, decode = _with_pydantic(kind) if needs_pydantic(kind) else _with_msgspec(kind)
-    to_tuple = None if needs_pydantic(kind) else _tuple_getter(inspect.type_info(kind))
+    """Decode as a handler does, so that defaults and validators apply."""
+    decode, to_tuple = decoder_for(kind), None
+    if needs_pydantic(kind):
+        column, to_cell = _with_pydantic(kind)
+    else:
+        members = inspect.multi_type_info(separate_members(kind) or [without_alias(kind)])
+        column = common_type([from_msgspec(each) for each in members])
+        to_cell = cell_reader(column, {})
+        to_tuple = _tuple_getter(members[0]) if len(members) == 1 and not _has_json(column) else None
+        if not _has_json(column) and not any(map(_is_terse, type_infos(members))):
+            to_cell = _unchanged
 
     def convert(values: list[bytes]) -> pa.Array:
         if to_tuple is not None:
             return pa.array([to_tuple(decode(value)) if value else None for value in values], column)
-        return pa.array(_to_builtins([decode(value) if value else None for value in values]), column)
+        cells = [to_cell(decode(value)) if value else None for value in values]
+        try:
+            return pa.array(_to_builtins(cells), column)
+        except TypeError:  # The dump cannot keep dates as values, and also turn them into text as keys.
+            return pa.array(_to_builtins([*map(cell_reader(column, {}), cells)]), column)
 
     # In small steps, the decoded objects are freed before the garbage collector visits them.
     return Converter(column, convert, step=256)
@@ -106,23 +122,60 @@ def _tuple_getter(kind: inspect.Type) -> Callable[[Any], Any] | None:
     return attrgetter(*(field.name for field in kind.fields)) if len(kind.fields) > 1 else None
 
 
-def _with_msgspec(kind: Any) -> tuple[pa.DataType, Callable[[bytes], Any]]:
-    return from_msgspec(inspect.type_info(kind)), msgspec.json.Decoder(kind).decode
+def _unchanged(value: Any) -> Any:
+    return value
 
 
-def _with_pydantic(kind: Any) -> tuple[pa.DataType, Callable[[bytes], Any]]:
+def _is_terse(info: Any) -> bool:
+    """Tell whether msgspec dumps a type without some of its fields or names."""
+    return isinstance(info, inspect.StructType) and (
+        info.array_like or info.cls.__struct_config__.omit_defaults
+    )
+
+
+def _has_json(column: pa.DataType) -> bool:
+    return column == JSON_TEXT or any(_has_json(column.field(n).type) for n in range(column.num_fields))
+
+
+def _with_pydantic(kind: Any) -> tuple[pa.DataType, Callable[[Any], Any]]:
     from pydantic import TypeAdapter, json_schema  # noqa: PLC0415  (pydantic is optional.)
 
-    class PythonSchema(json_schema.GenerateJsonSchema):
-        """Ignores serializers that apply only to JSON, because the values are dumped as Python objects."""
+    class DumpSchema(json_schema.GenerateJsonSchema):
+        """Describes a dump as Python objects, in which serializers for JSON do not run."""
 
         def ser_schema(self, schema: Any) -> Any:
-            return None if schema.get("when_used", "").startswith("json") else super().ser_schema(schema)
+            if schema.get("when_used", "").startswith("json"):
+                return None
+            return super().ser_schema(schema) or ({} if is_users_serializer(schema) else None)
+
+        def generate_inner(self, schema: Any) -> Any:
+            found = super().generate_inner(schema)
+            # The model's settings for JSON do not apply either.
+            is_plain = schema["type"] in _PYTHON_FORMATS and "serialization" not in schema
+            return {"type": "string", "format": _PYTHON_FORMATS[schema["type"]]} if is_plain else found
+
+        def handle_invalid_for_json_schema(self, schema: Any, error_info: str) -> Any:
+            return {}
+
+    class AttributeSchema(DumpSchema):
+        """Describes the attributes of the decoded objects."""
+
+        def ser_schema(self, schema: Any) -> Any:
+            return None if is_users_serializer(schema) else super().ser_schema(schema)
+
+        def typed_dict_schema(self, schema: Any) -> Any:
+            fields = {name: each | {"serialization_alias": name} for name, each in schema["fields"].items()}
+            return super().typed_dict_schema(schema | {"fields": fields})
 
     adapter = TypeAdapter(kind)
-    validate, dump = adapter.validator.validate_json, adapter.serializer.to_python
-    column = from_json_schema(adapter.json_schema(mode="serialization", schema_generator=PythonSchema))
-    return column, lambda value: dump(validate(value), by_alias=True)
+    column = from_json_schema(adapter.json_schema(mode="serialization", schema_generator=DumpSchema))
+    if not _has_json(column):
+        return column, partial(adapter.serializer.to_python, by_alias=True)
+    column = from_json_schema(adapter.json_schema(mode="serialization", schema_generator=AttributeSchema))
+    aliases: dict[type, dict[str, str]] = {}
+    for owner, name, field in core_fields(adapter.core_schema):
+        aliases.setdefault(owner.get("cls"), {})[field.get("serialization_alias", name)] = name
+    return column, cell_reader(column, aliases)
 
 
 def _for_schema(schema: pa.Schema) -> Converter:
