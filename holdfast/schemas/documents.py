@@ -87,3 +87,17 @@ def resolve(document: Any, reference: Any) -> Any:
         except (LookupError, TypeError, ValueError):
             raise refused(f"refers to {reference!r:.200}, which it does not define") from None
     return found
+
+
+def target(document: Any, schema: Any) -> dict[str, Any]:
+    """Follow a schema's references to their end. The result is empty for a schema that is no object."""
+    while isinstance(schema, dict) and "$ref" in schema:
+        schema = resolve(document, schema["$ref"])
+    return schema if isinstance(schema, dict) else {}
+
+
+def constants(schema: Any) -> list[Any]:
+    """Return the values of a schema's ``const`` or ``enum``, or an empty list."""
+    if not isinstance(schema, dict):
+        return []
+    return [schema["const"]] if "const" in schema else list(schema.get("enum", ()))

@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from holdfast.schemas.scalars import DECIMAL_OR_NAN
+
 #: All combinations of so many partial matches fit into the table.
 _FREE_MATCHES = 12
 _MAX_MATCHES = 1_000_000
@@ -48,4 +50,5 @@ def pattern_cost(pattern: str) -> PatternCost:
             last = _UNICODE_CLASS if "\\p" in text.lower() else 1
             groups[-1] += last
     size = sum(groups)
+    reads_all &= pattern != DECIMAL_OR_NAN  # The first characters decide between its alternatives.
     return PatternCost(size, size if reads_all and size > _FREE_MATCHES else 0)

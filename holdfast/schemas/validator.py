@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 from datetime import datetime, time
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 import jsonschema_rs
@@ -13,7 +13,9 @@ import msgspec
 
 from holdfast.common.collector import CollectorPause
 from holdfast.schemas.cost import MAX_STEPS, Cost
-from holdfast.schemas.documents import parse, refused
+from holdfast.schemas.documents import parse, refused, subschemas
+from holdfast.schemas.scalars import COMBINED, DECIMAL, DECIMAL_OR_NAN
+from holdfast.schemas.unions import NO_MEMBER, replace_unions
 
 #: Only in a value up to both sizes is it cheap enough to tell text from structure before decoding.
 _MAX_RECOUNTED_BYTES, _MAX_RECOUNTED_QUOTES = 1 << 20, 200_000
@@ -40,6 +42,8 @@ _FORMATS: dict[str, Any] = {
     "time": _parses(time.fromisoformat),
     "duration": lambda text: _DURATION.fullmatch(text) is not None,
 }
+_PATTERN_NAMES = {pattern: name for (name, _), pattern in COMBINED.items()}
+_PATTERN_NAMES |= {DECIMAL: "decimal", DECIMAL_OR_NAN: "decimal"}
 #: Without these options, the library fetches URLs, reads files, and backtracks in patterns.
 OPTIONS: dict[str, Any] = {
     "offline": True,
@@ -80,10 +84,9 @@ class Validator:
     def __init__(self, text: str) -> None:
         document = parse(text)
         self.cost = Cost(document)
+        self._text = text
         try:
-            self._compiled = jsonschema_rs.validator_for(
-                document, formats=_FORMATS, mask="the value", **OPTIONS
-            )
+            self._compiled = _compile(document)
         except (ValueError, jsonschema_rs.ReferencingError) as error:
             reason = str(error).partition("\n")[0][:_MAX_TEXT]
             if "regex" in reason:
@@ -98,8 +101,12 @@ class Validator:
         except _UNREADABLE:
             return False
 
-    def check(self, value: bytes) -> Violation | None:
-        """Return why a value is invalid, or None if it is valid."""
+    def check(self, value: bytes, *, thorough: bool = False) -> Violation | None:
+        """Return why a value is invalid, or None if it is valid.
+
+        Args:
+            thorough: search for the faulty place even if that would stall a broker.
+        """
         steps = self.cost.base_steps(value)
         if (
             steps > MAX_STEPS
@@ -111,27 +118,56 @@ class Validator:
             return _TOO_COSTLY
         with CollectorPause():  # Collections would take most of the time of decoding a large value.
             try:
-                return self._check_json(value, steps)
+                return self._check_json(value, steps, thorough)
             except jsonschema_rs.ValidationError as error:
                 cause = _cause(error)
-                return _unknown_tag(cause) or Violation(
-                    _pointer(cause.instance_path), cause.kind.name, _printable(cause.message)
-                )
+                return _unknown_tag(cause) or _violation(cause)
             except RecursionError:
                 return Violation("", "json", "the value is nested too deeply")
             except _UNREADABLE:
                 return Violation("", "json", f"the value is {'not JSON in UTF-8' if value else 'empty'}")
 
-    def _check_json(self, value: bytes, steps: int) -> Violation | None:
+    def _check_json(self, value: bytes, steps: int, thorough: bool) -> Violation | None:
         decoded = _decode(value)
         steps += self.cost.pattern_steps(decoded, MAX_STEPS - steps)
         if steps > MAX_STEPS:
             return _TOO_COSTLY
         if self._compiled.is_valid(decoded):
             return None
-        if 4 * steps + self.cost.union_steps(value) <= MAX_STEPS:
+        if thorough or 4 * steps + self.cost.union_steps(value) <= MAX_STEPS:
             self._compiled.validate(decoded)
+        elif 4 * steps <= MAX_STEPS and self._without_unions is not None:
+            self._without_unions.validate(decoded)
         return Violation("", "schema", "the value is invalid, and too large to search for the place")
+
+    @cached_property
+    def _without_unions(self) -> jsonschema_rs.Validator | None:
+        document = parse(self._text)
+        try:
+            replace_unions(document)
+            return _compile(document)
+        except (ValueError, jsonschema_rs.ReferencingError):  # A reference leads into a replaced union.
+            return None
+
+
+def _compile(document: Any) -> jsonschema_rs.Validator:
+    for schema in subschemas(document):
+        if "format" in schema and (both := COMBINED.get((str(schema["format"]), str(schema.get("pattern"))))):
+            schema["pattern"] = both
+            del schema["format"]
+    return jsonschema_rs.validator_for(document, formats=_FORMATS, mask="the value", **OPTIONS)
+
+
+def _violation(error: jsonschema_rs.ValidationError) -> Violation:
+    """Describe an error in the words of the user's type, where the rule is one that Holdfast wrote."""
+    rule, message = error.kind.name, error.message
+    if name := _PATTERN_NAMES.get(getattr(error.kind, "pattern", "")):
+        rule, message = "format", f'the value is not a "{name}" that the type reads'
+    elif getattr(error.kind, "expected_value", None) == NO_MEMBER:
+        rule, message = "schema", "the value suits no member of a union, and is too large to search further"
+    elif rule == "not":
+        message = f"the value is one that the schema excludes: {message}"
+    return Violation(_pointer(error.instance_path), rule, _printable(message))
 
 
 @lru_cache(256)

@@ -5,6 +5,8 @@ import uuid
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
+from functools import reduce
+from operator import or_
 from typing import Literal
 
 import msgspec
@@ -16,8 +18,9 @@ from holdfast.client.model.encoding import to_value
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.payloads import decoder_for
 from holdfast.errors import InvalidArgumentError
-from holdfast.schemas.compatibility import can_read
-from holdfast.schemas.documents import to_text
+from holdfast.schemas.compatibility import compare
+from holdfast.schemas.documents import parse, to_text
+from holdfast.schemas.normal_form import normal_form
 from holdfast.schemas.python_types import document_of
 from holdfast.schemas.validator import Validator
 
@@ -38,6 +41,10 @@ def plain(name, fields, tag=None):
 
 def text_of(kind):
     return to_text(document_of(kind))
+
+
+def can_read(reader, writer):
+    return not any(each.breaks for each in compare(normal_form(parse(reader)), normal_form(parse(writer))))
 
 
 both = pytest.mark.parametrize("make", [struct, model])
@@ -218,3 +225,19 @@ def test_a_slow_pattern_limits_only_the_texts_that_it_reads():
     validator = Validator(to_text({"properties": fields}))
     assert validator.check(to_value({"slow": ["a" * 300], "fast": "a" * 500_000})) is None
     assert validator.check(to_value({"slow": ["a" * 300] * 100})).rule == "cost"
+
+
+@pytest.mark.parametrize("lines", [12, 120])
+def test_an_error_in_a_large_union_names_the_field(lines):
+    fields = {f"f{number}": (str | None, None) for number in range(12)}
+    line = model("Line", fields)
+    kinds = [model(f"E{number}", {"lines": list[line], **fields}, f"e{number}") for number in range(10)]
+    validator, event = Validator(text_of(reduce(or_, kinds))), kinds[7](lines=[line()] * lines).model_dump()
+    assert validator.check(to_value(event | {"type": "other"})).path == "/type"
+    event["lines"][9]["f3"] = 1
+    assert validator.check(to_value(event))[:2] == ("/lines/9/f3", "type")
+
+
+def test_a_thorough_check_also_searches_a_union_without_tags():
+    validator = Validator(to_text({"anyOf": [{"items": {"required": NAMES}}, {"type": "null"}]}))
+    assert validator.check(to_value([{}] * 900), thorough=True)[:2] == ("/0", "required")

@@ -10,22 +10,22 @@ import logging
 from collections import Counter
 from collections.abc import Callable
 from contextlib import aclosing
-from itertools import islice
 from typing import Any, Literal, cast
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.calls.reading import ReadingCalls
+from holdfast.client.model.encoding import to_json
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.inputs import to_whole
 from holdfast.client.model.payloads import Decoder, chosen_decoder
 from holdfast.client.model.positions import Place
+from holdfast.client.model.round_trips import IgnoredFields
 from holdfast.client.model.schemas import SchemaInfo, SchemaProblem, SchemaReport, from_schema_info
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.endpoint import GET_TOPIC, Method
 from holdfast.common.deletions import is_deletion
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, UnavailableError
 from holdfast.schemas.documents import to_text
-from holdfast.schemas.python_types import document_of
 from holdfast.v1 import schemas_pb2 as pb
 from holdfast.v1 import topics_pb2
 
@@ -38,7 +38,8 @@ _DELETE: Method[pb.DeleteSchemaRequest, pb.DeleteSchemaResponse] = Method(
 )
 _MAX_PROBLEMS = 100
 _COUNT_SECONDS = 2.0
-_NEW_READERS_FIRST = "readers of version {} may fail on new records; deploy consumers before producers"
+#: Services that start together may each overtake a call once.
+_SET_ATTEMPTS = 5
 
 
 class SchemaCalls(Calls):
@@ -51,55 +52,70 @@ class SchemaCalls(Calls):
         *,
         mode: Literal["enforce", "warn"] = "enforce",
         force: bool = False,
+        dry_run: bool = False,
         timeout: Duration | None = None,
     ) -> SchemaInfo:
         """Make the brokers check each new value of a topic. An unchanged schema makes no new version.
+
+        Start-up code can call this after a rollback: an earlier version leaves a newer one in place.
 
         Args:
             schema: a payload type such as ``Placed | Cancelled``, or a JSON Schema as a dict.
             mode: "enforce" refuses an invalid record with ``SchemaError``; "warn" stores and counts it.
             force: accept a schema that may refuse values of earlier versions, or the record of a schedule.
+                An earlier version then replaces a newer one.
+            dry_run: compare the versions and return the result, but store nothing. Schedules and the
+                permission to manage the topic are not checked.
 
         Raises:
             InvalidArgumentError: the schema is invalid, too large, recursive or too costly.
-            FailedPreconditionError: the change needs ``force``, another caller has just changed the schema,
+            FailedPreconditionError: the change needs ``force``, other callers keep changing the schema,
                 or the cluster is below feature level 5.
         """
-        from holdfast.schemas.compatibility import can_read
-        from holdfast.schemas.validator import validator_of
+        from holdfast.schemas.versions import Proposal
 
         if mode not in ("enforce", "warn"):
             raise InvalidArgumentError(
                 f"mode is 'enforce' or 'warn', not {mode!r}", metadata={"field": "mode"}
             )
-        text = to_text(schema if isinstance(schema, dict | bool) else document_of(schema))
-        validator_of(text)  # This refuses a schema that would be too costly to compare.
-        present = await self._connected.call(_GET, pb.GetSchemaRequest(topic=topic), timeout)
-        request = pb.SetSchemaRequest(
-            topic=topic,
-            document=text,
-            warn_only=mode == "warn",
-            expected_revision=present.revision,
-            force=force,
-        )
-        warnings = []
-        if present.revision and present.schema.document != text:
-            if reason := await self._breaking_change(topic, text, present.schema, timeout):
-                if not force:
-                    raise FailedPreconditionError(
-                        f"{reason}; keep the change compatible, or check the stored records and force it",
-                        metadata={"field": "schema", "topic": topic},
-                    )
-                request.breaking = True
-                warnings.append(reason)
-            if not can_read(present.schema.document, text):
-                warnings.append(_NEW_READERS_FIRST.format(present.schema.version))
-        info = await self._connected.call(_SET, request, timeout)
+        proposal, latest = Proposal(schema), pb.GetSchemaRequest(topic=topic)
+        info = await self._connected.call(_GET, latest, timeout)
+        for attempt in range(_SET_ATTEMPTS):
+            present = info
+            plan = proposal.plan(await self._versions(topic, present, proposal.text, timeout), force=force)
+            if plan.conflict and not force:
+                race = "another caller changed the schema at the same time, and " if attempt else ""
+                raise FailedPreconditionError(
+                    f"{race}{plan.conflict}; keep the change compatible, or check the stored records and "
+                    "force it",
+                    metadata={"field": "schema", "topic": topic},
+                )
+            if plan.document is None:
+                break
+            request = pb.SetSchemaRequest(
+                topic=topic,
+                document=plan.document,
+                warn_only=mode == "warn",
+                expected_revision=present.revision,
+                force=force,
+                breaking=bool(plan.conflict),
+            )
+            try:
+                info = (
+                    _preview(present, request)
+                    if dry_run
+                    else await self._connected.call(_SET, request, timeout)
+                )
+                break
+            except FailedPreconditionError:
+                info = await self._connected.call(_GET, latest, timeout)
+                if info.revision == present.revision or attempt == _SET_ATTEMPTS - 1:
+                    raise
         if not info.HasField("schema"):
             raise FailedPreconditionError(f"another caller has just deleted the schema of topic {topic!r}")
-        if info.revision == present.revision:  # Otherwise the counts have just started again.
-            await self._count_violations(pb.GetSchemaRequest(topic=topic), info)
-        info.warnings.extend(warnings)
+        if info.revision == present.revision != 0:  # Otherwise the counts have just started again.
+            await self._count_violations(latest, info)
+        info.warnings.extend(filter(None, (plan.conflict, *plan.warnings)))
         for warning in info.warnings:
             logger.warning("schema of topic %s: %s", topic, warning)
         return from_schema_info(topic, info)
@@ -140,6 +156,7 @@ class SchemaCalls(Calls):
     ) -> SchemaReport:
         """Decode the stored records of a topic as a handler would, and report those that fail.
 
+        Stored fields that the type ignores, as after a rename, are reported and logged too.
         ``start``, ``end``, ``where`` and ``timeout`` are those of ``replay``.
 
         Args:
@@ -165,6 +182,7 @@ class SchemaCalls(Calls):
         compacted = bool(found.limits.compact_after_ms)
         checked = failed = deletions = 0
         counts, places = Counter[str](), dict[str, tuple[int, int]]()
+        finder, ignored = IgnoredFields(decoder, to_json), Counter[str]()
         replay = cast(ReadingCalls, self).replay(
             topic, start=start, end=end, where=where, linearizable=True, timeout=timeout
         )
@@ -175,14 +193,20 @@ class SchemaCalls(Calls):
                     continue
                 checked += 1
                 try:
-                    decoder(record.value)
+                    decoded = decoder(record.value)
                 except PayloadError as error:
                     failed += 1
                     if (text := str(error)) in counts or len(counts) < _MAX_PROBLEMS:
                         counts[text] += 1
                         places.setdefault(text, (record.partition, record.offset))
+                    continue
+                for path in sorted(finder.of(record.value, decoded)):
+                    if path in ignored or len(ignored) < _MAX_PROBLEMS:
+                        ignored[path] += 1
+        if ignored:
+            logger.warning("records of topic %s hold fields that the type ignores: %.500r", topic, [*ignored])
         problems = tuple(SchemaProblem(text, count, *places[text]) for text, count in counts.most_common())
-        return SchemaReport(topic, checked, failed, deletions, problems)
+        return SchemaReport(topic, checked, failed, deletions, problems, tuple(ignored.most_common()))
 
     async def _count_violations(self, request: pb.GetSchemaRequest, info: pb.SchemaInfo) -> None:
         """Put the sum of all brokers' counts into ``info``. Each broker counts only its own requests."""
@@ -204,22 +228,25 @@ class SchemaCalls(Calls):
                 info.violations += answer.violations
                 info.last_violation = info.last_violation or answer.last_violation
 
-    async def _breaking_change(
-        self, topic: str, text: str, old: pb.SchemaVersion, timeout: Duration | None
-    ) -> str:
-        """Compare a schema with each version back to the last forced one, and describe the first conflict."""
-        from holdfast.schemas.compatibility import can_read, differences
+    async def _versions(
+        self, topic: str, present: pb.SchemaInfo, text: str, timeout: Duration | None
+    ) -> list[pb.SchemaVersion]:
+        """Return a topic's versions from the latest to the first, or only the latest if it has this text."""
+        versions = [present.schema]
+        while versions[-1].version > 1 and present.schema.document != text:
+            request = pb.GetSchemaRequest(topic=topic, version=versions[-1].version - 1)
+            versions.append((await self._connected.call(_GET, request, timeout)).schema)
+        return [each for each in versions if each.version]
 
-        while old.version:
-            if not can_read(text, old.document):
-                changes = ", ".join(islice(differences(old.document, text), 5))
-                reason = f"the new schema may refuse records of version {old.version}"
-                return f"{reason} ({changes})" if changes else reason
-            if old.breaking or old.version == 1:
-                break
-            request = pb.GetSchemaRequest(topic=topic, version=old.version - 1)
-            old = (await self._connected.call(_GET, request, timeout)).schema
-        return ""
+
+def _preview(present: pb.SchemaInfo, request: pb.SetSchemaRequest) -> pb.SchemaInfo:
+    """Return the version that a request would leave as the latest."""
+    info = pb.SchemaInfo(schema=present.schema)
+    if request.document != present.schema.document:
+        info.schema.version += 1
+        info.schema.document, info.schema.breaking = request.document, request.breaking
+    info.schema.warn_only = request.warn_only
+    return info
 
 
 def _validating(document: Any) -> Decoder:
@@ -229,7 +256,7 @@ def _validating(document: Any) -> Decoder:
     validator = validator_of(to_text(document))
 
     def check(value: bytes) -> None:
-        if (violation := validator.check(value)) is not None:
+        if (violation := validator.check(value, thorough=True)) is not None:
             raise PayloadError(str(violation))
 
     return check

@@ -55,6 +55,8 @@ class SchemaReport:
         checked: the records that were decoded, including those that failed.
         deletions: the tombstones of a compacted topic, which are not decoded.
         problems: the first 100 different errors, the most frequent first. ``failed`` counts all errors.
+        ignored: the paths of the first 100 stored fields that the type ignores, each with its number of
+            records. They do not affect ``ok``.
     """
 
     topic: str
@@ -62,6 +64,7 @@ class SchemaReport:
     failed: int
     deletions: int
     problems: tuple[SchemaProblem, ...]
+    ignored: tuple[tuple[str, int], ...] = ()
 
     @property
     def ok(self) -> bool:

@@ -313,7 +313,8 @@ async def test_deletions_and_erasing_pass_and_other_empty_values_do_not(bus):
 
 
 async def test_a_change_is_compared_with_all_versions_since_the_last_forced_one(bus):
-    assert [(await bus.set_schema("orders", kind)).version for kind in (Order, WithNote, Order)] == [1, 2, 3]
+    assert [(await bus.set_schema("orders", kind)).version for kind in (Order, WithNote, Order)] == [1, 2, 2]
+    assert (await bus.set_schema("orders", Order, force=True)).version == 3
     with pytest.raises(FailedPreconditionError, match=r"version 2 .*note has changed"):
         await bus.set_schema("orders", WithNumber)
     with pytest.raises(FailedPreconditionError, match="currency is now required"):

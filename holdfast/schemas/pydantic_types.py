@@ -1,0 +1,129 @@
+"""Generates schemas that agree with what pydantic writes and reads, whatever its version."""
+
+# The methods override those of pydantic, which documents them.
+
+from __future__ import annotations
+
+import re
+from enum import Flag
+from typing import Any
+
+from pydantic import PydanticInvalidForJsonSchema, TypeAdapter
+from pydantic.json_schema import GenerateJsonSchema
+
+from holdfast.common.payload_types import is_users_serializer
+from holdfast.schemas import scalars
+
+_NUMBER = {"type": ["string", "number"], "pattern": scalars.DECIMAL}
+#: pydantic also reads these forms, so a serializer without a validator of its own may write them.
+_OTHER_FORMS = {
+    **dict.fromkeys(("int", "float", "decimal", "time"), _NUMBER),
+    **dict.fromkeys(("date", "datetime"), _NUMBER | {"pattern": r"^-?[\d.]+($|-\d\d-\d\d)"}),
+    **dict.fromkeys(("str", "uuid"), {"type": "string"}),  # noqa: RUF024  (Each use makes a copy.)
+    "timedelta": {"type": ["string", "number"]},
+}
+
+
+def generate(kind: Any, *, legacy: bool) -> dict[str, Any]:
+    """Return the schema of a type, or with ``legacy`` the one that release 0.5 began with."""
+    generator = GenerateJsonSchema if legacy else _Generator
+    return TypeAdapter(kind).json_schema(mode="serialization", schema_generator=generator)
+
+
+class _Generator(GenerateJsonSchema):
+    #: The number of validators of the enclosing fields and models that see a value before pydantic does.
+    _validators = 0
+
+    def generate_inner(self, schema: Any) -> Any:
+        if is_users_serializer(serializer := schema.get("serialization", {})):
+            # The metadata of a field holds rules for its type, and not for what its serializer returns.
+            outer = {"ref", "metadata"} if "ref" in schema else set()
+            bare = {key: schema[key] for key in schema.keys() - outer - {"serialization"}}
+            schema = (
+                schema | {"serialization": serializer | {"of": bare}} | ({} if outer else {"metadata": {}})
+            )
+        converts = schema["type"] in ("function-before", "function-wrap")
+        self._validators += converts
+        try:
+            return super().generate_inner(schema)
+        finally:
+            self._validators -= converts
+
+    def ser_schema(self, schema: Any) -> Any:
+        if (inner := schema.get("of")) is None:
+            return None if is_users_serializer(schema) else super().ser_schema(schema)
+        while inner["type"] in ("default", "nullable", "function-after"):
+            inner = inner["schema"]
+        if inner["type"] in _OTHER_FORMS and not self._validators:
+            written = _OTHER_FORMS[inner["type"]] | {scalars.OTHER_FORMS: True}
+        else:
+            written = super().ser_schema(schema) or {}
+        try:
+            return {"anyOf": [self.generate_inner(schema["of"]), written]}
+        except PydanticInvalidForJsonSchema:  # Only its serializer gives this class a form in JSON.
+            return written
+
+    def field_is_required(self, field: Any, total: bool) -> bool:
+        return field["schema"]["type"] != "default" and super().field_is_required(field, total)
+
+    def computed_field_schema(self, schema: Any) -> Any:
+        # Nothing validates what a property returns, and no reader uses it.
+        return {scalars.COMPUTED: True}
+
+    def tagged_union_schema(self, schema: Any) -> Any:
+        # Under oneOf, a value would be invalid if it also fitted a member that is described loosely.
+        found = super().tagged_union_schema(schema)
+        found["anyOf"] = found.pop("oneOf")
+        return found
+
+    def dict_schema(self, schema: Any) -> Any:
+        keys = schema.get("keys_schema", {"type": "any"})
+        found = super().dict_schema(schema | {"keys_schema": {"type": "any"}})
+        return found | {"propertyNames": self.generate_inner(keys)}
+
+    def enum_schema(self, schema: Any) -> Any:
+        is_flag = issubclass(schema["cls"], Flag)
+        return scalars.flag_schema(schema["cls"]) if is_flag else super().enum_schema(schema)
+
+    def str_schema(self, schema: Any) -> Any:
+        found = super().str_schema(schema)
+        engine = schema.get("regex_engine") or self._config.regex_engine
+        if isinstance(pattern := schema.get("pattern"), re.Pattern):
+            flags = "".join(flag for flag in "imsx" if pattern.flags & re.RegexFlag[flag.upper()])
+            found["pattern"], engine = (flags and f"(?{flags})") + pattern.pattern, "python-re"
+        scalars.translate_pattern(found, python_re=engine == "python-re")
+        return found
+
+    def float_schema(self, schema: Any) -> Any:
+        found = super().float_schema(schema)
+        if self._config.ser_json_inf_nan == "strings":
+            return {"anyOf": [found, {"enum": ["NaN", "Infinity", "-Infinity"]}]}
+        return found
+
+    def decimal_schema(self, schema: Any) -> Any:
+        allowed = self._config.config_dict.get("allow_inf_nan")
+        return scalars.decimal_schema({"allow_inf_nan": allowed} | schema)
+
+    def date_schema(self, schema: Any) -> Any:
+        return _with_time_rules(super().date_schema(schema), schema)
+
+    def time_schema(self, schema: Any) -> Any:
+        return _with_time_rules(super().time_schema(schema), schema)
+
+    def datetime_schema(self, schema: Any) -> Any:
+        return _with_time_rules(super().datetime_schema(schema), schema)
+
+    def timedelta_schema(self, schema: Any) -> Any:
+        return _with_time_rules(super().timedelta_schema(schema), schema)
+
+
+def _with_time_rules(generated: dict[str, Any], core: Any) -> dict[str, Any]:
+    found = {key: generated[key] for key in ("type", "format") if key in generated}
+    if found.get("format") in ("date-time", "time"):
+        zone = {"aware": True, "naive": False}.get(core.get("tz_constraint"))
+        found = scalars.time_schema(found["format"], seconds=False, zone=zone)
+    elif found.get("format") == "duration":
+        found = scalars.duration_schema(years=True)
+    found |= {name: str(core[name]) for name in (*scalars.BOUNDS, "now_op") if name in core}
+    scalars.leave_unchecked(found, *scalars.BOUNDS, "now_op")
+    return found
