@@ -1,9 +1,9 @@
-"""Decides whether msgspec or pydantic reads and writes a payload type."""
+"""Decides whether msgspec or pydantic reads and writes a payload type, and looks into such types."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import is_dataclass
+from dataclasses import fields, is_dataclass
 from functools import reduce
 from operator import or_
 from types import UnionType
@@ -113,6 +113,23 @@ def type_infos(info: Any) -> Iterator[Any]:
             yield info
             if not _is_pydantic_dataclass(info):
                 waiting += msgspec.structs.astuple(info)
+
+
+def field_names(kind: Any) -> list[str]:
+    """Return the attributes that a dataclass, a struct or a model declares."""
+    if is_dataclass(kind):
+        return [field.name for field in fields(kind)]
+    return list(getattr(kind, "__struct_fields__", ()) or getattr(kind, "model_fields", ()))
+
+
+def to_json(decoded: object) -> bytes:
+    """Turn an object that was read back into JSON. A part without a form in JSON becomes text."""
+
+    def convert(part: Any) -> object:
+        is_model = hasattr(part, "model_dump_json")
+        return msgspec.Raw(part.model_dump_json(by_alias=True)) if is_model else str(part)
+
+    return msgspec.json.encode(decoded, enc_hook=convert)
 
 
 def is_users_serializer(serializer: Any) -> bool:

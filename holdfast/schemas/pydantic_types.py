@@ -16,7 +16,7 @@ from holdfast.schemas import scalars
 
 _NUMBER = {"type": ["string", "number"], "pattern": scalars.DECIMAL}
 #: pydantic also reads these forms, so a serializer without a validator of its own may write them.
-_OTHER_FORMS = {
+_OTHER_FORMS: dict[str, Any] = {
     **dict.fromkeys(("int", "float", "decimal", "time"), _NUMBER),
     **dict.fromkeys(("date", "datetime"), _NUMBER | {"pattern": r"^-?[\d.]+($|-\d\d-\d\d)"}),
     **dict.fromkeys(("str", "uuid"), {"type": "string"}),  # noqa: RUF024  (Each use makes a copy.)
@@ -54,6 +54,12 @@ class _Generator(GenerateJsonSchema):
             return None if is_users_serializer(schema) else super().ser_schema(schema)
         while inner["type"] in ("default", "nullable", "function-after"):
             inner = inner["schema"]
+        fields = inner["schema"].get("fields") if inner["type"] == "model" else None
+        if fields and schema["type"] == "function-wrap" and inner is schema["of"] and not self._validators:
+            # The model has to read what its serializer makes of the fields, so they can still be checked.
+            each = {"serialization": {"type": "function-plain", "function": schema["function"]}}
+            fields = {name: field | {"schema": each | field["schema"]} for name, field in fields.items()}
+            return self.generate_inner(inner | {"schema": inner["schema"] | {"fields": fields}})
         if inner["type"] in _OTHER_FORMS and not self._validators:
             written = _OTHER_FORMS[inner["type"]] | {scalars.OTHER_FORMS: True}
         else:
@@ -118,7 +124,7 @@ class _Generator(GenerateJsonSchema):
 
 
 def _with_time_rules(generated: dict[str, Any], core: Any) -> dict[str, Any]:
-    found = {key: generated[key] for key in ("type", "format") if key in generated}
+    found: dict[str, Any] = {key: generated[key] for key in ("type", "format") if key in generated}
     if found.get("format") in ("date-time", "time"):
         zone = {"aware": True, "naive": False}.get(core.get("tz_constraint"))
         found = scalars.time_schema(found["format"], seconds=False, zone=zone)

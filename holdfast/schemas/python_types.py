@@ -6,6 +6,7 @@ from itertools import combinations
 from typing import Any
 
 import jsonschema_rs
+import msgspec
 
 from holdfast.common.payload_types import needs_pydantic
 from holdfast.schemas import msgspec_types
@@ -64,7 +65,8 @@ def _generate(kind: Any, *, legacy: bool) -> dict[str, Any]:
             document = msgspec_types.generate(kind, legacy=legacy)
     except Exception as error:
         raise refused(f"cannot be made from {kind!r:.200}: {error}") from error
-    document = parse(to_text(document))  # The libraries share parts of it with the user's annotations.
+    # The libraries share parts of the document with annotations, and use numeric tags as keys.
+    document = dict(parse(to_text(msgspec.to_builtins(document, str_keys=True))))
     for schema in subschemas(document):
         if len(schema.get("enum", ())) == 1:
             (schema["const"],) = schema.pop("enum")

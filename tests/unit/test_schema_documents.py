@@ -241,3 +241,22 @@ def test_an_error_in_a_large_union_names_the_field(lines):
 def test_a_thorough_check_also_searches_a_union_without_tags():
     validator = Validator(to_text({"anyOf": [{"items": {"required": NAMES}}, {"type": "null"}]}))
     assert validator.check(to_value([{}] * 900), thorough=True)[:2] == ("/0", "required")
+
+
+def test_tags_can_be_numbers():
+    validator = Validator(text_of(struct("A", {"n": int}, 1) | struct("B", {"n": str}, 2)))
+    assert validator.check(b'{"type": 2, "n": 1}').path == "/n"
+
+
+def test_a_model_with_a_wrapping_serializer_is_still_checked():
+    class Seen(pydantic.BaseModel):
+        at: datetime
+
+        @pydantic.model_serializer(mode="wrap")
+        def as_number(self, dump):
+            return dump(self) | {"at": self.at.timestamp()}
+
+    validator = Validator(text_of(Seen))
+    assert validator.check(to_value(Seen(at=datetime(2026, 1, 2, tzinfo=UTC)))) is None
+    assert validator.check(b'{"at": "soon"}').path == "/at"
+    assert validator.check(b"{}").rule == "required"

@@ -249,6 +249,7 @@ class BlockingCalls:
     ) -> SchemaReport:
         """Decode the stored records of a topic as a handler would, and report those that fail.
 
+        Stored fields that the type ignores, as after a rename, are reported and logged too.
         ``start``, ``end``, ``where`` and ``timeout`` are those of ``replay``.
 
         Args:
@@ -1445,22 +1446,28 @@ class BlockingCalls:
         *,
         mode: Literal["enforce", "warn"] = "enforce",
         force: bool = False,
+        dry_run: bool = False,
         timeout: Duration | None = None,
     ) -> SchemaInfo:
         """Make the brokers check each new value of a topic. An unchanged schema makes no new version.
+
+        Start-up code can call this after a rollback: an earlier version leaves a newer one in place.
 
         Args:
             schema: a payload type such as ``Placed | Cancelled``, or a JSON Schema as a dict.
             mode: "enforce" refuses an invalid record with ``SchemaError``; "warn" stores and counts it.
             force: accept a schema that may refuse values of earlier versions, or the record of a schedule.
+                An earlier version then replaces a newer one.
+            dry_run: compare the versions and return the result, but store nothing. Schedules and the
+                permission to manage the topic are not checked.
 
         Raises:
             InvalidArgumentError: the schema is invalid, too large, recursive or too costly.
-            FailedPreconditionError: the change needs ``force``, another caller has just changed the schema,
+            FailedPreconditionError: the change needs ``force``, other callers keep changing the schema,
                 or the cluster is below feature level 5.
         """
         return self._inner.run(
-            self._client.set_schema(topic, schema, mode=mode, force=force, timeout=timeout)
+            self._client.set_schema(topic, schema, mode=mode, force=force, dry_run=dry_run, timeout=timeout)
         )
 
     def settle(

@@ -182,7 +182,7 @@ class SchemaCalls(Calls):
         compacted = bool(found.limits.compact_after_ms)
         checked = failed = deletions = 0
         counts, places = Counter[str](), dict[str, tuple[int, int]]()
-        finder, ignored = IgnoredFields(decoder, to_json), Counter[str]()
+        finder, ignored = IgnoredFields(decoder), Counter[str]()
         replay = cast(ReadingCalls, self).replay(
             topic, start=start, end=end, where=where, linearizable=True, timeout=timeout
         )

@@ -19,9 +19,9 @@ from typing import Any, TypeAlias
 import msgspec
 
 from holdfast.client.model.inputs import to_key
-from holdfast.client.model.round_trips import describe_loss, field_names
+from holdfast.client.model.round_trips import describe_loss
 from holdfast.client.model.types import Record
-from holdfast.common.payload_types import is_pydantic, needs_pydantic
+from holdfast.common.payload_types import field_names, is_pydantic, needs_pydantic
 from holdfast.errors import InvalidArgumentError
 
 logger = logging.getLogger(__name__)
@@ -48,18 +48,6 @@ def to_value(value: Value) -> bytes:
         raise
     except Exception as error:
         raise _refused(f"value, a {kind.__qualname__}, has no form in JSON: {error}; give bytes") from error
-
-
-def to_json(value: object) -> bytes:
-    """Encode an object that was read. Text, and an object without a form in JSON, becomes a JSON string."""
-
-    def convert(part: object) -> object:
-        try:
-            return _convert(part, _encoder)
-        except TypeError:
-            return str(part)
-
-    return msgspec.json.encode(value, enc_hook=convert)
 
 
 def to_values(values: Iterable[Value]) -> Sequence[bytes]:
@@ -212,11 +200,11 @@ def _to_plain(value: object) -> object:
     return None if type(found) is kind else found  # a URL, say, stays what it is
 
 
-def _convert(value: object, encoder: Callable[[Any], Callable[[Any], bytes]] = _reading_back) -> object:
+def _convert(value: object) -> object:
     """Turn what msgspec does not know into something that it does."""
     kind: Any = type(value)
     if is_pydantic(kind):
-        return msgspec.Raw(encoder(kind)(value))
+        return msgspec.Raw(_reading_back(kind)(value))
     # Subclasses, as numpy and pandas have them.
     if isinstance(value, str):
         return str.__str__(value)

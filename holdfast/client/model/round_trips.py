@@ -10,18 +10,11 @@ import msgspec
 
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.payloads import Decoder, decoder_for
-from holdfast.common.payload_types import core_fields, needs_pydantic
+from holdfast.common.payload_types import core_fields, field_names, to_json, needs_pydantic
 from holdfast.errors import InvalidArgumentError
 
 #: The keys of dicts can make any number of paths, so only this many answers are remembered.
 _MAX_PATHS = 10_000
-
-
-def field_names(kind: Any) -> list[str]:
-    """Return the attributes that a dataclass, a struct or a model declares."""
-    if dataclasses.is_dataclass(kind):
-        return [field.name for field in dataclasses.fields(kind)]
-    return list(getattr(kind, "__struct_fields__", None) or getattr(kind, "model_fields", ()))
 
 
 def describe_loss(value: Any, encoded: bytes) -> str:
@@ -72,14 +65,14 @@ def changed_fields(sent: Any, read: Any, path: str) -> Iterator[str]:
 class IgnoredFields:
     """Finds the fields of stored values that have no effect on what a decoder returns."""
 
-    def __init__(self, decode: Decoder, encode: Callable[[Any], bytes]) -> None:
-        self._decode, self._encode = decode, encode
+    def __init__(self, decode: Decoder) -> None:
+        self._decode = decode
         self._known: dict[tuple[type, str], bool] = {}
 
     def of(self, value: bytes, decoded: Any) -> set[str]:
         """Return the paths of the ignored fields of a value, which was decoded as given."""
         try:
-            if decoded is None or (encoded := self._encode(decoded)) == value:
+            if decoded is None or (encoded := to_json(decoded)) == value:
                 return set()
             stored, written = msgspec.json.decode(value), msgspec.json.decode(encoded)
             found = set()
@@ -93,7 +86,7 @@ class IgnoredFields:
                     holder[name] = kept
                 if self._known[key]:
                     found.add(path)
-        except (InvalidArgumentError, TypeError, msgspec.DecodeError, ValueError, RecursionError):
+        except (TypeError, msgspec.DecodeError, ValueError, RecursionError):
             return set()  # Only JSON has fields.
         return found
 

@@ -9,8 +9,7 @@ from typing import Any
 import msgspec
 import pyarrow as pa
 
-from holdfast.client.model.encoding import to_json
-from holdfast.client.model.round_trips import field_names
+from holdfast.common.payload_types import field_names, to_json
 from holdfast.integrations.arrow.schemas import JSON_TEXT
 
 

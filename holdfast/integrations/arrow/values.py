@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.json
 from msgspec import inspect
 
-from holdfast.client.model.payloads import decoder_for
+from holdfast import decoder_for
 from holdfast.common.payload_types import (
     core_fields,
     is_users_serializer,

@@ -13,9 +13,10 @@ import pytest
 
 import holdfast
 from holdfast import PayloadError
-from holdfast.client.model.encoding import to_json, to_value
+from holdfast.client.model.encoding import to_value
 from holdfast.client.model.payloads import decoder_for
-from holdfast.client.model.round_trips import IgnoredFields, field_names
+from holdfast.client.model.round_trips import IgnoredFields
+from holdfast.common.payload_types import field_names, to_json
 from holdfast.schemas.documents import to_text
 from holdfast.schemas.python_types import document_of, legacy_document_of
 from holdfast.schemas.validator import Validator, validator_of
@@ -186,7 +187,7 @@ def test_a_verdict_on_a_change_is_true_and_names_the_field(rng):
     assert f"ignores {first.name.lower()}.net" in message if passes else ".net is gone" in message
     if passes:
         decode, value = decoder_for(union(events)), to_json(wide[0].draw(rng))
-        assert IgnoredFields(decode, to_json).of(value, decode(value)) in ({"/net"}, {"/NET"})
+        assert IgnoredFields(decode).of(value, decode(value)) in ({"/net"}, {"/NET"})
 
 
 def test_releases_start_in_any_order_and_undo_nothing(rng):
