@@ -89,6 +89,7 @@ if TYPE_CHECKING:
         Summary,
         TopicSummary,
     )
+    from holdfast.client.model.payloads import decoder_for
     from holdfast.client.model.received import Nack, Received
     from holdfast.client.model.replays import ReplayInfo
     from holdfast.client.model.retry import Retry
@@ -192,6 +193,7 @@ _HOMES = {
         "ArchivedTopic",
         "DamagedObject",
     ),
+    "client.model.payloads": ("decoder_for",),
     "client.model.schemas": ("SchemaInfo", "SchemaProblem", "SchemaReport"),
     "client.blocking.client": ("SyncClient", "SyncSubscription", "connect_sync"),
     "client.blocking.transaction": ("SyncTransaction",),
@@ -316,6 +318,7 @@ __all__ = [
     "Welcomed",
     "connect",
     "connect_sync",
+    "decoder_for",
     "subscriber",
 ]
 

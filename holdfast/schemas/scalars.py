@@ -51,7 +51,7 @@ _AT_MOST = {
     r"\W": r"\x00-/:-@\x5b-\x5e`\x7b-\x7f",
     r"\S": "!-~",
 }
-_ESCAPE_CLASS_OR_END = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*+\]|\$", re.DOTALL)
+_ESCAPE_CLASS_OR_END = re.compile(r"\\.|\[\^?\]?(?:\\.|\[:\w+:\]|[^\]\\])*+\]|\$", re.DOTALL)
 
 
 def time_schema(name: str, *, seconds: bool, zone: bool | None) -> dict[str, Any]:

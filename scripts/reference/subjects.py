@@ -33,7 +33,7 @@ SUBJECTS = (
     Subject(
         "handlers",
         "Handlers",
-        "handlers handler_errors retry",
+        "handlers handler_errors payloads retry",
         "subscriber Client.subscriber Client.include Client.run Client.ready Client.stop Record",
     ),
     Subject(

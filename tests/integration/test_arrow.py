@@ -5,6 +5,7 @@ import random
 import re
 import sys
 import uuid
+from collections import deque
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -266,6 +267,7 @@ def test_mistakes_are_reported_by_the_call(bus, topic, options, text):
             {},
             {"n": 1, "m": []},
         ),
+        (pydantic.RootModel[dict[bool, deque[int]]], {"true": [1]}, [("true", [1])]),
         (dict, {"a": 1}, [("a", "1")]),
     ],
 )

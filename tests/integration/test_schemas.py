@@ -12,6 +12,7 @@ from holdfast import backup
 from holdfast.chaos import released
 from holdfast.chaos.security import Security
 from holdfast.errors import SchemaError
+from holdfast.schemas.python_types import document_of
 
 from .brokers import single, three
 
@@ -106,7 +107,7 @@ async def test_a_restore_keeps_all_versions_and_enforces_the_last(tmp_path):
         single(tmp_path / "new", cluster_id=broker.settings.cluster_id) as (broker, _),
         hf.connect(broker.client_address) as bus,
     ):
-        assert (await bus.schema("a", 1)).document == {"type": "integer"}
+        assert (await bus.schema("a", 1)).document == document_of(int)
         with pytest.raises(SchemaError, match="1 invalid, 50 stored"):
             await bus.publish_many("a", [{}, *[[1.5] * 1_000] * 50])
 

@@ -260,3 +260,9 @@ def test_a_model_with_a_wrapping_serializer_is_still_checked():
     assert validator.check(to_value(Seen(at=datetime(2026, 1, 2, tzinfo=UTC)))) is None
     assert validator.check(b'{"at": "soon"}').path == "/at"
     assert validator.check(b"{}").rule == "required"
+
+
+def test_a_pattern_with_a_named_class_keeps_its_meaning():
+    kind = model("Code", {"text": (str, pydantic.Field(pattern=r"^[[:alpha:]\d]+$"))})
+    assert Validator(text_of(kind)).check(to_value(kind(text="a٣"))) is None
+    assert Validator(text_of(kind)).check(b'{"text": "a!"}').rule == "pattern"

@@ -123,6 +123,8 @@ def check(
             print_table(["RECORDS", "PARTITION", "FIRST OFFSET", "ERROR"], rows)
         if unlisted := report.failed - sum(each.records for each in report.problems):
             say(f"records with other errors: {unlisted:,}")
+        if report.ignored:
+            print_table(["RECORDS", "IGNORED FIELD"], [(count, path) for path, count in report.ignored])
     if not report.ok:
         raise typer.Exit(1)
 

@@ -14,7 +14,6 @@ from typing import Any, Literal, cast
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.calls.reading import ReadingCalls
-from holdfast.client.model.encoding import to_json
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.inputs import to_whole
 from holdfast.client.model.payloads import Decoder, chosen_decoder

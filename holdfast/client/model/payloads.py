@@ -42,9 +42,10 @@ _TOLD_ERRORS = 3
 _UNTYPED = (dict, list, str, Any, NoneType, Union, UnionType)
 
 
-def decoder_for(kind: Any) -> Decoder:
-    """Return a decoder of values into this type. One such as ``Price | None`` gets None for a tombstone.
+def decoder_for(kind: Any) -> Callable[[bytes], Any]:
+    """Return the function with which handlers, replays, tables and scans decode values into a type.
 
+    It raises ``PayloadError`` for a wrong value. A type such as ``Price | None`` gets None for a tombstone.
     Empty text and bytes stay as they are, because only their topic shows whether they are deletions.
 
     Raises:

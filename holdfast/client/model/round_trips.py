@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import dataclasses
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.payloads import Decoder, decoder_for
-from holdfast.common.payload_types import core_fields, field_names, to_json, needs_pydantic
-from holdfast.errors import InvalidArgumentError
+from holdfast.common.payload_types import core_fields, field_names, needs_pydantic, to_json
 
 #: The keys of dicts can make any number of paths, so only this many answers are remembered.
 _MAX_PATHS = 10_000

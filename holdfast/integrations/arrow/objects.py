@@ -30,7 +30,8 @@ def cell_reader(column: pa.DataType, aliases: Mapping[type, dict[str, str]]) -> 
 
 
 def _key_text(key: Any) -> str:
-    return key if type(key) is str else str(*msgspec.to_builtins({key: 0}, str_keys=True, enc_hook=str))
+    text = to_json(key)
+    return msgspec.json.decode(text, type=str) if text.startswith(b'"') else text.decode()
 
 
 def _reader(column: pa.DataType, aliases: Mapping[type, dict[str, str]]) -> Callable[[Any], Any]:

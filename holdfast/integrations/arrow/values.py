@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from functools import partial
@@ -46,7 +47,7 @@ _to_builtins = partial(
     msgspec.to_builtins,
     builtin_types=(bytes, bytearray, datetime, date, timedelta),
     str_keys=True,
-    enc_hook=str,
+    enc_hook=lambda other: list(other) if isinstance(other, deque) else str(other),
 )
 
 

@@ -36,6 +36,7 @@ PUBLIC = [
     "Bookmark",
     "Resolved",
     "PayloadError",
+    "decoder_for",
     "SyncTable",
     "Table",
     "DeadLetter",
