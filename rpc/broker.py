@@ -432,6 +432,7 @@ class Broker:
                         node.archive.problem or node.archive.twins.problem or node.archive_read_problem
                     ),
                     archive_damaged=lambda: len(node.archive.damage.numbers),
+                    waiting_erasures=lambda: len(node.waiting_erasures),
                     archive_cache=lambda: node.chunks.bytes,
                     spent_turns=lambda: node.pacer.spent_turns,
                     stalls=lambda: 0 if self._watchdog is None else self._watchdog.stalls,

@@ -75,6 +75,15 @@ groups:
         annotations:
           summary: 'Records of {{ $labels.topic }} have waited {{ $value | humanizeDuration }} for the archive'
 
+      # The range bridges a change of leader. An erase may wait five minutes for an interrupted upload.
+      - alert: HoldfastEraseStuck
+        expr: max(max_over_time(holdfast_erase_waiting[3m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'An erase cannot finish'
+          description: 'The records or their bytes remain. For the cause, run: holdfast doctor'
+
       - alert: HoldfastStorageFull
         expr: holdfast_storage_writable == 0
         labels: {severity: critical}

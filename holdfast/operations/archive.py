@@ -32,6 +32,8 @@ def of_archive(status: ArchiveStatus) -> Iterator[Finding]:
         if status.damaged_objects:
             advice += f". The archive has lost {counted(status.damaged_objects, 'object')}; {WAYS_OUT}."
         yield _warning("Readers cannot get archived records", advice)
+    if status.erase_problem:
+        yield _warning("An erase cannot finish", f"It waits because {status.erase_problem}")
     latest = max(status.topics, key=lambda topic: topic.waiting_seconds, default=None)
     if latest is not None and latest.waiting_seconds > _BEHIND_SECONDS:
         title = f"The archive of {latest.name} is {duration(latest.waiting_seconds)} behind"

@@ -16,15 +16,17 @@ class SetArchiveRequest(_message.Message):
     def __init__(self, location: _Optional[str] = ..., take_over: bool = ..., lost: bool = ...) -> None: ...
 
 class SetArchiveResponse(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("warnings",)
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GetArchiveStatusRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class ArchiveStatus(_message.Message):
-    __slots__ = ("location", "unconfirmed", "problem", "topics", "expired_objects", "inherited_objects", "read_problem", "unknown_objects", "twin", "damaged_objects", "only_deletions_fail")
+    __slots__ = ("location", "unconfirmed", "problem", "topics", "expired_objects", "inherited_objects", "read_problem", "unknown_objects", "twin", "damaged_objects", "only_deletions_fail", "erase_problem")
     class UnconfirmedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -43,6 +45,7 @@ class ArchiveStatus(_message.Message):
     TWIN_FIELD_NUMBER: _ClassVar[int]
     DAMAGED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     ONLY_DELETIONS_FAIL_FIELD_NUMBER: _ClassVar[int]
+    ERASE_PROBLEM_FIELD_NUMBER: _ClassVar[int]
     location: str
     unconfirmed: _containers.ScalarMap[str, str]
     problem: str
@@ -54,7 +57,8 @@ class ArchiveStatus(_message.Message):
     twin: str
     damaged_objects: int
     only_deletions_fail: bool
-    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ..., read_problem: _Optional[str] = ..., unknown_objects: _Optional[int] = ..., twin: _Optional[str] = ..., damaged_objects: _Optional[int] = ..., only_deletions_fail: bool = ...) -> None: ...
+    erase_problem: str
+    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ..., read_problem: _Optional[str] = ..., unknown_objects: _Optional[int] = ..., twin: _Optional[str] = ..., damaged_objects: _Optional[int] = ..., only_deletions_fail: bool = ..., erase_problem: _Optional[str] = ...) -> None: ...
 
 class ArchivedTopic(_message.Message):
     __slots__ = ("name", "archive_after_ms", "records", "stored_bytes", "waiting_records", "waiting_bytes", "waiting_ms", "stays_local", "gaps")

@@ -29,6 +29,11 @@ class MissingObjectError(StorageError):
 class Bucket(Protocol):
     """Holds objects by name. Every method raises ``UnavailableError`` if the store fails or refuses."""
 
+    @property
+    def keeps_versions(self) -> bool:
+        """Tell whether an answer has shown that the store keeps the bytes of deleted objects."""
+        ...
+
     async def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
         """Return an object or a range of it, which is shorter if the object ends early.
 
@@ -73,6 +78,10 @@ class _TargetBucket:
     def __init__(self, target: Target) -> None:
         self._target = target
         self._slots = threading.Semaphore(_MAX_REQUESTS)
+
+    @property
+    def keeps_versions(self) -> bool:
+        return self._target.keeps_versions
 
     async def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
         if length is None:
@@ -134,7 +143,7 @@ class MemoryBucket:
     def __init__(self) -> None:
         self.objects: dict[str, bytes] = {}
         self.requests: Counter[str] = Counter()
-        self.down = False
+        self.down = self.keeps_versions = False
 
     async def before(self, method: str, name: str) -> None:
         """Begin a request. A subclass adds its delays and faults here."""
@@ -174,6 +183,10 @@ class MeteredBucket:
 
     def __init__(self, bucket: Bucket, clock: Clock, emit: EventSink) -> None:
         self._bucket, self._clock, self._emit = bucket, clock, emit
+
+    @property
+    def keeps_versions(self) -> bool:
+        return self._bucket.keeps_versions
 
     async def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
         return await self._measure("read", self._bucket.read(name, start, length))

@@ -25,6 +25,7 @@ from holdfast.errors import (
     UnavailableError,
 )
 from holdfast.rpc.archive.bucket import Bucket, MeteredBucket, MissingObjectError
+from holdfast.rpc.archive.probing import probe
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S
 from holdfast.storage import archive
@@ -103,6 +104,10 @@ class Location:
         except UnavailableError as error:
             raise FailedPreconditionError(f"the location was not set, because {error.message}") from error
         return log_pb2.Op(set_archive=op)
+
+    async def warnings(self, url: str, timeout: float) -> list[str]:
+        """Return what makes a prepared location unfit for an archive."""
+        return await probe(url, self._open_bucket, timeout)
 
     async def _claim(self, bucket: Bucket, url: str, lost: bool) -> str:
         """Write the marker of a location that this cluster may use, and return its token."""

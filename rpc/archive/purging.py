@@ -8,7 +8,6 @@ of such an object to a new object, and deletes the old one.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
@@ -20,14 +19,13 @@ from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.state.archive_ops import MAX_BATCHES, store_op
 from holdfast.errors import UnavailableError
 from holdfast.rpc.archive.bucket import MissingObjectError
+from holdfast.rpc.archive.probing import KEEPS_VERSIONS
 from holdfast.rpc.services.common.node import Node
 from holdfast.storage import archive, chunks, topics
 from holdfast.storage.archive import ChunkRow, ObjectRow
 from holdfast.storage.chunks import DamagedChunkError, Packed
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
-
-logger = logging.getLogger(__name__)
 
 #: The number of rows that one read covers before other tasks get the event loop.
 _PAGE_ROWS = 1_000
@@ -57,13 +55,16 @@ def _deleted_topics(r: Reader) -> set[int]:
     return {each.topic_id for each in archive.scan_objects(r)} - {topic.id for topic in topics.scan(r)}
 
 
-async def purge(node: Node, covered: Collection[int], clean_from: int) -> None:
+async def purge(node: Node, covered: Collection[int], clean_from: int) -> str:
     """Delete all bytes of these topics from the archive that no chunk's row refers to.
 
     The objects of all deleted topics go too, because the log no longer knows the names of these topics.
 
     Args:
         clean_from: the objects from this number on were opened after the erasure's last change.
+
+    Returns:
+        A warning about bytes that may stay, or else an empty text.
 
     Raises:
         UnavailableError: the archive cannot be reached, an upload may still arrive, or a member or another
@@ -72,16 +73,24 @@ async def purge(node: Node, covered: Collection[int], clean_from: int) -> None:
         DamagedChunkError: a chunk that has to be moved is missing or damaged.
     """
     topic_ids = {*covered, *await node.archive.scan(_deleted_topics)}
-    if node.archive.query(lambda r: _uses_archive(r, topic_ids)):
+    if is_archived := node.archive.query(lambda r: _uses_archive(r, topic_ids)):
         await _purge_known(node, topic_ids, clean_from)
         unknown = await _unknown_objects(node, topic_ids)
     else:
-        unknown = await _archived_by_others(node, topic_ids)
+        # Another history may have archived local topics, but an outage must not stop their erasure.
+        try:
+            async with asyncio.timeout(_LISTING_S):
+                unknown = [
+                    it for it in await node.archive.cleaner.find_unknown() if topic_of(it) in topic_ids
+                ]
+        except (UnavailableError, TimeoutError):
+            return "the archive could not be checked for unknown objects; run `holdfast archive unknown`"
     if unknown:
         raise _remaining(
             unknown,
             "This cluster does not know them. To remove them, run `holdfast archive unknown --delete`",
         )
+    return KEEPS_VERSIONS if is_archived and node.archive.bucket().keeps_versions else ""
 
 
 async def _purge_known(node: Node, topic_ids: Collection[int], clean_from: int) -> None:
@@ -128,16 +137,6 @@ async def _unknown_objects(node: Node, topic_ids: Collection[int]) -> list[str]:
         own = archive.folder_of(applied_configuration(reader).history)
         harmless = {f"{own}/{topic.id}" for topic in topics.scan(reader) if topic.id not in topic_ids}
     return [name for name in names if name.rpartition("/")[0] not in harmless]
-
-
-async def _archived_by_others(node: Node, topic_ids: Collection[int]) -> list[str]:
-    """List the unknown objects of local topics. An outage of the store must not stop their erasure."""
-    try:
-        async with asyncio.timeout(_LISTING_S):
-            return [name for name in await node.archive.cleaner.find_unknown() if topic_of(name) in topic_ids]
-    except (UnavailableError, TimeoutError) as error:
-        logger.warning("an erase of local topics could not check the archive for unknown objects: %r", error)
-        return []
 
 
 def _remaining(names: Sequence[str], reason: str, retry_after_ms: int = _OPERATOR_MS) -> UnavailableError:

@@ -66,7 +66,7 @@ class ArchiveService(Service):
         if request.lost:
             logger.warning("an operator has declared the archive's files lost, and has set its location")
             await node.archive.cleaner.find_unknown()
-        return pb.SetArchiveResponse()
+        return pb.SetArchiveResponse(warnings=await node.archive.warnings(op.set_archive.url, left() / 2))
 
     @call("Archive/GetArchiveStatus", Free.KNOWN, leader=True)
     async def status(self, request: pb.GetArchiveStatusRequest, timeout: float) -> pb.ArchiveStatus:
@@ -74,6 +74,8 @@ class ArchiveService(Service):
         await self._bridge.barrier(timeout)
         with self._store.read() as reader:
             status = describe_location(reader)
+            if problem := next(iter(self._node.waiting_erasures.values()), ""):
+                status.erase_problem = problem if self._policy.shows(ADMINISTER) else _HIDDEN
             if not status.location:
                 return status
             visible = [

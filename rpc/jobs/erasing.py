@@ -140,7 +140,9 @@ class Erasing(Job):
                 clean_from = self._clean_from.setdefault(
                     (search.step.number, term), archive.next_number(reader)
                 )
-            await purge(node, search.finished_topics, clean_from)
+            if warning := await purge(node, search.finished_topics, clean_from):
+                logger.warning("erasure %d: %s", search.step.number, warning)
+                node.erasure_warnings.append((search.step.number, warning))
             await node.steps.commit(search.encode(node.clock.wall_us()), term)
 
     def _report(self, search: Search) -> None:

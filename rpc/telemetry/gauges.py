@@ -127,6 +127,7 @@ class BrokerGauges:
     topics: TopicsMoment = TopicsMoment()
     marks: int = 0
     running_erasures: int = 0
+    waiting_erasures: int = 0
     untracked_topics: int = 0
     needs_vacuum: bool = False
     timers: tuple[TopicTimers, ...] = ()
@@ -238,6 +239,12 @@ GAUGES = (
     ),
     _one("holdfast.raft.term", "{term}", "Current Raft term of this broker", lambda g: g.term),
     _one("holdfast.erase.running", "{erase}", "Erases that have not finished", lambda g: g.running_erasures),
+    _one(
+        "holdfast.erase.waiting",
+        "{erase}",
+        "Erases that the leader cannot continue",
+        lambda g: g.waiting_erasures,
+    ),
     _one(
         "holdfast.erase.untracked_topics",
         "{topic}",

@@ -71,11 +71,13 @@ class GaugeSource:
         stalls: Callable[[], int] = int,
         archive_problem: Callable[[], str] = str,
         archive_cache: Callable[[], int] = int,
+        waiting_erasures: Callable[[], int] = int,
         archive_damaged: Callable[[], int] = int,
     ) -> None:
         self._archive_cache = archive_cache
         self._archive_damaged = archive_damaged
         self._archive_problem = archive_problem
+        self._waiting_erasures = waiting_erasures
         self._spent_turns = spent_turns
         self._stalls = stalls
         self._waiting_routes = waiting_routes
@@ -105,6 +107,7 @@ class GaugeSource:
                     subscriptions=self._subscriptions(),
                     status_waiting=self._status_waiting(),
                     spent_turns=self._spent_turns(),
+                    waiting_erasures=self._waiting_erasures(),
                     stalls=self._stalls(),
                     archive_cache=self._archive_cache(),
                     archive_damaged=self._archive_damaged(),

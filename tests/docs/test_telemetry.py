@@ -26,6 +26,8 @@ needs_promtool = pytest.mark.skipif(shutil.which("promtool") is None, reason="pr
 
 #: A cluster at peace, as series of Prometheus' test language: a value every 15 s, for 2 hours.
 QUIET = {
+    'holdfast_erase_waiting{instance="n1"}': "0x480",
+    'holdfast_erase_waiting{instance="n2"}': "0x480",
     'up{job="holdfast",instance="n1"}': "1x480",
     'holdfast_leader{instance="n1"}': "1x480",
     'holdfast_leader{instance="n2"}': "0x480",
@@ -117,6 +119,13 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     "an object is lost": (
         {'holdfast_archive_damaged_objects{instance="n1"}': "1x480"},
         {"HoldfastArchiveDamaged"},
+    ),
+    "an erase waits across a change of leader": (
+        {
+            'holdfast_erase_waiting{instance="n1"}': "1x470 0x10",
+            'holdfast_erase_waiting{instance="n2"}': "0x472 1x8",
+        },
+        {"HoldfastEraseStuck"},
     ),
     "downloads fail": (
         {'holdfast_archive_requests_total{instance="n2",outcome="failed"}': "0+1x480"},

@@ -21,9 +21,11 @@ import pytest
 
 import holdfast
 from holdfast import Retry
+from holdfast.backup.targets import Directory
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import DeadlineExceededError
+from holdfast.operations.checkup import check_up
 from tests.waiting import eventually
 
 from .conftest import environment
@@ -257,3 +259,28 @@ async def test_a_lost_object(watched: Watched, tmp_path: Path) -> None:
         await bus.forget_archived(report)
         await watched.stays(0, some("holdfast_archive_damaged_objects", 0))
     watched.expect("HoldfastArchiveDamaged", tmp_path)
+
+
+@pytest.mark.slow
+async def test_a_stuck_erase_is_reported_by_each_leader(watched: Watched, tmp_path: Path) -> None:
+    async with holdfast.connect(watched.cluster.endpoints) as bus:
+
+        async def advice() -> str:
+            found = (await check_up(bus, limit=10)).findings
+            return "".join(each.advice for each in found if each.title == "An erase cannot finish")
+
+        await bus.set_archive(folder := Path((await bus.archive_status()).location or tmp_path / "archive"))
+        await bus.create_topic("people", archive_after_ms="1d")
+        await watched.stays(10)
+        Directory(folder).write(name := "abcd/1/000000000001.chunks", b"")
+        with pytest.raises(DeadlineExceededError):
+            await bus.erase("people", "ada", timeout=1)
+        assert name in await eventually(advice)
+        await watched.stays(8, some("holdfast_erase_waiting", 1))
+        await bus.transfer_leadership()
+        assert name in await eventually(advice)
+        await watched.stays(8, some("holdfast_erase_waiting", 1))
+        await bus.delete_unknown_archive_objects([name])
+        await bus.erase("people", "ada")
+        await eventually(advice, "".__eq__)
+    watched.expect("HoldfastEraseStuck", tmp_path)

@@ -195,7 +195,8 @@ async def test_an_erase_waits_for_the_archive_and_survives_a_restart(tmp_path):
         assert str(tmp_path) in site.node.archive_read_problem
         await site.bus.create_topic("local")
         await site.publish("local")
-        assert (await site.bus.erase("local", KEY)).records == 3
+        assert (done := await site.bus.erase("local", KEY)).records == 3
+        assert "could not be checked" in done.warnings[0]
     (tmp_path / "unmounted").rename(tmp_path / "archive")
     async with running(tmp_path / "data") as site:
         await site.bus.erase("t", "nobody")

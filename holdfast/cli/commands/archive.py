@@ -27,7 +27,8 @@ def set_archive(
     location: Annotated[
         str,
         typer.Argument(
-            metavar="LOCATION", help="A URL such as s3://bucket/bus, or a directory that all brokers share."
+            metavar="LOCATION",
+            help="A URL such as s3://bucket/archive, or a directory that all brokers share.",
         ),
     ],
     take_over: Annotated[
@@ -78,6 +79,8 @@ def set_archive(
         print_json(asdict(found))
     elif found.unconfirmed:
         say(f"the archive is {found.location}, but {', '.join(found.unconfirmed)} cannot read it yet")
+    elif found.warnings:
+        say(f"the archive is {found.location}, but heed the warnings before you archive a topic")
     else:
         say(f"the archive is {found.location}, and every broker can use it")
     note("once records are archived, `holdfast backup` needs release 0.5 or later; upgrade your backup jobs")
@@ -109,6 +112,7 @@ def status(endpoints: Endpoints = DEFAULT_ENDPOINTS, timeout: Timeout = 10.0, as
             say(f"gap: {line} were lost and given up")
         if found.expired_objects:
             say(f"{counted(found.expired_objects, 'expired object')} will be deleted")
+    if not as_json:
         for finding in findings:
             say(f"warning: {finding.title}. {finding.advice}")
     raise typer.Exit(1 if findings else 0)

@@ -84,6 +84,8 @@ def erase(
         )
     for broker in done.unconfirmed_brokers:
         note(f"{broker} has not confirmed the erase; it applies the erase when it catches up")
+    for warning in done.warnings:
+        note(f"warning: {warning}")
     if not dry_run:
         note("the bytes stay in the brokers' files until `holdfast vacuum`, and in existing backups")
 

@@ -1300,8 +1300,8 @@ class BlockingCalls:
         Once records are archived, brokers refuse backups by clients older than release 0.5.
 
         Args:
-            location: a URL such as ``s3://bucket/bus``, or the absolute path of a directory that all brokers
-                share. Each broker takes its credentials from its environment.
+            location: a URL such as ``s3://bucket/archive``, or the absolute path of a directory that all
+                brokers share. Each broker takes its credentials from its environment.
             take_over: declare that the cluster from before a recovery, and every copy of this cluster, is
                 gone. This cluster may then delete the objects that it inherited.
             lost: declare that the present location is gone for good, so that this one may lack objects.

@@ -7,6 +7,7 @@ import logging
 import os
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.archive import (
@@ -69,8 +70,8 @@ class ArchiveCalls(Calls):
         Once records are archived, brokers refuse backups by clients older than release 0.5.
 
         Args:
-            location: a URL such as ``s3://bucket/bus``, or the absolute path of a directory that all brokers
-                share. Each broker takes its credentials from its environment.
+            location: a URL such as ``s3://bucket/archive``, or the absolute path of a directory that all
+                brokers share. Each broker takes its credentials from its environment.
             take_over: declare that the cluster from before a recovery, and every copy of this cluster, is
                 gone. This cluster may then delete the objects that it inherited.
             lost: declare that the present location is gone for good, so that this one may lack objects.
@@ -88,7 +89,9 @@ class ArchiveCalls(Calls):
         request = pb.SetArchiveRequest(
             location=to_key(text, "location").decode(), take_over=take_over, lost=lost
         )
-        await self._connected.call(_SET, request, timeout)
+        warnings = tuple((await self._connected.call(_SET, request, timeout)).warnings)
+        for warning in warnings:
+            logger.warning("%s", warning)
         until = now() + seconds
         while True:
             status = await self.archive_status(timeout=timeout)
@@ -97,7 +100,7 @@ class ArchiveCalls(Calls):
             await asyncio.sleep(_POLL_S)
         for node_id, reason in status.unconfirmed.items():
             logger.warning("broker %s has not confirmed the archive: %s", node_id, reason)
-        return status
+        return replace(status, warnings=warnings)
 
     async def archive_status(self, *, timeout: Duration | None = None) -> ArchiveStatus:
         """Return what is archived, what waits and what fails. The brokers download nothing for this call."""

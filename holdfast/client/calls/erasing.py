@@ -104,6 +104,7 @@ def from_response(answer: pb.EraseResponse) -> Erased:
         tuple(answer.topics),
         tuple(answer.unconfirmed_brokers),
         answer.hidden_topics,
+        tuple(answer.warnings),
     )
 
 

@@ -69,6 +69,8 @@ class ArchiveStatus:
             no object until ``set_archive`` is called with ``take_over``.
         damaged_objects: the number of needed objects that were found to be missing or damaged.
         only_deletions_fail: ``problem`` concerns no upload.
+        erase_problem: why the leader cannot continue an erase, or empty.
+        warnings: what makes the location unfit. Only ``set_archive`` checks this.
     """
 
     location: str
@@ -82,6 +84,8 @@ class ArchiveStatus:
     twin: str = ""
     damaged_objects: int = 0
     only_deletions_fail: bool = False
+    erase_problem: str = ""
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,4 +178,5 @@ def from_status(status: pb.ArchiveStatus) -> ArchiveStatus:
         status.twin,
         damaged_objects=status.damaged_objects,
         only_deletions_fail=status.only_deletions_fail,
+        erase_problem=status.erase_problem,
     )

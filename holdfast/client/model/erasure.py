@@ -17,6 +17,7 @@ class Erased:
         topics: the topics that were covered.
         unconfirmed_brokers: brokers that are down or behind. They apply the erase when they catch up.
         hidden_topics: the number of topics that ``other_topics`` leaves out, because you have no grant.
+        warnings: why the archive may keep bytes of the records, such as a bucket with versioning.
     """
 
     records: int
@@ -25,3 +26,4 @@ class Erased:
     topics: tuple[str, ...] = ()
     unconfirmed_brokers: tuple[str, ...] = ()
     hidden_topics: int = 0
+    warnings: tuple[str, ...] = ()

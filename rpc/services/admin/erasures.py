@@ -66,7 +66,8 @@ class ErasureService(Service):
         while (progress := self._progress(wanted)) and not progress.finished_at and now() < until:
             await asyncio.sleep(min(_POLL_S, until - now()))
         with self._store.read() as reader:
-            problem = self._node.waiting_erasures.get(find_erasure(reader, wanted) or 0, "")
+            number = find_erasure(reader, wanted) or 0
+        problem = self._node.waiting_erasures.get(number, "")
         if progress is None or not (progress.finished_at or request.wait_ms):
             raise DeadlineExceededError(
                 "the erase has not finished yet, and continues; repeat the call with its erase_id"
@@ -76,6 +77,7 @@ class ErasureService(Service):
         answer = self._describe(wanted, progress)
         if progress.finished_at:
             answer.unconfirmed_brokers.extend(await self._confirm(progress.finished_at, left() / 2))
+            answer.warnings.extend(text for of, text in self._node.erasure_warnings if of == number)
         else:
             answer.problem, answer.purged_objects = problem, self._node.purged_objects
         return answer

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import secrets
+from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from typing import Protocol
 
@@ -109,6 +110,8 @@ class Node:
         self.waiting_routes: dict[str, str] = {}
         #: The reason for each erasure that waits, by its number.
         self.waiting_erasures: dict[int, str] = {}
+        #: The warnings of this node's latest purges, each with the number of its erasure.
+        self.erasure_warnings: deque[tuple[int, str]] = deque(maxlen=1_000)
         #: The number of archive objects that this node has searched or rewritten for erasures.
         self.purged_objects = 0
         #: The one budget for the conditions of all filters, named replays and routes.
