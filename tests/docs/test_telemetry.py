@@ -41,6 +41,7 @@ QUIET = {
     'holdfast_storage_used_bytes{instance="n1"}': "10x480",
     'holdfast_storage_quota_bytes{instance="n1"}': "100x480",
     'holdfast_topic_backlog_used{group="g",topic="t"}': "0.4x480",
+    'holdfast_archive_damaged_objects{instance="n1"}': "0x480",
     'holdfast_route_waiting{route="r"}': "0x480",
     'holdfast_archive_failing{instance="n1"}': "0x480",
     'holdfast_archive_lag_seconds{topic="t"}': "3600x480",
