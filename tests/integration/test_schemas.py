@@ -72,7 +72,10 @@ def test_a_schema_from_files_types_the_cells_of_a_csv_file(holdfast, endpoint, t
     (tmp_path / "sales.csv").write_text("shop;kilos\n007;1,250\nnorth;many\n")
     with hf.connect_sync(endpoint) as bus:
         bus.create_topic("cells", partitions=1)
+        assert "nothing was changed" in holdfast("schema", "set", "cells", "sale.yaml", "--dry-run").stdout
+        assert bus.schema("cells") is None
         holdfast("schema", "set", "cells", "sale.yaml")
+        assert "force" in holdfast("schema", "set", "cells", "kilos.json", "--dry-run", status=1).stderr
         error = holdfast("publish", "cells", "-f", "sales.csv", "--decimal-mark", ",", status=1).stderr
         assert "line 3" in error
         assert "/kilos" in error

@@ -32,6 +32,7 @@ def set_schema(
         typer.Option("--mode", case_sensitive=False, help="Refuse invalid records, or store and count them."),
     ] = "enforce",
     force: Annotated[bool, typer.Option("--force", help="Accept a change that may break readers.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Check the change, but store nothing.")] = False,
     endpoints: Endpoints = DEFAULT_ENDPOINTS,
     timeout: Timeout = _TIMEOUT,
     as_json: Json = False,
@@ -44,9 +45,11 @@ def set_schema(
 
     loaded = _load(schema)
     info = with_client(
-        endpoints, lambda bus: bus.set_schema(topic, loaded, mode=mode, force=force, timeout=timeout)
+        endpoints,
+        lambda bus: bus.set_schema(topic, loaded, mode=mode, force=force, dry_run=dry_run, timeout=timeout),
     )
-    print_result(_summary(info), _as_dict(info), as_json=as_json)
+    prefix = "nothing was changed; this would be the " if dry_run else ""
+    print_result(prefix + _summary(info), _as_dict(info) | {"dry_run": dry_run}, as_json=as_json)
 
 
 @app.command("show")
