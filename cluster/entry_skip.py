@@ -6,16 +6,21 @@ The entry keeps its index and term. It may therefore be written only together wi
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass
 
+from google.protobuf.text_format import MessageToString
 from msgspec.structs import replace
 
-from holdfast.cluster.commands import blank_op
+from holdfast.cluster.commands import blank_op, decode_entry
+from holdfast.cluster.configuration import Configuration
 from holdfast.cluster.recovery import apply_rest
 from holdfast.cluster.state.machine import ApplyError
 from holdfast.errors import FailedPreconditionError
-from holdfast.storage import journal
-from holdfast.storage.port import Store
+from holdfast.storage import configuration, journal
+from holdfast.storage.port import Reader, Store
+from holdfast.v1 import log_pb2
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,13 +28,17 @@ class Skip:
     """Describes what skipping would do.
 
     Attributes:
-        failures: why each replaced operation fails, by its position in the entry.
+        lost: the text of each replaced operation, by the message of its failure.
+        later_entries: one line for each later entry that has operations.
+        addresses: the client address of each broker that may have applied the entry; empty if unknown.
         next_failure: the failure at which the broker would stop next.
     """
 
     original: journal.JournalRow
     replacement: journal.JournalRow
-    failures: dict[int, str]
+    lost: dict[str, str]
+    later_entries: list[str]
+    addresses: dict[str, str]
     next_failure: ApplyError | None
 
 
@@ -47,6 +56,7 @@ def plan(store: Store, index: int) -> Skip:
         )
     with store.read() as reader:
         row = original = journal.expect(reader, index)
+        later, addresses = list(_later_entries(reader, index)), _addresses(reader)
     failures: dict[int, str] = {}
     while failure is not None and failure.index == index:
         if failure.position in failures:
@@ -54,7 +64,16 @@ def plan(store: Store, index: int) -> Skip:
         failures[failure.position] = str(failure)
         row = replace(row, command=blank_op(row.command, failure.position))
         failure = _first_failure(store, row)
-    return Skip(original, row, failures, failure)
+    ops = decode_entry(original.command)[1]
+    lost = {why: MessageToString(ops[at].op, as_one_line=True) for at, why in failures.items()}
+    return Skip(original, row, lost, later, addresses, failure)
+
+
+def _addresses(r: Reader) -> dict[str, str]:
+    # The older configurations still name the members after a recovery that did not get past the entry.
+    known = [Configuration.decode(each.content) for each in configuration.read_notes(r)]
+    addresses = {member.node_id: member.client for each in known for member in each.members}
+    return addresses or dict.fromkeys(configuration.read_founders(r) or (), "")
 
 
 def _first_failure(store: Store, replacement: journal.JournalRow | None = None) -> ApplyError | None:
@@ -67,3 +86,15 @@ def _first_failure(store: Store, replacement: journal.JournalRow | None = None) 
     finally:
         store.abort()
     return None
+
+
+def _later_entries(r: Reader, skipped: int) -> Iterator[str]:
+    for index in range(skipped + 1, journal.read_meta(r).last_index + 1):
+        row = journal.expect(r, index)
+        if row.kind == journal.EntryKind.COMMAND:
+            kinds = Counter(_kind(each.op) for each in decode_entry(row.command)[1])
+            yield f"entry {index}: {', '.join(f'{count} {kind}' for kind, count in kinds.items())}"
+
+
+def _kind(op: log_pb2.Op) -> str:
+    return op.audited.op.WhichOneof("op") or op.WhichOneof("op") or "unknown"

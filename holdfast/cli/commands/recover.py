@@ -74,9 +74,9 @@ def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool, as_json: bool
         skip = None if skip_entry is None else entry_skip.plan(store, skip_entry)
         with store.read() as reader:
             found = examine(reader, node_id)
-            if skip:
-                entry_skipping.check_others(reader, node_id, skip.original.index)
-                report = entry_skipping.show(reader, skip)
+        if skip:
+            entry_skipping.check_others(skip.addresses, node_id, skip.original.index)
+            entry_skipping.show(skip.lost, skip.later_entries)
         others = [member for member in found.members if member != node_id]
         members = ", ".join(found.members) or node_id
         note(f"{data_dir}: {node_id} of cluster {cluster_id}, whose members were {members}")
@@ -99,7 +99,8 @@ def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool, as_json: bool
         skipped = {"skipped_entry": skip_entry} if skip else {}
         facts = {"user": _system_user(), "members": found.members, "last_index": found.last_index, **skipped}
         if skip:
-            entry_skipping.save(data_dir / f"skipped-entry-{skip_entry}.json", facts | report)
+            report = {**facts, "lost": skip.lost, "later_entries": skip.later_entries}
+            entry_skipping.save(data_dir / f"skipped-entry-{skip_entry}.json", skip.original.command, report)
             journal.rewrite(writer, skip.replacement)
         go_on(writer, Member(node_id, directory=secrets.token_bytes(16)), secrets.token_bytes(16))
         append_offline(writer, AuditEvent("recover", "cluster", facts), node_id, time.time_ns() // 1000)
