@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-import socket
 import threading
 import time
 from collections.abc import Callable
-from http.server import BaseHTTPRequestHandler
-from socketserver import ThreadingTCPServer
 
+from holdfast.common.http_server import text_server
 from holdfast.common.members import Address
 from holdfast.errors import HoldfastError, PortInUseError
 
 #: How long a text is served again. A scraper that has given up leaves its request behind: those that
 #: wait for one text cost no more than one.
 _KEPT_S = 1.0
-#: A connection that sends no request ends after this time.
-_PATIENCE_S = 30.0
 
 
 class Page:
@@ -41,7 +37,7 @@ class Page:
         self._text = b""
         self._made_at = float("-inf")
         try:
-            self._server = _server(address, self._read)
+            self._server = text_server(address, self._answer, "text/plain; version=0.0.4; charset=utf-8")
         except OSError as error:
             raise PortInUseError(
                 f"cannot serve Prometheus text on {address}: {error.strerror or error}; "
@@ -70,35 +66,8 @@ class Page:
                 self._made_at = self._clock()
             return self._text
 
-
-def _server(address: Address, read: Callable[[], bytes]) -> ThreadingTCPServer:
-    class Handler(BaseHTTPRequestHandler):
-        timeout = _PATIENCE_S
-
-        def do_GET(self) -> None:
-            try:
-                text = read()
-            except HoldfastError as error:  # the broker is stopping, or its disk does not answer
-                self.send_error(503, explain=str(error))
-                return
-            try:
-                self.send_response(200)
-                self.send_header("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-                self.send_header("Content-Length", str(len(text)))
-                self.end_headers()
-                self.wfile.write(text)
-            except OSError:
-                self.close_connection = True  # it has given up
-
-        def log_message(self, format: str, *args: object) -> None:
-            """Log nothing: there is a request every few seconds."""
-
-    family, _, _, _, place = socket.getaddrinfo(*address, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
-
-    class Server(ThreadingTCPServer):
-        address_family = family
-        allow_reuse_address = True
-        daemon_threads = True
-        block_on_close = False
-
-    return Server(place, Handler)  # type: ignore[arg-type]
+    def _answer(self, path: str) -> tuple[int, bytes]:
+        try:
+            return 200, self._read()
+        except HoldfastError as error:  # The broker is stopping, or its disk does not answer.
+            return 503, str(error).encode()

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 import math
 import os
+import traceback
 from enum import StrEnum
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
 import holdfast
 from holdfast.cli.framework.loading import load_object
 from holdfast.cli.framework.times import parse_seconds
+from holdfast.common.members import Address
 from holdfast.integrations.extras import needs_extra
 from holdfast.text.log_format import JsonFormatter, TextFormatter
 
@@ -31,7 +34,11 @@ class Level(StrEnum):
 
 def run(
     target: Annotated[
-        str, typer.Argument(metavar="MODULE:CLIENT", help="The client with the handlers, such as app:bus.")
+        str,
+        typer.Argument(
+            metavar="MODULE:CLIENT",
+            help="The client with the handlers, such as app:bus, or a function that returns it.",
+        ),
     ],
     reload: Annotated[
         bool, typer.Option("--reload", help="Restart when a Python file under the current folder changes.")
@@ -40,6 +47,10 @@ def run(
         float,
         typer.Option(metavar="DURATION", parser=parse_seconds, help="How long calls may run after a signal."),
     ] = 30.0,
+    health: Annotated[
+        str | None,
+        typer.Option(metavar="[HOST]:PORT", help="Serve /healthz for liveness and /readyz for readiness."),
+    ] = None,
     log_level: Annotated[
         Level,
         typer.Option(metavar="LEVEL", case_sensitive=False, help="One of debug, info, warning and error."),
@@ -50,26 +61,56 @@ def run(
 
     If the program configures logging when it is imported, that configuration stays.
     """
+    from holdfast.cli.actions.worker_probes import serve_probes
+
+    address = None if health is None else Address.parse(health, "--health")
     if reload:
         _configure_logging(log_level, as_json=as_json)
         options = ["--grace", str(grace), "--log-level", log_level.value, *(["--json"] if as_json else [])]
-        _run_reloading(["run", target, *options], grace)
+        _run_reloading(["run", target, *options, *(["--health", health] if health else [])], grace)
         return
-    bus = load_object(target)
-    if not isinstance(bus, holdfast.Client | holdfast.SyncClient):
-        raise typer.BadParameter(
-            f"{target} is a {type(bus).__name__}, not a client from holdfast.connect or connect_sync."
-        )
+    bus = _load_client(target)
     _configure_logging(log_level, as_json=as_json)
     logger.info("starting %s in process %d", target, os.getpid())
     if isinstance(bus, holdfast.SyncClient):
-        with bus:
+        with serve_probes(address, lambda: bus.ready), bus:
             bus.run(grace=grace)
     else:
         import asyncio
 
-        asyncio.run(_run_handlers(bus, grace))
+        with asyncio.Runner() as runner, serve_probes(address, lambda: bus.ready, runner.get_loop()):
+            runner.run(_run_handlers(bus, grace))
     logger.info("stopped")
+
+
+def _load_client(target: str) -> holdfast.Client | holdfast.SyncClient:
+    """Return the client that the target names, or that the target returns."""
+    found = load_object(target.removesuffix("()"))
+    if inspect.iscoroutinefunction(found):
+        raise typer.BadParameter(f"{target} is async: define it with def, and await in the lifespan.")
+    verb = "is"
+    if _is_factory(found):
+        try:
+            found, verb = found(), "returns"
+        except holdfast.HoldfastError:
+            raise
+        except Exception as error:
+            traceback.print_exc()  # The fault is in the user's code, so the user needs its place.
+            raise typer.BadParameter(f"calling {target} failed: {error!r}") from error
+    if not isinstance(found, holdfast.Client | holdfast.SyncClient):
+        raise typer.BadParameter(
+            f"{target} {verb} a {type(found).__name__}, not a client from holdfast.connect or connect_sync. "
+            "A factory must take no arguments and return a client."
+        )
+    return found
+
+
+def _is_factory(found: Any) -> bool:
+    try:
+        inspect.signature(found).bind()
+    except (TypeError, ValueError):
+        return False
+    return True
 
 
 async def _run_handlers(bus: holdfast.Client, grace: float) -> None:
