@@ -12,7 +12,6 @@ from typing import Any, Literal, TypeVar, overload
 
 import grpc
 
-from holdfast.client.blocking.bundles import Bundler
 from holdfast.client.blocking.consumer import SyncConsumer
 from holdfast.client.blocking.generated import BlockingCalls
 from holdfast.client.blocking.loop_thread import LoopThread
@@ -21,6 +20,7 @@ from holdfast.client.blocking.table import SyncTable
 from holdfast.client.blocking.threaded import ThreadedClient
 from holdfast.client.blocking.transaction import SyncTransaction
 from holdfast.client.client import Client, connect
+from holdfast.client.consuming.bundles import Bundler
 from holdfast.client.consuming.consumer import NOTHING, Subscription
 from holdfast.client.handlers.context import NO_STATE
 from holdfast.client.handlers.host import SIGNALS

@@ -16,11 +16,13 @@ from holdfast.client.calls.dead_letter_requests import (
     letters,
     redrive,
 )
+from holdfast.client.consuming.iterators import fails_after_cancellation
 
 
 class DeadLetterCalls(Calls):
     """The part of ``Client`` that is about dead letters."""
 
+    @fails_after_cancellation
     async def dead_letters(
         self,
         topic: str,

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import aclosing
+from itertools import chain
 from types import UnionType
 from typing import Any, TypeVar, cast, overload
 
 from holdfast.client.calls.base import Calls
+from holdfast.client.consuming.bundles import Bundler
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.fetch_ahead import PREFETCH_BYTES, to_prefetch_bytes
+from holdfast.client.consuming.iterators import Chained, Shielded, fails_after_cancellation
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.consuming.merged_replay import MergedReplay
 from holdfast.client.consuming.replay import Replay
@@ -58,7 +61,7 @@ class ReadingCalls(Calls):
         """
         return from_cut((await self._connected.call(_GET_CUT, bus_pb2.GetCutRequest(), timeout)).cut)
 
-    async def replay(
+    def replay(
         self,
         topic: str | Sequence[str],
         *,
@@ -95,7 +98,8 @@ class ReadingCalls(Calls):
             skip_redriven: leave out the copies that redrives published; see ``Record.redriven``. A pattern
                 then also leaves out the dead letters of records from the replay's other topics.
             partitions: partition numbers. The default is all partitions.
-            follow: continue with new records as they are committed.
+            follow: continue with new records as they are committed. Only such a replay continues after a
+                timeout of ``asyncio.wait_for(anext(records), ...)``.
             linearizable: fail if no leader answers, instead of returning what one broker has. While there is
                 a leader, every replay sees all records that were acknowledged before the call.
             time_basis: whether times are event times ("record") or append times ("append").
@@ -113,27 +117,40 @@ class ReadingCalls(Calls):
             HoldfastError: no broker could be read from for ``timeout`` seconds.
         """
         decode = chosen_decoder(payload, decode)
-        async with aclosing(
-            self.replay_batches(
-                topic,
-                start=start,
-                end=end,
-                where=where,
-                skip_redriven=skip_redriven,
-                partitions=partitions,
-                follow=follow,
-                linearizable=linearizable,
-                time_basis=time_basis,
-                timeout=timeout,
-                on_progress=on_progress,
-                resume=resume,
-                join=True,
-            )
-        ) as batches:
-            async for batch in batches:
-                for record in records_of(batch, decode):
-                    yield record
+        bundler = Bundler()
+        if follow and on_progress is not None:
+            on_progress = bundler.in_order(on_progress)
+        batches = self.replay_batches(
+            topic,
+            start=start,
+            end=end,
+            where=where,
+            skip_redriven=skip_redriven,
+            partitions=partitions,
+            follow=follow,
+            linearizable=linearizable,
+            time_basis=time_basis,
+            timeout=timeout,
+            on_progress=on_progress,
+            resume=resume,
+            join=True,
+        )
 
+        async def next_batch() -> Iterator[Record] | None:
+            batch = await anext(batches, None)
+            return None if batch is None else records_of(batch, decode)
+
+        async def bundled() -> AsyncGenerator[Iterator[Record], None]:
+            async with aclosing(bundler.bundles(batches)) as bundles:
+                async for bundle in bundles:
+                    yield chain.from_iterable(records_of(batch, decode) for batch in bundle)
+
+        if not follow:
+            return Chained(next_batch, batches.aclose)
+        shielded = Shielded(bundled())
+        return Chained(shielded.fetch, shielded.close)
+
+    @fails_after_cancellation
     async def replay_batches(
         self,
         topic: str | Sequence[str],

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator
 from functools import partial
 from itertools import islice
 from types import TracebackType
 from typing import Self
 
 from holdfast.client.consuming.in_flight import Nack
+from holdfast.client.consuming.iterators import Chained
 from holdfast.client.consuming.member_stream import MemberStream
 from holdfast.client.consuming.readers import Readers
 from holdfast.client.model.events import AckRefused, SubscriptionEvent
@@ -160,7 +161,7 @@ class Membership(MemberStream):
     # -- the application's side --------------------------------------------------
 
     def __aiter__(self) -> AsyncIterator[Record]:
-        return self._records()
+        return Chained(self._itself._next_records, owner=self)
 
     async def __aenter__(self) -> Self:
         return self
@@ -170,10 +171,13 @@ class Membership(MemberStream):
     ) -> None:
         await self.close()
 
-    async def _records(self) -> AsyncIterator[Record]:
+    async def _next_records(self) -> Iterator[Record] | None:
+        return self._buffered_records() if self._queue or await self._more() else None
+
+    def _buffered_records(self) -> Iterator[Record]:
         queue = self._queue
-        while True:
-            if queue and self._limit is None and not self._handed.settled_before:
+        while queue:
+            if self._limit is None and not self._handed.settled_before:
                 # As ``take_one``, without two calls for each record.
                 slot, lease, delivered = front = queue[0]
                 records, offsets = delivered.records, delivered.offsets
@@ -193,18 +197,11 @@ class Membership(MemberStream):
                     queue.popleft()
                     self._at = 0
                 continue
-            one = self.take_one() if queue else None
+            one = self.take_one()
             if one is not None:
                 yield one
                 if self.auto_ack:
                     self.ack(one)
-                continue
-            try:
-                if not await self._itself._more():
-                    return
-            except BaseException:
-                del self  # A notebook keeps the last traceback, which must not keep the handle alive.
-                raise
 
     async def take(self, limit: int) -> list[Record]:
         """Wait for records and return up to ``limit``; an empty list means that the member is closed.

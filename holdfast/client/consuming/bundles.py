@@ -1,4 +1,4 @@
-"""Bundles the small batches of a replay, because a change of thread costs more than reading such a batch.
+"""Bundles the small batches of a replay, because a change of thread or task costs more than reading one.
 
 Batches stay small where the partitions of a merged replay interleave, and with brokers before release 0.5.
 """

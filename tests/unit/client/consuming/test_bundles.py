@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import holdfast
-from holdfast.client.blocking.bundles import MAX_RECORDS, Bundler
+from holdfast.client.consuming.bundles import MAX_RECORDS, Bundler
 from holdfast.client.consuming.resuming import ResumingReplay
 from holdfast.client.model.types import Batch
 from holdfast.errors import UnavailableError

@@ -1,0 +1,130 @@
+"""Defines iterators that do not end silently when a wait for their next item is cancelled.
+
+A timeout cancels that wait. A plain generator would then behave as if it had yielded everything.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
+from contextlib import suppress
+from functools import wraps
+from typing import Any, ParamSpec, TypeVar
+
+from holdfast.client.transport.tasks import cancel
+from holdfast.errors import FailedPreconditionError
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
+
+
+class Chained(AsyncGenerator[_T, None]):
+    """Yields the items of one chunk after another. It survives a cancellation if ``fetch`` does.
+
+    Args:
+        fetch: waits for the next chunk, and returns None at the end.
+        owner: stays alive until the iterator is closed or dropped.
+    """
+
+    def __init__(
+        self,
+        fetch: Callable[[], Awaitable[Iterable[_T] | None]],
+        close: Callable[[], Awaitable[None]] | None = None,
+        owner: object = None,
+    ) -> None:
+        self._fetch, self._close, self._owner = fetch, close, owner
+        self._items: Iterator[_T] = iter(())
+        self._closed = self._waiting = False
+
+    async def __anext__(self) -> _T:
+        while True:
+            for item in self._items:
+                return item
+            if self._waiting:
+                raise RuntimeError("another task already waits for this iterator")
+            self._waiting = True
+            try:
+                chunk = None if self._closed else await self._fetch()
+            except BaseException:
+                self._waiting = False
+                del self  # A notebook keeps the last traceback, which must not keep the owner alive.
+                raise
+            self._waiting = False
+            if chunk is None:
+                raise StopAsyncIteration
+            self._items = iter(chunk)
+
+    async def asend(self, value: None) -> _T:
+        return await anext(self)
+
+    async def athrow(self, error: Any, value: Any = None, trace: Any = None) -> _T:
+        """End the iterator, and raise the error. The inherited ``aclose`` calls this."""
+        self._closed, self._items, self._owner = True, iter(()), None
+        if self._close is not None:
+            await self._close()
+        raise error
+
+
+class Shielded:
+    """Waits for a generator's next item in a task, which goes on if the caller's wait is cancelled."""
+
+    def __init__(self, source: AsyncGenerator[Any, None]) -> None:
+        self._source = source
+        self._step: asyncio.Task[Any] | None = None
+
+    async def fetch(self) -> Any:
+        """Return the next item, or None at the end."""
+        if self._step is None:
+            self._step = asyncio.create_task(_next(self._source))
+            # If the caller never comes back, asyncio must not log the error as unseen.
+            self._step.add_done_callback(lambda step: step.cancelled() or step.exception())
+        step = self._step
+        try:
+            await asyncio.wait([step])
+            self._step = None
+            return step.result()
+        finally:
+            del self, step  # A kept traceback must not keep the generator running.
+
+    async def close(self) -> None:
+        """End the generator."""
+        if self._step is not None:
+            await cancel([self._step])
+        await self._source.aclose()
+
+    def __del__(self) -> None:
+        if self._step is not None:
+            with suppress(RuntimeError):  # The event loop has ended, and the task with it.
+                self._step.get_loop().call_soon_threadsafe(self._step.cancel)
+
+
+async def _next(source: AsyncGenerator[_T, None]) -> _T | None:
+    return await anext(source, None)
+
+
+def fails_after_cancellation(
+    function: Callable[_P, AsyncGenerator[_T, None]],
+) -> Callable[_P, AsyncGenerator[_T, None]]:
+    """Make a generator raise an error if it is used after a cancellation has ended it."""
+
+    @wraps(function)
+    def start(*args: _P.args, **kwargs: _P.kwargs) -> AsyncGenerator[_T, None]:
+        source, cancelled = function(*args, **kwargs), False
+
+        async def fetch() -> tuple[_T] | None:
+            nonlocal cancelled
+            if cancelled:
+                raise FailedPreconditionError(
+                    "a timeout or a cancellation has ended this iterator before its last item: start a new "
+                    "one, or poll replay(follow=True), which continues after a timeout"
+                )
+            try:
+                item = await anext(source, None)
+            except asyncio.CancelledError:
+                cancelled = True
+                raise
+            return None if item is None else (item,)
+
+        return Chained(fetch, source.aclose)
+
+    return start
