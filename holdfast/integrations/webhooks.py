@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import math
+import re
 from base64 import b64decode
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 from hashlib import sha256
 from typing import Any
+from urllib.parse import quote, urlsplit
 
 import msgspec
 
@@ -22,6 +26,7 @@ from holdfast.text.places import format_place
 
 with needs_extra("webhooks"):
     import aiohttp
+    from aiohttp.http import HttpProcessingError
     from standardwebhooks.webhooks import Webhook
     from yarl import URL
 
@@ -36,6 +41,9 @@ _MAX_RETRY_AFTER = 7 * 86_400
 _MIN_SECRET_BYTES = 16
 _GONE = "the endpoint answered 410 Gone, so nothing more is sent until the worker restarts"
 _GONE_SECONDS = 60
+#: These bound each header of an answer, and the body that is read to keep the connection.
+_MAX_ANSWER_BYTES = 64 << 10
+_BODY_SECONDS = 0.25
 
 
 def webhook(
@@ -44,6 +52,7 @@ def webhook(
     *,
     group: str,
     secrets: str | Sequence[str],
+    bearer_token: str | None = None,
     timeout: float | timedelta | str = 15,
     on_gone: Callable[[], object] | None = None,
     **options: Any,
@@ -52,6 +61,7 @@ def webhook(
 
     Args:
         secrets: ``whsec_`` and a key in base64. With several secrets, a request has a signature for each.
+        bearer_token: sent in the header ``Authorization`` of each request.
         timeout: the seconds that one request may take.
         on_gone: called once if the endpoint answers 410. The handler then parks records instead of sending.
         options: as for ``subscriber``. The defaults are ordering by key, a concurrency of 16, retries for
@@ -70,22 +80,41 @@ def webhook(
         "dead_letter": f"{group}.dead",
     }
     options = defaults | options
-    endpoint = _Endpoint(_parse_url(url), _signers(secrets), group, options["retry"] or Retry(), on_gone)
-    return subscriber(topics, group=group, timeout=timeout, **options)(endpoint.deliver)
+    target = _parse_url(url)
+    endpoint = _Endpoint(
+        target,
+        _signers(secrets),
+        _authorization(bearer_token, target),
+        group,
+        options["retry"] or Retry(),
+        on_gone,
+    )
+    handler = subscriber(topics, group=group, timeout=timeout, **options)(endpoint.deliver)
+    endpoint.patience = (handler.options.timeout or math.inf) / 2
+    return handler
 
 
 class _Endpoint:
     """Sends records to one URL. Its error texts reach dead letters, so they quote no URL and no response."""
 
     def __init__(
-        self, url: URL, signers: list[Webhook], group: str, retry: Retry, on_gone: Callable[[], object] | None
+        self,
+        url: URL,
+        signers: list[Webhook],
+        authorization: Mapping[str, str],
+        group: str,
+        retry: Retry,
+        on_gone: Callable[[], object] | None,
     ) -> None:
         self._url = url
         self._signers = signers
+        self._authorization = authorization
         self._group = group
         self._retry = retry
         self._on_gone = on_gone
         self._gone = False
+        #: A body is awaited only this long after the request began, so that it cannot cause a timeout.
+        self.patience = 0.0
         self._session: aiohttp.ClientSession | None = None
         self._sessions = _open_session()
 
@@ -95,12 +124,13 @@ class _Endpoint:
         if self._session is None or self._session.closed:
             self._sessions = _open_session()
             self._session = await anext(self._sessions)
-        body = data_of(record)
+        body, began = data_of(record), asyncio.get_running_loop().time()
         try:
             async with self._session.post(
                 self._url, data=body, headers=self._headers(record, body), allow_redirects=False
             ) as response:
                 status, retry_after = response.status, response.headers.get("Retry-After", "")
+                await _skip_body(response, began + self.patience)
         except aiohttp.ClientConnectorCertificateError as error:
             # After a comma, the message about a wrong name quotes the host.
             cause = getattr(error.certificate_error, "verify_message", "").partition(",")[0]
@@ -129,6 +159,7 @@ class _Endpoint:
         message_id = "msg_" + sha256(msgspec.json.encode(place)).hexdigest()[:32]
         now = datetime.now(UTC).replace(microsecond=0)
         headers = to_binary_headers(original) | {
+            **self._authorization,
             "webhook-id": message_id,
             "webhook-timestamp": str(int(now.timestamp())),
             "webhook-signature": " ".join(each.sign(message_id, now, body) for each in self._signers),
@@ -166,8 +197,27 @@ async def _open_session() -> AsyncIterator[aiohttp.ClientSession]:
         timeout=aiohttp.ClientTimeout(),
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,
+        max_line_size=_MAX_ANSWER_BYTES,
+        max_field_size=_MAX_ANSWER_BYTES,
     ) as session:
         yield session
+
+
+async def _skip_body(response: aiohttp.ClientResponse, deadline: float) -> None:
+    """Read a short body, because aiohttp closes a connection with an unread one. Only the status counts."""
+    with suppress(asyncio.IncompleteReadError, aiohttp.ClientError, HttpProcessingError, OSError):
+        async with asyncio.timeout_at(min(deadline, asyncio.get_running_loop().time() + _BODY_SECONDS)):
+            await response.content.readexactly(_MAX_ANSWER_BYTES)
+
+
+def _authorization(token: str | None, url: URL) -> dict[str, str]:
+    if token is None:
+        return {}
+    if not (found := re.fullmatch(r"\s*(?i:bearer +)?([!-~]+)\s*", token)):
+        raise _invalid("bearer_token", "must be one word of ASCII characters")
+    if url.user or url.password:
+        raise _invalid("bearer_token", "cannot be combined with a user or a password in the URL")
+    return {"authorization": f"Bearer {found[1]}"}
 
 
 def _parse_retry_after(text: str) -> float | None:
@@ -184,7 +234,13 @@ def _parse_url(text: str) -> URL:
     with suppress(ValueError):
         url = URL(str(text).strip())
         if url.scheme in ("http", "https") and url.host:
-            return url
+            # A signature may cover the path and the query, so their escapes must stay as they were given.
+            given = urlsplit(str(text).strip())
+            path, query = (
+                quote(re.sub("%(?![0-9A-Fa-f]{2})", "%25", part), safe="%/?:@!$&'()*+,;=[]")
+                for part in (given.path, given.query)
+            )
+            return URL(f"{url.scheme}://{url.raw_authority}{path}?{query}", encoded=True)
     raise _invalid("url", "must have the form https://HOST/PATH or http://HOST/PATH")
 
 

@@ -38,8 +38,24 @@ async def receiver(request, tmp_path):
         body = await request.read()
         status = state.answers.pop(0) if state.answers else 204
         state.requests.append(
-            SimpleNamespace(body=body, headers=request.headers, path=request.path, status=status)
+            SimpleNamespace(
+                body=body,
+                headers=request.headers,
+                path=request.path,
+                target=request.raw_path,
+                peer=request.transport.get_extra_info("peername"),
+                status=status,
+            )
         )
+        if status in ("late body", "no body"):
+            response = web.StreamResponse()
+            await response.prepare(request)
+            for _ in range(20):
+                await asyncio.sleep(0)
+            if status == "no body":
+                await asyncio.Event().wait()
+            await response.write(b"ok")
+            return response
         if status == "garbage":
             request.transport.write(b"hidden garbage\r\n\r\n")
         if status in ("garbage", "silence"):
@@ -82,6 +98,31 @@ async def test_records_arrive_in_key_order_through_failures(bus, receiver):
     accepted = [int(each.body) for each in receiver.requests if each.status < 300]
     assert sorted(accepted, key=lambda n: n % 5) == sorted(range(30), key=lambda n: n % 5)
     assert len({each.headers["webhook-id"] for each in receiver.requests}) == 30
+
+
+async def test_a_late_body_keeps_the_connection_and_any_200_counts(bus, receiver):
+    receiver.answers, receiver.headers = ["late body", "no body", 200], {"policy": "x" * 9000}
+    bus.include(webhook(receiver.url))
+    for value in "abc":
+        await bus.publish("orders", value, key="k")
+    await bus.advance(60)
+    assert bus.attempts("crm") == [1, 1, 1]
+    assert receiver.requests[0].peer == receiver.requests[1].peer
+
+
+async def test_the_url_keeps_its_escapes_and_a_token_is_sent(bus, receiver):
+    bus.include(webhook(receiver.url + "&sig=x%2Fy%3d&n=é 5%#part", bearer_token="Bearer a.b=\r\n"))
+    await bus.publish("orders", "x")
+    await bus.settle()
+    assert receiver.requests[0].target == "/hidden?token=hidden&sig=x%2Fy%3d&n=%C3%A9%205%25"
+    assert receiver.requests[0].headers["authorization"] == "Bearer a.b="
+    for url, token in (
+        (receiver.url, "a\nb: c"),
+        (receiver.url, ""),
+        (receiver.url.replace("//", "//u:p@"), "a"),
+    ):
+        with pytest.raises(InvalidArgumentError, match="bearer_token"):
+            webhook(url, bearer_token=token)
 
 
 async def test_the_body_is_the_value_and_a_key_stays_text(bus, receiver):
@@ -212,10 +253,13 @@ async def test_the_command_pushes_until_the_endpoint_is_gone(
         await bus.create_topic("orders")
         await bus.publish_many("orders", ["0", "1", "2", "3", "4"], ["other", "k", "k", "k", "k"])
         options = ["--secret-file", "secrets", "--where", "key == 'k'", "--attempts", "1", "--timeout", "2s"]
+        (tmp_path / "bearer").write_text("hidden\n")
+        options += ["--bearer-file", "bearer"]
         done = await asyncio.to_thread(
             holdfast, "push", "orders", receiver.url, "-g", "crm", *options, status=1
         )
         assert [record.value async for record in bus.replay("crm.dead")] == [b"1"]
     assert [each.body for each in receiver.requests] == [b"1", b"2", b"3"]
+    assert receiver.requests[0].headers["authorization"] == "Bearer hidden"
     assert "410 Gone; group crm keeps the unsent records" in done.stderr
     assert not any(word in done.stderr for word in ("hidden", "Unclosed"))

@@ -26,6 +26,10 @@ def push(
         Path,
         typer.Option("--secret-file", metavar="FILE", help="A file with one signing secret on each line."),
     ],
+    bearer_file: Annotated[
+        Path | None,
+        typer.Option("--bearer-file", metavar="FILE", help="A file with a bearer token for the receiver."),
+    ] = None,
     where: Annotated[
         str | None, typer.Option("--where", metavar="CONDITION", help="Send only the records that match.")
     ] = None,
@@ -59,8 +63,12 @@ def push(
     from holdfast.integrations.webhooks import RETRY, webhook
     from holdfast.text.text_input import utf8_lines
 
-    with secret_file.open("rb") as file:
-        secrets = b"".join(utf8_lines(file, str(secret_file), text=False)).decode(errors="replace").split()
+    def read(path: Path) -> str:
+        with path.open("rb") as file:
+            return b"".join(utf8_lines(file, str(path), text=False)).decode(errors="replace")
+
+    secrets = read(secret_file).split()
+    bearer_token = None if bearer_file is None else read(bearer_file)
     position = to_place(parse_position(start, "--from"))
     gone = False
 
@@ -75,6 +83,7 @@ def push(
             url,
             group=group,
             secrets=secrets,
+            bearer_token=bearer_token,
             timeout=timeout,
             on_gone=stop,
             where=where,
