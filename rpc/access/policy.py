@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextvars import ContextVar
+from functools import partial
 from typing import Literal, NamedTuple
 
 from holdfast.cluster.state.access_view import Grant, Kind, Rules, read_grants
@@ -178,6 +179,20 @@ class Policy:
         if self.refusals is not None:
             self.refusals.hear(error, served=is_served)
         return None if is_served else error
+
+    async def may_only_repeat(self, needs: Collection[Need], to_see: Need) -> bool:
+        """Demand what a set-up call needs, or return True if the caller may only see what the call sets.
+
+        After True, the service answers a call that changes nothing, and must ``demand`` for any other.
+        """
+        allows = partial(self.allows, CALLER.get().identity)
+        if self.refuses and not all(map(allows, needs)):
+            await self._confirmation.wait()
+            await self.catch_up()
+        if self.required and not all(map(allows, needs)) and allows(to_see):
+            return True
+        await self.demand(needs)
+        return False
 
     async def demand(self, needs: Iterable[Need]) -> None:
         """Return when the caller may do all of this, and remember for an open call that it has to.

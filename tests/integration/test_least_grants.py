@@ -70,3 +70,33 @@ async def test_a_trial_serves_every_call_and_logs_each_missing_grant_once(tmp_pa
 def test_a_trial_never_switches_off_auth_required():
     with pytest.raises(ConfigurationError, match="set only one of them"):
         make(auth={"required": True, "trial": True})
+
+
+SET_UP = {
+    "topic": lambda bus, n: bus.create_topic("new", partitions=n, if_not_exists=True),
+    "schema": lambda bus, n: bus.set_schema("orders", {"maximum": n}, force=True),
+    "mode": lambda bus, n: bus.set_schema("copies", {}, mode="enforce" if n == 1 else "warn"),
+    "schedule": lambda bus, n: bus.set_schedule("tick", "copies", n, cron="30 2 * * *"),
+    "group": lambda bus, n: bus.put_group("g", holdfast.GroupDefinition(topics=["orders"], max_unacked=n)),
+    "route": lambda bus, n: bus.set_route("copy", "orders", to="copies", where=f"key == '{n}'"),
+}
+
+
+@pytest.mark.slow
+async def test_only_a_set_up_that_changes_nothing_needs_no_manage(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("orders", "copies")
+        worker = await cluster.as_("worker", "consume *")
+        stranger = await cluster.as_("stranger", "manage other")
+        for set_up in SET_UP.values():
+            with pytest.raises(PermissionDeniedError, match="manage"):
+                await set_up(worker, 1)
+            await set_up(cluster.admin, 1)
+            await set_up(worker, 1)
+            with pytest.raises(PermissionDeniedError, match="manage"):
+                await set_up(worker, 2)
+            with pytest.raises(PermissionDeniedError):
+                await set_up(stranger, 1)
+        # A publisher cannot read the schedule's record, and must not learn it by guessing.
+        with pytest.raises(PermissionDeniedError):
+            await SET_UP["schedule"](await cluster.as_("publisher", "publish copies"), 1)

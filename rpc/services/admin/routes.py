@@ -42,7 +42,7 @@ class RouteService(Service):
 
     @call(
         "Routes/SetRoute",
-        lambda request: to_define(request.definition),
+        Free.SERVICE,
         audit=lambda request: AuditEvent("set route", f"route:{request.name}", request),
         leader=True,
     )
@@ -56,6 +56,12 @@ class RouteService(Service):
             UnknownTopicError: a named source, the target or the dead-letter topic does not exist.
             FailedPreconditionError: the cluster's feature level is too low.
         """
+        needs = list(to_define(request.definition))
+        if await self._policy.may_only_repeat(needs, Need(None, "topic", request.definition.target)):
+            old = await self._find(request.name, timeout)
+            if old is not None and old.definition == check_definition(request.definition):
+                return pb.SetRouteResponse(route=self._describe_one(request.name), existed=True)
+            await self._policy.demand(needs)
         left, definition = self._node.countdown(timeout), check_definition(request.definition)
         Rule(request.name, definition)  # Compiling the expressions refuses a mistake with its column.
         old = await self._find(request.name, timeout)

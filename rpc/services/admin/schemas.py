@@ -11,7 +11,7 @@ from holdfast.cluster.topic_schema import TopicSchema
 from holdfast.errors import FailedPreconditionError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import Need
-from holdfast.rpc.access.rules import on_topic
+from holdfast.rpc.access.rules import Free, on_topic
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.common.service import Service, call
@@ -33,7 +33,7 @@ def _set_event(request: pb.SetSchemaRequest) -> AuditEvent:
 class SchemaService(Service):
     """Serves all calls of ``holdfast.v1.Schemas``."""
 
-    @call("Schemas/SetSchema", on_topic("manage"), audit=_set_event)
+    @call("Schemas/SetSchema", Free.SERVICE, audit=_set_event)
     async def set(self, request: pb.SetSchemaRequest, timeout: float, event: AuditEvent) -> pb.SchemaInfo:
         """Add a version of a topic's schema, or change its mode.
 
@@ -41,6 +41,15 @@ class SchemaService(Service):
             InvalidArgumentError: the document is no valid schema, or is too large, recursive or costly.
             FailedPreconditionError: a schedule violates it, or another caller has changed the schema.
         """
+        needs = [Need("manage", "topic", request.topic)]
+        if await self._policy.may_only_repeat(needs, Need(None, "topic", request.topic)):
+            info = self._info(await self._find(request.topic, timeout))
+            if info.revision and (info.schema.document, info.schema.warn_only) == (
+                request.document,
+                request.warn_only,
+            ):
+                return info
+            await self._policy.demand(needs)
         if request.topic == AUDIT_TOPIC:
             raise invalid("topic", f"only the brokers write to {AUDIT_TOPIC}, so it takes no schema")
         topic = await self._find(request.topic, timeout)

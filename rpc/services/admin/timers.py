@@ -78,7 +78,7 @@ class TimerService(Service):
 
     @call(
         "Schedules/SetSchedule",
-        lambda request: (Need("manage", "topic", request.schedule.topic),),
+        Free.SERVICE,
         audit=_set_event,
     )
     async def set_schedule(
@@ -86,6 +86,9 @@ class TimerService(Service):
     ) -> timers_pb2.ScheduleInfo:
         """Create or replace a schedule. Replacing one also takes ``manage`` on its present topic."""
         asked = request.schedule
+        needs = [Need("manage", "topic", asked.topic)]
+        # The answer tells whether the record is the same, so the caller must be allowed to read the record.
+        only_repeats = await self._policy.may_only_repeat(needs, Need("consume", "topic", asked.topic))
         refuse_audit_topic(asked.topic)
         name = check_name(asked.name, what="schedule", field="name")
         # Field by field, because this level must not store what a later release adds.
@@ -105,6 +108,12 @@ class TimerService(Service):
         asked.record.headers.extend([*headers, records_pb2.Header(name=SCHEDULE, value=name.encode())])
         schedule.record.CopyFrom(self._encoder.for_later(asked.record, topic, MAX_SCHEDULED_BYTES))
         del schedule.record.headers[-1]  # It counted for the limits; the leader adds it to each tick.
+        if only_repeats:
+            with self._store.read() as reader:
+                old = read_schedule(reader, name)
+            if old is not None and old.schedule == schedule:
+                return self._info(old)
+            await self._policy.demand(needs)
         await check_record(self._node, topic, schedule.record, timeout)
         op = log_pb2.SetScheduleOp(schedule=schedule, topic_id=topic.id, defined_by=CALLER.get().identity)
         op.next_us = timetable.next_tick(schedule, self._encoder.clock.wall_us())

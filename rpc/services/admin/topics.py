@@ -8,11 +8,12 @@ fall back to what this node knows when no leader answers (documented in
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 from holdfast.cluster.state.later_fields import PARTIAL_UPDATES
 from holdfast.cluster.state.names import check_name
 from holdfast.cluster.state.results import topic_message
-from holdfast.errors import FailedPreconditionError, OverloadedError
+from holdfast.errors import FailedPreconditionError, OverloadedError, UnknownTopicError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, on_topic
@@ -39,7 +40,7 @@ class TopicsService(Service):
 
     @call(
         "Topics/CreateTopic",
-        on_topic("manage", "name"),
+        Free.SERVICE,
         audit=lambda request: AuditEvent("create topic", f"topic:{request.name}", request),
     )
     async def create_topic(
@@ -51,6 +52,13 @@ class TopicsService(Service):
             TopicExistsError: and ``if_not_exists`` does not apply.
             LimitExceededError: as many topics as there may be.
         """
+        needs = [Need("manage", "topic", request.name)]
+        if await self._policy.may_only_repeat(needs, Need(None, "topic", request.name)):
+            with suppress(UnknownTopicError):
+                topic = await self.get_topic(topics_pb2.GetTopicRequest(name=request.name), timeout)
+                if request.if_not_exists and request.partitions in (0, topic.partitions):
+                    return topic
+            await self._policy.demand(needs)
         check_name(request.name, what="topic", field="name")
         _check_limits(request.limits)
         op = log_pb2.Op()

@@ -16,7 +16,7 @@ from holdfast.cluster.delivery.log.group_rows import check_start_cut
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.state.group_ops import check_dead_letter_topic
-from holdfast.cluster.state.group_view import definition_of, group_message, unknown_group
+from holdfast.cluster.state.group_view import definition_of, group_message, stored, unknown_group
 from holdfast.cluster.state.names import HIDDEN_PREFIX, MAX_NAME, check_name, is_hidden
 from holdfast.errors import FailedPreconditionError, UnknownPartitionError, UnknownTopicError
 from holdfast.rpc.access.audit import AuditEvent
@@ -70,7 +70,12 @@ class GroupsService(Service):
             group_definition.completed(request.definition, has), has
         )
         definition = group_definition.check(group_definition.keeping_filter(asked, has))
-        await self._policy.demand(to_define(self._policy, request.name, definition))
+        needs = list(to_define(self._policy, request.name, definition))
+        if await self._policy.may_only_repeat(needs, Need(None, "group", request.name)):
+            if row is not None and definition == has and not stored(row).implicit:
+                with self._store.read() as reader:
+                    return group_message(reader, request.name)
+            await self._policy.demand(needs)
         await self._node.level.require(group_definition.to_message(definition))
         with self._store.read() as reader:
             known = () if has is None else has.topics
