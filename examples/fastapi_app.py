@@ -45,6 +45,13 @@ async def health() -> dict[str, str]:
     return {"handlers": "running"}
 
 
+@app.get("/ready")
+async def ready() -> dict[str, str]:
+    if not bus.ready:
+        raise HTTPException(503, "the handlers are not in their groups")
+    return {"handlers": "ready"}
+
+
 @app.post("/orders", status_code=202)
 async def place(order: Order) -> dict[str, int]:
     ack = await bus.publish("web-orders", order, key=order.customer)

@@ -3,6 +3,7 @@
 import asyncio
 
 import fastapi_app
+from fastapi.testclient import TestClient
 from httpx import ASGITransport, AsyncClient
 
 from holdfast.testing import TestBus
@@ -29,6 +30,15 @@ async def order_and_bill() -> None:
 
 def test_an_order_is_billed() -> None:
     asyncio.run(order_and_bill())
+
+
+def test_with_fastapis_own_client() -> None:
+    test = TestBus(fastapi_app.bus)
+    with TestClient(test.wrap(fastapi_app.app)) as web:
+        assert web.post("/orders", json={"customer": "ada", "cents": 1250}).status_code == 202
+        web.portal.call(test.settle)
+        assert len(test.records("web-invoices")) == 1
+        assert web.get("/ready").status_code == 200
 
 
 def test_a_second_test_begins_with_nothing_of_the_first() -> None:

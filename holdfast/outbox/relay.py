@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from holdfast.client.handlers.classify import describe
+from holdfast.client.model.clock import Clock
 from holdfast.client.model.inputs import Key
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Ack
@@ -116,7 +117,8 @@ class Relay:
         self._reported: dict[str, int] = {}
         self._report_at = 0.0
         self._reporting: asyncio.Task[None] | None = None
-        self._stopping = asyncio.Event()
+        self._stopping = False
+        self._woken, self._idle = asyncio.Event(), asyncio.Event()
         #: While it runs. One thread: a connection of sqlite3 stays in the one that made it.
         self._thread: ThreadPoolExecutor | None = None
         #: Rows published so far, those that were known already included.
@@ -124,7 +126,8 @@ class Relay:
 
     def stop(self) -> None:
         """Make ``run`` return after the requests in flight have finished."""
-        self._stopping.set()
+        self._stopping = True
+        self._woken.set()
 
     async def run(self) -> None:
         """Publish rows until ``stop`` is called. The relay keeps reconnecting if the database fails.
@@ -132,10 +135,25 @@ class Relay:
         Raises:
             ClosedError: the client has been closed.
         """
+        with self._clock.polling(self._poll_now):
+            await self._run()
+
+    @property
+    def _clock(self) -> Clock:
+        return getattr(self._bus, "clock", None) or Clock()
+
+    async def _poll_now(self) -> None:
+        """Read the outbox at once, and wait until nothing more can be published."""
+        self._idle.clear()
+        self._woken.set()
+        await self._idle.wait()
+
+    async def _run(self) -> None:
         wait = self._poll
         self._thread = thread = ThreadPoolExecutor(1, thread_name_prefix="holdfast-relay")
         try:
-            while not self._stopping.is_set():
+            while not self._stopping:
+                self._woken.clear()
                 try:
                     busy = await self._round()
                     wait = 0.0 if busy else self._poll
@@ -156,6 +174,7 @@ class Relay:
             self._publishing.clear()
             await self._disconnect()
             thread.shutdown(wait=False)
+            self._idle.set()
 
     async def _round(self) -> bool:
         """Publish what can be; whether there was anything."""
@@ -166,7 +185,7 @@ class Relay:
             self._locked = await self._do(self._outbox.lock, self._connection)
             if not self._locked:
                 return False
-        now = asyncio.get_running_loop().time()
+        now = self._clock.time()
         if now >= self._report_at and (self._reporting is None or self._reporting.done()):
             self._report_at = now + REPORT_EVERY
             counts = await self._do(self._outbox.count_failed, self._connection)
@@ -286,7 +305,7 @@ class Relay:
                 logger.warning(
                     "outbox %s: topic %s is paused for %g s: %s", self._outbox.table, topic, rest, stop
                 )
-                self._resting[topic] = asyncio.get_running_loop().time() + rest
+                self._resting[topic] = self._clock.time() + rest
                 return
 
     def _requests(self, rows: Sequence[Row]) -> Iterator[list[Row]]:
@@ -305,12 +324,14 @@ class Relay:
             yield some
 
     async def _pause(self, seconds: float, *tasks: asyncio.Task[None]) -> None:
-        """Wait for so many seconds, for ``stop``, or for the end of one of these tasks."""
-        stopping = asyncio.create_task(self._stopping.wait())
+        """Wait for so many seconds, for ``stop`` or ``_poll_now``, or for the end of one of these tasks."""
+        if not tasks and not self._woken.is_set():
+            self._idle.set()
+        woken = asyncio.create_task(self._woken.wait())
         try:
-            await asyncio.wait([stopping, *tasks], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([woken, *tasks], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            stopping.cancel()
+            woken.cancel()
 
     async def _disconnect(self) -> None:
         connection, self._connection, self._locked = self._connection, None, False

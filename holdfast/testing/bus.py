@@ -13,8 +13,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, nullcontext
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property
@@ -210,6 +210,18 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             if self._client.lifespan is not None:
                 # A web application has closed the client by now, and the lifespan may still need it.
                 await self._client.start()
+
+    def wrap(self, app: Callable[..., Awaitable[None]]) -> Callable[[Any, Any, Any], Awaitable[None]]:
+        """Return an ASGI application that opens this test bus around the lifespan of ``app``.
+
+        Use it instead of ``async with`` for FastAPI's ``TestClient``, which has an event loop of its own.
+        """
+
+        async def wrapped(scope: Any, receive: Any, send: Any) -> None:
+            async with self if scope["type"] == "lifespan" else nullcontext():
+                await app(scope, receive, send)
+
+        return wrapped
 
     # -- handlers ----------------------------------------------------------------------
 
@@ -483,7 +495,7 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         soon = end + MOMENT
         steps, since = 0, clock.time()
         while True:
-            if await self._quiet():
+            if await self._quiet() | await self._poll():
                 soon = max(soon, clock.time() + MOMENT)
             for runner in self._living():
                 runner.member.stay_alive(soon)
@@ -497,8 +509,24 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             elif steps > _STEPS:
                 raise _endless()
         clock.move(end)
+        if seconds and await self._poll():
+            await self._until(0.0)
         if await self._node.run_jobs(periodic=True):
             await self._quiet()
+
+    async def _poll(self) -> bool:
+        """Let the relays of outboxes publish until nothing is left, and tell whether they did."""
+        for rounds in range(_STEPS):
+            before = self._broker.index
+            for poll in list(self.clock.polls):
+                try:
+                    await asyncio.wait_for(poll(), self._patience)
+                except TimeoutError:
+                    logger.warning("continuing without a relay that is busy for over %g s", self._patience)
+            if self._broker.index == before:
+                return rounds > 0
+            await self._quiet()
+        raise _endless()
 
     async def _quiet(self) -> bool:
         """Let everything happen that can at this time; False: nothing did."""

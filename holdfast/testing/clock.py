@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from heapq import heappop, heappush
 from itertools import count
@@ -42,6 +43,7 @@ class VirtualClock(Clock):
         self._seconds = 0.0
         self._timers: list[tuple[float, int, VirtualTimer]] = []
         self._numbers = count()
+        self.polls: list[Callable[[], Awaitable[None]]] = []
         #: Tasks in ``sleep``: nothing wakes them but time.
         self._asleep: set[asyncio.Task[Any]] = set()
 
@@ -82,6 +84,15 @@ class VirtualClock(Clock):
         return timer
 
     # -- for the bus ------------------------------------------------------------
+
+    @contextmanager
+    def polling(self, poll: Callable[[], Awaitable[None]]) -> Iterator[None]:
+        """Make the ``TestBus`` await ``poll`` whenever it settles, until the block ends."""
+        self.polls.append(poll)
+        try:
+            yield
+        finally:
+            self.polls.remove(poll)
 
     def sleeps(self, task: asyncio.Task[Any] | None) -> bool:
         """Whether a task waits for nothing but this clock."""

@@ -119,7 +119,7 @@ def test_tests_of_a_web_service(environment: dict[str, str]) -> None:
         command, cwd=EXAMPLES, env=nobody, capture_output=True, text=True, timeout=PATIENCE, check=False
     )
     assert done.returncode == 0, done.stdout
-    assert "2 passed" in done.stdout
+    assert "3 passed" in done.stdout
 
 
 @pytest.mark.slow

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
 
 from holdfast.client.model.times import Duration, seconds_of
@@ -23,3 +25,8 @@ class Clock:
     async def sleep(self, seconds: Duration) -> None:
         """Return once this much time has passed."""
         await asyncio.sleep(seconds_of(seconds, "seconds"))
+
+    @contextmanager
+    def polling(self, poll: Callable[[], Awaitable[None]]) -> Iterator[None]:
+        """Announce a background task that polls in real time. Only a ``TestBus`` calls ``poll``."""
+        yield
