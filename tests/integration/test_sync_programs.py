@@ -4,6 +4,8 @@ import inspect
 import os
 import subprocess
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
@@ -37,6 +39,29 @@ def test_a_lazy_client_tries_again_and_keeps_nothing_of_a_failed_call():
         bus.flush()
         assert [record.value for record in bus.replay("orders")] == [b"sent"]
         bus.close()
+
+
+def test_threads_share_a_failed_attempt_to_connect():
+    bus, attempts = connect_sync("127.0.0.1:1", lazy=True), []
+    lock, together = threading.Lock(), threading.Barrier(4)
+
+    class Gate:
+        def __enter__(self):
+            together.wait()
+            lock.acquire()
+
+        def __exit__(self, *_):
+            lock.release()
+
+    async def start():
+        attempts.append(1)
+        raise UnavailableError("no broker")
+
+    bus._inner._opening, bus._client.start = Gate(), start
+    with ThreadPoolExecutor(4) as threads:
+        calls = [threads.submit(bus.topics) for _ in range(4)]
+    assert [type(call.exception()) for call in calls] == [UnavailableError] * 4
+    assert attempts == [1]
 
 
 def test_a_programs_own_client_runs_its_lifespan_on_an_empty_broker_each_time():

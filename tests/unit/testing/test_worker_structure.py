@@ -60,6 +60,15 @@ async def test_a_test_replaces_a_lifespan_that_fails():
         assert await handle(test) == [b"book in shells"]
 
 
+async def test_a_lifespan_that_fails_ends_the_run_and_allows_another(caplog):
+    bus = connect(lifespan=broken)
+    bus.include(bill)
+    for _ in range(2):
+        with pytest.raises(OSError, match="no database"):
+            await bus.run()
+    assert "run() ends with an error: no database" in caplog.text
+
+
 async def test_a_missing_lifespan_is_named(caplog):
     async with TestBus() as test:
         test.include(bill)
