@@ -8,10 +8,13 @@ import pytest
 
 import holdfast
 import holdfast.backup
+from holdfast.chaos import released
+from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import FailedPreconditionError, StorageError
 from tests.waiting import eventually
 
 from .archived import KEY, archiving, files, holds_key, running
+from .brokers import three
 from .conftest import command_line
 
 pytestmark = pytest.mark.not_with_secure("starts brokers and clients with settings of its own")
@@ -157,3 +160,57 @@ async def test_a_route_seeks_in_one_partition(site):
     await site.bus.set_route("r", "two", to="t")
     await site.run("route seek r --to 1 --partition 1 --yes")
     assert (await eventually(lambda: site.bus.route("r"), lambda it: not it.lag)).routed == ends[1] - 1
+
+
+async def archive_one_record(bus, folder):
+    await bus.set_archive(folder)
+    await bus.create_topic("old", partitions=1, archive_after_ms=1)
+    await bus.publish("old", b"1")
+    await eventually(bus.archive_status, lambda it: it.topics[0].records, interval=0.05)
+    return next(folder.rglob("*.chunks"))
+
+
+@pytest.mark.slow
+async def test_every_leader_knows_the_damage_that_a_follower_has_met(tmp_path):
+    async with (
+        three(tmp_path, maintenance={"interval_ms": 200}) as (brokers, _),
+        holdfast.connect(brokers[0].client_address) as bus,
+    ):
+        flip(await archive_one_record(bus, tmp_path / "archive"))
+        leader = (await bus.status()).leader_address
+        finder, successor = (each for each in brokers if each.client_address != leader)
+        await finder.wait_level()
+        async with holdfast.connect(finder.client_address, discover=False) as reader:
+            with pytest.raises(StorageError):
+                await anext(reader.replay("old"))
+        await eventually(bus.archive_status, lambda it: it.damaged_objects)
+        await bus.transfer_leadership(successor._services.node.settings.node_id)
+        assert (await bus.archive_status()).damaged_objects == 1
+
+
+@pytest.mark.slow
+async def test_data_of_release_0_5_can_be_repaired_and_restored_with_a_gap(tmp_path):
+    cluster = LocalCluster(tmp_path, size=1, settings={"HOLDFAST_MAINTENANCE_INTERVAL_MS": "200"})
+    broker, backup = cluster.brokers["n1"], tmp_path / "backup"
+    broker.release = released.source(released.FIFTH_LEVEL)
+    with cluster:
+        async with holdfast.connect(cluster.endpoints) as bus:
+            stored = await archive_one_record(bus, tmp_path / "archive")
+            await bus.backup(backup)
+            stored.unlink()
+            with pytest.raises(FailedPreconditionError, match="upgrade the brokers"):
+                await bus.repair_archive(await bus.verify_archive(), backup)
+            broker.kill()
+            broker.release = None
+            await asyncio.to_thread(cluster.start)
+            await eventually(bus.archive_status, lambda it: it.damaged_objects, interval=0.05)
+            with pytest.raises(FailedPreconditionError, match="feature level 6"):
+                await bus.forget_archived(report := await bus.verify_archive())
+            assert await bus.repair_archive(report, backup) == []
+            assert (await bus.archive_status()).damaged_objects == 0
+    flip(next(backup.glob("archive/*")))
+    options = {"archive": tmp_path / "new", "cluster_id": "holdfast", "skip_damaged": True}
+    holdfast.backup.restore(backup, tmp_path / "restored", **options)
+    async with running(tmp_path / "restored") as restored:
+        with pytest.raises(StorageError, match="offsets 0 to 0 were lost"):
+            await restored.records("old")
