@@ -33,6 +33,9 @@ from holdfast.storage.partitions import IndexRow
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
 
+#: The name of the job that uploads, and so its key in ``Archive.problems``.
+UPLOADS = "archiving"
+
 
 class Archive(Location):
     """Gives the services and jobs of one node the archive.

@@ -14,6 +14,7 @@ from holdfast.cluster.archive.planning import ObjectDraft, is_worth_an_object, w
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.archive_ops import MAX_BATCHES, MAX_TEXT, expect_location, store_op
 from holdfast.errors import FailedPreconditionError, HoldfastError, UnavailableError, UnknownTopicError
+from holdfast.rpc.archive.engine import UPLOADS
 from holdfast.rpc.jobs.leader_jobs import Job
 from holdfast.rpc.services.common.node import Node
 from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, Pace, Refusals
@@ -153,7 +154,7 @@ class ArchiveCleaning(_ArchiveJob):
 class Archiving(_ArchiveJob):
     """Moves old batches to the archive, one object of each topic in turn."""
 
-    name = "archiving"
+    name = UPLOADS
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)

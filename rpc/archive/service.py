@@ -12,7 +12,7 @@ from holdfast.errors import UnavailableError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import ADMINISTER, Need
 from holdfast.rpc.access.rules import Free, administer, on_topic
-from holdfast.rpc.archive.jobs import ArchiveCleaning
+from holdfast.rpc.archive.engine import UPLOADS
 from holdfast.rpc.archive.location import LOCATION_LOST, MarkerMissingError
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.common.node import Node
@@ -88,7 +88,7 @@ class ArchiveService(Service):
         status.problem, status.read_problem = self._node.archive.problem, self._node.archive_read_problem
         status.twin = self._node.archive.twins.problem
         status.unknown_objects = self._node.archive.cleaner.unknown_objects
-        status.only_deletions_fail = list(self._node.archive.problems) == [ArchiveCleaning.name]
+        status.only_deletions_fail = bool(status.problem) and UPLOADS not in self._node.archive.problems
         status.damaged_objects = len(self._node.archive.damage.numbers)
         if status.damaged_objects and not status.read_problem:
             status.read_problem = "a broker has found missing or damaged objects"

@@ -30,7 +30,8 @@ class RouteInfo:
         lag: records of the sources that the route has not passed yet.
         routed: copies that the route has appended.
         errors: records that gave an error or were too large for the target.
-        missed: records that the route never read, because of retention, a deleted source or a seek forward.
+        missed: records that the route never read, because of retention, a deleted source, a gap in the
+            archive or a seek forward.
         last_error: the latest error, with the place of its record.
         last_error_at: the time of that error. Brokers store it from feature level 5 on.
         exclude: names or patterns of topics that the patterns leave out.
