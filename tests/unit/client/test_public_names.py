@@ -216,6 +216,7 @@ def test_what_a_client_can_do() -> None:
         "pause_schedule",
         "found_cluster",
         "replica_digests",
+        "report_outbox",
         "resume_schedule",
         "run_schedule",
         "retry_record",
