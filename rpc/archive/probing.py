@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from holdfast.backup import layout
+from holdfast.cluster.archive.ownership import MARKER
 from holdfast.errors import HoldfastError
 from holdfast.rpc.archive.bucket import Bucket
 
@@ -22,6 +23,9 @@ async def probe(url: str, open_bucket: Callable[[str], Bucket], timeout: float) 
     bucket, warnings = open_bucket(url), []
     try:
         async with asyncio.timeout(timeout):
+            # The answer shows whether the bucket keeps versions. Each broker reports a failed read itself.
+            with suppress(HoldfastError):
+                await bucket.read(MARKER)
             if cause := await _try_deletion(bucket):
                 warnings.append(
                     f"the leader cannot delete in {url}, which retention and erases need: {cause}"
@@ -39,9 +43,9 @@ async def probe(url: str, open_bucket: Callable[[str], Bucket], timeout: float) 
 
 
 async def _try_deletion(bucket: Bucket) -> str:
-    """Return why a new file cannot be deleted, or else an empty text."""
+    """Return why the store refuses deletions, or else an empty text."""
     try:
-        await bucket.write(_PROBE, b"Holdfast checks with this file that it may delete.\n")
+        # A store checks the permission also for a name that does not exist, so no file can be left behind.
         await bucket.delete(_PROBE)
     except HoldfastError as error:
         return error.message
