@@ -149,18 +149,22 @@ asyncio.run(main())
 
 @pytest.mark.slow
 def test_a_process_pool_works_beside_an_open_client(program: Program) -> None:
-    """gRPC's fork handlers ended every other worker by SIGSEGV."""
-    done = program("""
-import gc, time
+    """A child reuses or unmaps the stacks of its parent's threads, and gRPC points into its poller's."""
+    done = program(
+        """
+import gc, grpc, threading, time
 async def main():
     statuses = []
     async with holdfast.connect(A) as bus:
         await bus.create_topic("beside")
+        for _ in range(30):
+            threading.Thread(target=threading.Event().wait, daemon=True).start()
         for _ in range(20):
             publishing = bus.publish("beside", b"x")
             await asyncio.sleep(0)
             child = os.fork()
             if not child:
+                threading.Thread().start()
                 gc.collect()
                 time.sleep(0.1)
                 os._exit(0)
@@ -168,8 +172,60 @@ async def main():
             await publishing
     print(set(statuses))
 asyncio.run(main())
-""")
+""",
+        GRPC_VERBOSITY="ERROR",
+    )
     assert (done.stdout, done.stderr) == ("{0}\n", "")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("imports", ["holdfast.client, grpc", "grpc, holdfast.client"])
+def test_forks_can_use_the_channel_of_another_library(program: Program, imports: str) -> None:
+    done = program(f"""
+import {imports}, signal
+check = grpc.insecure_channel(A).unary_unary("/grpc.health.v1.Health/Check")
+with holdfast.connect_sync(A) as bus:
+    for _ in range(3):
+        bus.status()
+        if not os.fork():
+            signal.alarm(30)
+            check(b"", wait_for_ready=True)
+            bus.status()
+            os._exit(0)
+        print(os.wait()[1])
+""")
+    assert done.stdout == "0\n0\n0\n", done.stderr
+
+
+# -- gevent -----------------------------------------------------------------------------
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("preload", [True, False])
+def test_greenlets_publish_side_by_side(program: Program, endpoint: str, preload: bool) -> None:
+    steps = ["from gevent import monkey; monkey.patch_all()", "bus = holdfast.connect_sync(A, lazy=True)"]
+    topic = f"green-{preload}"
+    done = program(
+        "\n".join(steps[::-1] if preload else steps)
+        + f"""
+import gevent
+def publish():
+    bus.create_topic("{topic}", if_not_exists=True)
+    bus.publish("{topic}", b"x")
+    assert asyncio._get_running_loop() is None
+gevent.joinall([gevent.spawn(publish) for _ in range(50)], raise_error=True)
+# The replay ends only if another greenlet can publish while it waits.
+gevent.spawn(bus.publish, "{topic}", b"y")
+assert b"y" in (record.value for record in bus.replay("{topic}", follow=True))
+if not (child := os.fork()):
+    bus.publish("{topic}", b"child")
+    os._exit(0)
+os.waitpid(child, 0)
+bus.send("{topic}", b"z")
+"""
+    )
+    assert (done.returncode, done.stderr) == (0, "")
+    assert stored(endpoint, topic) == [b"child", *[b"x"] * 50, b"y", b"z"]
 
 
 # -- a client for each call -------------------------------------------------------------------
@@ -181,6 +237,7 @@ def test_a_client_for_each_call_leaves_nothing_behind(program: Program, kind: st
     """Not even garbage: gRPC would see the event loops of all clients so far, and keep them."""
     done = program(f"""
 import gc, threading
+from holdfast.client.process import poller
 async def publish():
     async with holdfast.connect(A) as bus:
         await bus.create_topic("each", if_not_exists=True)
@@ -195,9 +252,22 @@ def call():
 gc.disable()
 for _ in range(20):
     call()
-    for thread in threading.enumerate():
-        if thread is not threading.current_thread():
-            thread.join(30)  # gRPC's own ends a moment later
+    poller._Poller.latest.join(30)  # It ends a moment later.
+    assert not poller.is_running()
     assert threading.active_count() == 1, threading.enumerate()
+""")
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.slow
+def test_short_event_loops_beside_a_synchronous_client_log_nothing(program: Program) -> None:
+    done = program("""
+async def publish():
+    async with holdfast.connect(A) as bus:
+        await bus.publish("short", b"x")
+with holdfast.connect_sync(A) as bus:
+    bus.create_topic("short")
+    for _ in range(50):
+        asyncio.run(publish())
 """)
     assert (done.returncode, done.stderr) == (0, "")

@@ -39,6 +39,7 @@ from holdfast.client.model.types import (
     PublishSummary,
     Record,
 )
+from holdfast.client.process.green_threads import check_threads
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.common.target import FileName
 
@@ -268,6 +269,7 @@ class SyncClient(BlockingCalls):
     @like_method(Client.run)
     def run(self, *, grace: Duration = 30.0, signals: bool = True, **options: Any) -> None:
         """Run the handlers until a signal, or ``stop`` from any thread. See ``Client.run``."""
+        check_threads()
         grace = to_wait(grace, "grace")
         host, self._stopped = self._client._host, False
         host.check()

@@ -9,6 +9,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, wait
 from typing import Any, TypeVar, cast
 
+from holdfast.client.process.green_threads import uses_gevent
 from holdfast.errors import ClosedError
 
 _T = TypeVar("_T")
@@ -21,12 +22,19 @@ class LoopThread:
     """Runs coroutines for threads that have no loop. A daemon: it never keeps a program alive."""
 
     def __init__(self) -> None:
-        self._loop = _new_loop()
         #: What is handed over comes before the end, and is ended with it, or not at all. Its holder may be
         #: interrupted by a signal's handler that calls something, too.
         self._lock = threading.RLock()
         self._stopped = False
-        self._thread = threading.Thread(target=self._main, name="holdfast-client", daemon=True)
+        if uses_gevent():
+            from holdfast.client.process.green_loop import LoopGreenlet  # noqa: PLC0415  (It needs gevent.)
+
+            green = LoopGreenlet(self._main)
+            self._loop: asyncio.AbstractEventLoop = green.loop
+            self._thread: threading.Thread | LoopGreenlet = green
+        else:
+            self._loop = _new_loop()
+            self._thread = threading.Thread(target=self._main, name="holdfast-client", daemon=True)
         self._thread.start()
 
     @property
@@ -46,7 +54,7 @@ class LoopThread:
             SystemExit, KeyboardInterrupt: the work did: it is this thread that ends with it.
         """
         with self._lock:
-            if not self.running or threading.current_thread() is self._thread:
+            if not self.running or asyncio._get_running_loop() is self._loop:
                 work.close()
                 raise ClosedError("the client's thread has stopped, or would wait for itself")
             future = asyncio.run_coroutine_threadsafe(_outcome(work), self._loop)
@@ -68,7 +76,7 @@ class LoopThread:
 
     def try_run(self, work: Coroutine[Any, Any, None], seconds: float) -> bool:
         """Run, and wait for so many seconds at most; whether it has ended. Not on the loop's own thread."""
-        if not self.running or threading.current_thread() is self._thread:
+        if not self.running or asyncio._get_running_loop() is self._loop:
             work.close()
             return False
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
@@ -90,7 +98,8 @@ class LoopThread:
 
     def _main(self) -> None:
         loop = self._loop
-        asyncio.set_event_loop(loop)
+        if not uses_gevent():  # Greenlets may share this setting.
+            asyncio.set_event_loop(loop)
         try:
             loop.run_forever()
         finally:
@@ -98,7 +107,8 @@ class LoopThread:
             tasks = asyncio.all_tasks(loop)
             for task in tasks:
                 task.cancel()
-            loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
+            if tasks:
+                loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
             loop.run_until_complete(loop.shutdown_asyncgens())
             loop.close()
 

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from holdfast.client.blocking.loop_thread import LoopThread
 from holdfast.client.client import Client
 from holdfast.client.process.forking import FORKS
-from holdfast.client.process.green_threads import check_threads
+from holdfast.client.process.green_threads import check_threads, uses_gevent
 from holdfast.client.process.unsent_at_exit import LAST_SECONDS, exit_guard
 from holdfast.errors import ClosedError, HoldfastError, OverloadedError
 
@@ -45,7 +45,7 @@ class ThreadedClient:
         self.closed = False
         #: The thread is None in a lazy client and in a forked process, until the first call opens the client.
         self._thread: LoopThread | None = None
-        self._opening = threading.RLock()
+        self._opening_locks: dict[bool, threading.RLock] = {}
         self._open_error: HoldfastError | None = None
         self._handed: deque[_Sent] = deque()
         #: Records that found the client's buffer full, by topic. Only the loop's thread changes them.
@@ -55,6 +55,11 @@ class ThreadedClient:
         self._lost: Exception | None = None
 
     # -- life -------------------------------------------------------------------
+
+    @property
+    def _opening(self) -> threading.RLock:
+        # gunicorn applies gevent after it has loaded the program, and an earlier lock admits all greenlets.
+        return self._opening_locks.setdefault(uses_gevent(), threading.RLock())
 
     def open(self) -> LoopThread:
         """Find a broker, unless it is open.
@@ -69,7 +74,7 @@ class ThreadedClient:
             if self._open_error is not None and self._open_error is not earlier_error:
                 # Threads that waited for a failed attempt must not each add a timeout of their own.
                 raise self._open_error.copy()
-            check_threads()
+            check_threads(own_thread=True)
             thread = LoopThread()
             try:
                 thread.run(self.client.start())

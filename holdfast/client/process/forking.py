@@ -13,19 +13,19 @@ import contextlib
 import gc
 import logging
 import os
-import sys
 import threading
 import time
 from typing import Any, Protocol
 from weakref import WeakSet
 
+from holdfast.client.process import poller
 from holdfast.errors import FailedPreconditionError
 
 logger = logging.getLogger("holdfast.client.forking")
 
-#: gRPC's own handlers, looked up when it is imported. On by default, they are for synchronous channels alone,
-#: and end forks of a process with others by SIGSEGV.
+#: This variable turns off gRPC's own fork handlers, which other libraries' synchronous channels need.
 _SWITCH = "GRPC_ENABLE_FORK_SUPPORT"
+_HANDLERS = os.environ.get(_SWITCH, "1").lower() not in ("0", "false", "no")
 #: Names of gRPC's own threads.
 _THREADS = frozenset(("event_engine", "lifeguard", "grpc_global_tim", "grpc_shutdown"))
 #: For what a client that disconnects is at. Longer is no use: the process would seem to hang.
@@ -114,18 +114,19 @@ class Forks:
         if all(connection.loop in threads for connection in list(self._connections)):
             for client in clients:
                 client.disconnect(_DISCONNECT_SECONDS)
-            if _has_channels():
+            if poller.is_running():
                 gc.collect()  # a closed client may live on in a cycle of references
-            # Once only, when another library keeps gRPC running.
-            deadline = time.monotonic() + (0.0 if self._shared else _DISCONNECT_SECONDS)
-            while _runs() and time.monotonic() < deadline:
+            # If another library keeps gRPC's threads running, later forks wait only for the poller.
+            busy = poller.is_running if self._shared else _runs
+            deadline = time.monotonic() + _DISCONNECT_SECONDS
+            while busy() and time.monotonic() < deadline:
                 time.sleep(0.001)
-            self._shared = _runs() and not _has_channels()
-        self._running = _has_channels() if _HANDLERS else _runs()
-        if self._running and _HANDLERS:
+            self._shared = _runs() and not poller.is_running()
+        self._running = poller.is_running() if _HANDLERS else _runs()
+        if _HANDLERS and poller.is_ordinary():
             logger.warning(
-                "a process forks while a Holdfast client is open, and gRPC's fork handlers may end the new "
-                "one by SIGSEGV: set %s=0, or import holdfast before grpc",
+                "a process forks while asynchronous gRPC channels are open, and gRPC's fork handlers may "
+                "crash the child: set %s=0, or import holdfast.client before any channel is opened",
                 _SWITCH,
             )
 
@@ -155,17 +156,12 @@ class Forks:
             client.renew()
 
 
-def _has_channels() -> bool:
-    """Whether there are asynchronous channels, or remains of them: they share a thread."""
-    return any("_poll_wrapper" in thread.name for thread in threading.enumerate())
-
-
 def _runs() -> bool:
     """Whether gRPC has threads: its own end some milliseconds after the last channel.
 
     Only Linux tells of them.
     """
-    if _has_channels():
+    if poller.is_running():
         return True
     try:
         for number in os.listdir("/proc/self/task"):  # one may have ended meanwhile
@@ -177,20 +173,6 @@ def _runs() -> bool:
     return False
 
 
-def _switch_off_handlers() -> bool:
-    """Import gRPC without its fork handlers, unless somebody wants them; whether they are on."""
-    wanted = os.environ.get(_SWITCH)
-    if wanted is not None or "grpc" in sys.modules:
-        return (wanted or "1").lower() not in ("0", "false", "no")
-    os.environ[_SWITCH] = "0"
-    try:
-        import grpc  # noqa: F401, PLC0415  (it reads the variable now; programs started from here must not)
-    finally:
-        del os.environ[_SWITCH]
-    return False
-
-
-_HANDLERS = _switch_off_handlers()
 FORKS = Forks()
 
 if hasattr(os, "register_at_fork"):

@@ -109,11 +109,12 @@ async def test_replaced_threads_are_an_error_at_once(
 ) -> None:
     async with FakeCluster() as cluster:
         patched = [name]
+        monkeypatch.setitem(sys.modules, "gevent", SimpleNamespace(getcurrent=object))
         monkeypatch.setitem(sys.modules, module, SimpleNamespace(**{function: patched.__contains__}))
         with pytest.raises(FailedPreconditionError, match="thread=False"):
             await holdfast.connect(cluster.endpoints).start()
         with pytest.raises(FailedPreconditionError, match="thread=False"):
-            holdfast.connect_sync(cluster.endpoints)
+            holdfast.connect_sync(cluster.endpoints, lazy=module == "gevent.monkey").run()
         patched.clear()
         async with holdfast.connect(cluster.endpoints):
             pass

@@ -1,0 +1,112 @@
+"""Provides the thread on which gRPC waits for the events of all asynchronous channels.
+
+gRPC would start an ordinary thread, which fails in two ways. Under gevent it is a greenlet that never yields.
+And gRPC keeps a pointer into its stack: in a forked child, glibc reuses or unmaps that stack, while gRPC's
+fork handlers start threads that follow the pointer. glibc leaves a stack alone if the program allocated it.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import logging
+import os
+import sys
+import threading
+from collections.abc import Callable
+from importlib import import_module
+from typing import Any
+
+from holdfast.client.process.green_threads import original
+
+#: This is the name of the function that gRPC runs on the thread.
+_POLL = "_poll_wrapper"
+_STACK_BYTES = ctypes.c_size_t(8 << 20)
+
+
+class _Poller:
+    """Runs on a stack that survives a fork. gRPC has at most one poller at a time."""
+
+    latest: _Poller | None = None
+
+    def __init__(self, target: Callable[[], object]) -> None:
+        self.process = os.getpid()
+        self._target = target
+        self._alive = original("allocate_lock")()
+
+    def is_alive(self) -> bool:
+        return bool(self._alive.locked())
+
+    def join(self, timeout: float = -1) -> None:
+        if self._alive.acquire(timeout=timeout):
+            self._alive.release()
+
+    def _run(self) -> None:
+        try:
+            self._target()
+        finally:
+            del self._target  # It refers to all event loops that have used gRPC.
+            self._alive.release()
+
+    def start(self) -> None:
+        self._alive.acquire()
+        if sys.platform == "linux":
+            self._start_on_own_stack(_Poller.latest)
+        else:
+            original("start_new_thread")(self._run, ())
+        _Poller.latest = self
+
+    def _start_on_own_stack(self, earlier: _Poller | None) -> None:
+        libc = ctypes.CDLL(None)
+        libc.valloc.restype = ctypes.c_void_p
+        # Python must not own the stack, because the thread may outlive the interpreter.
+        self._stack: ctypes.c_void_p = ctypes.c_void_p(libc.valloc(_STACK_BYTES))
+        if not self._stack:
+            raise MemoryError
+        self._handle: ctypes.c_void_p = ctypes.c_void_p()
+        attributes = (ctypes.c_long * 32)()  # This is larger than any pthread_attr_t.
+        if code := (
+            libc.pthread_attr_init(attributes)
+            or libc.pthread_attr_setstack(attributes, self._stack, _STACK_BYTES)
+            or libc.pthread_create(ctypes.byref(self._handle), attributes, _RUN, ctypes.py_object(self))
+        ):
+            libc.free(self._stack)
+            raise OSError(code, f"cannot start gRPC's thread: {os.strerror(code)}")
+        if earlier is not None and earlier.process == self.process:
+            libc.pthread_join(earlier._handle, None)
+            libc.free(earlier._stack)
+
+
+_RUN = ctypes.CFUNCTYPE(ctypes.c_void_p, ctypes.py_object)(_Poller._run)
+
+
+class _Threading:
+    """Stands for the module ``threading`` inside gRPC, and changes only the poller's thread."""
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(threading, name)
+
+    def Thread(self, *arguments: Any, **options: Any) -> Any:
+        if getattr(options.get("target"), "__name__", "") == _POLL:
+            return _Poller(options["target"])
+        return threading.Thread(*arguments, **options)
+
+
+def is_ordinary() -> bool:
+    """Tell whether gRPC has a poller on an ordinary thread, which it started before this import."""
+    return any(_POLL in thread.name for thread in threading.enumerate())
+
+
+def is_running() -> bool:
+    """Tell whether this process has asynchronous channels, or remains of them."""
+    latest = _Poller.latest
+    return (latest is not None and latest.process == os.getpid() and latest.is_alive()) or is_ordinary()
+
+
+def _is_worth_logging(record: logging.LogRecord) -> bool:
+    """Drop the error that one loop logs when it gets the end of a cancelled call of another, closed loop."""
+    is_late = record.exc_info and str(record.exc_info[1]) == "Event loop is closed"
+    return not (is_late and "PollerCompletionQueue._handle_events" in str(record.msg))
+
+
+vars(import_module("grpc._cython.cygrpc"))["threading"] = _Threading()
+logging.getLogger("asyncio").addFilter(_is_worth_logging)
