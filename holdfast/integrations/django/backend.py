@@ -9,7 +9,6 @@ from dataclasses import fields
 from functools import cached_property, partial
 from typing import Any
 
-from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.utils import timezone
@@ -47,8 +46,8 @@ class Backend(BaseTaskBackend):
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         """Store a task, now or when the database's transaction commits, and return its ``TaskResult``."""
         self.validate_task(task)
-        if not may_import(task.module_path):
-            raise ImproperlyConfigured(f"workers run only tasks of INSTALLED_APPS, not {task.module_path}")
+        if "__main__" in task.module_path.split("."):
+            raise ImproperlyConfigured(f"workers cannot import {task.module_path}: move it out of the script")
         result = self.new_result(task, uuid.uuid4().hex, args, kwargs)
         call = {"id": result.id, "task": task.module_path, "args": result.args, "kwargs": result.kwargs}
         store = partial(self._store, result, json.dumps(call, allow_nan=False))
@@ -88,12 +87,6 @@ class Backend(BaseTaskBackend):
             at = timezone.make_aware(at, timezone.get_default_timezone())
         self.task_queues.put(result.task.queue_name, value, at=at, task_id=result.id)
         self.announce(signals.task_enqueued, result, enqueued_at=timezone.now())
-
-
-def may_import(path: str) -> bool:
-    """Tell whether a dotted path lies in an installed app, and not in a script that would run on import."""
-    module = path.rpartition(".")[0]
-    return "__main__" not in module and apps.get_containing_app_config(module) is not None
 
 
 def _after_commits(action: Callable[[], None]) -> None:

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import os
 import socket
+import sys
 import traceback
 from dataclasses import dataclass
 from datetime import datetime
+from inspect import getattr_static
 from typing import Any
 
+from django.apps import apps
 from django.db import close_old_connections, reset_queries
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
 from holdfast import Record, RejectRecord
-from holdfast.integrations.django.backend import Backend, may_import
+from holdfast.integrations.django.backend import Backend
 from holdfast.integrations.django.framework import base, signals
 
 
@@ -54,10 +57,18 @@ def add_handler(backend: Backend, queue: str, concurrency: int) -> None:
 
 
 def _find(path: str) -> Any:
-    """Import a task. An unknown name is retried, because a deployment may be about to add it."""
-    if not may_import(path):
-        raise ImportError(f"{path!r} is not in an installed app")
-    task = import_string(path)
+    """Find a task. An unknown name is retried, because a deployment may be about to add it."""
+    module, _, name = path.rpartition(".")
+    if "__main__" not in module and apps.get_containing_app_config(module) is not None:
+        task = import_string(path)
+    else:
+        # A record must not cause other imports, not even through a lazy module or a lazy object.
+        task = getattr_static(sys.modules.get(module), name, None)
+        if not issubclass(type(task), base.Task):
+            raise ImportError(
+                f"{path!r} is not a task of an installed app or of an imported module: "
+                "import its module in the method ready() of one of your apps"
+            )
     if not isinstance(task, base.Task):
         raise RejectRecord(f"{path!r} is not a task")
     return task

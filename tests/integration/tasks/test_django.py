@@ -7,7 +7,7 @@ from tests.waiting import eventually_sync
 
 
 @pytest.mark.slow
-def test_a_worker_runs_committed_tasks_and_nothing_else(bus, endpoint, tmp_path):
+def test_a_worker_runs_committed_tasks_and_nothing_else(bus, endpoint, tmp_path, capfd):
     def manage(*arguments):
         return running(endpoint, "django", *arguments, DJANGO_SETTINGS_MODULE="shop.settings")
 
@@ -15,7 +15,7 @@ def test_a_worker_runs_committed_tasks_and_nothing_else(bus, endpoint, tmp_path)
     with manage("shell", "-c", "import shop.enqueue") as process:
         assert process.wait(60) == 0
     bus.publish("tasks.default", "no JSON", key="text")
-    for name in ("os.mkdir", "shop.tasks.no_task", "shop.tasks.not_deployed"):
+    for name in ("os.mkdir", "this.s", "library.lazy", "shop.tasks.no_task", "shop.tasks.not_deployed"):
         call = {"id": "1", "task": name, "args": [str(tmp_path / "made")], "kwargs": {}}
         bus.publish("tasks.default", call, key=name)
 
@@ -33,6 +33,7 @@ def test_a_worker_runs_committed_tasks_and_nothing_else(bus, endpoint, tmp_path)
         "flaky: 1.0",
         "flaky: ZeroDivisionError",
         "greet: hello Zoë",
+        "index: indexed",
         "leave: SystemExit",
         "leave: SystemExit",
     ]
@@ -40,7 +41,10 @@ def test_a_worker_runs_committed_tasks_and_nothing_else(bus, endpoint, tmp_path)
         None: 2,
         b"text": 1,
         b"os.mkdir": 2,
+        b"this.s": 2,
+        b"library.lazy": 2,
         b"shop.tasks.no_task": 1,
         b"shop.tasks.not_deployed": 2,
     }
     assert not (tmp_path / "made").exists()
+    assert "Zen of Python" not in capfd.readouterr().out

@@ -1,9 +1,9 @@
 """Enqueues the tasks that ``test_django.py`` expects, and checks the errors that a project gets."""
 
 import asyncio
-import json
 from datetime import timedelta
 
+import library
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
@@ -13,7 +13,7 @@ from django.utils import timezone
 from holdfast.integrations.django import Backend
 from holdfast.integrations.django.framework import base
 
-from .tasks import add, flaky, greet, leave
+from .tasks import add, flaky, greet, leave, no_task
 
 with transaction.atomic():
     result = add.enqueue(1, b=2)
@@ -28,11 +28,13 @@ add.using(run_after=timezone.now() + timedelta(days=1)).enqueue("to", "morrow")
 asyncio.run(greet.aenqueue("Zoë"))
 flaky.enqueue()
 leave.enqueue()
+library.index.enqueue()
 
 with pytest.raises(Exception, match="does not support setting priority"):
     add.using(priority=1)
-with pytest.raises(ImproperlyConfigured, match="INSTALLED_APPS"):
-    base.task(json.dumps).enqueue(1)
+no_task.__module__ = "__main__"
+with pytest.raises(ImproperlyConfigured, match="out of the script"):
+    base.task(no_task).enqueue()
 with pytest.raises(ImproperlyConfigured, match="adress"):
     Backend("default", {"OPTIONS": {"adress": ""}})
 with pytest.raises(CommandError, match="unknown queue 'post'"):
