@@ -91,18 +91,18 @@ class TaskQueues:
         names = (topic.name for topic in self.bus.topics() if topic.name.startswith(prefix))
         return [name for name in names if not _RESERVED.fullmatch(name.removeprefix(prefix))]
 
-    def ensure_topic(self, name: str, **settings: Any) -> TopicInfo:
+    def ensure_topic(self, name: str, timeout: float | None = None, **settings: Any) -> TopicInfo:
         """Return a topic, and create it only if it is missing, because that needs ``manage``."""
         try:
-            return self.bus.topic(name)
+            return self.bus.topic(name, timeout=timeout)
         except UnknownTopicError:
             return self.bus.create_topic(name, partitions=1, if_not_exists=True, **settings)
 
-    def declare(self, queue: str) -> str:
+    def declare(self, queue: str, timeout: float | None = None) -> str:
         """Create a queue if it is missing, warn if its tasks are about to expire, and return its topic."""
         name = self.topic(queue)
         if time.monotonic() >= self._next_check.get(name, 0.0):
-            topic = self.ensure_topic(name, retention_ms=self.options.retention_ms)
+            topic = self.ensure_topic(name, timeout, retention_ms=self.options.retention_ms)
             # A publisher needs no permission on the group. Without one, it leaves the group to the workers.
             with suppress(PermissionDeniedError):
                 self._check_age(topic)
@@ -129,13 +129,23 @@ class TaskQueues:
             logger.warning("queue %s %s; set the option 'retention' to confirm or change this", name, effect)
         return name
 
-    def put(self, queue: str, value: str, *, at: datetime | None = None, task_id: str | None = None) -> None:
+    def put(
+        self,
+        queue: str,
+        value: str,
+        *,
+        at: datetime | None = None,
+        task_id: str | None = None,
+        timeout: float | None = None,
+    ) -> None:
         """Store a task durably. If it is due later, ``cancel`` can remove it by its id until then."""
-        topic = self.declare(queue)
+        topic = self.declare(queue, timeout)
         if at is not None and at.timestamp() > time.time():
-            self.bus.publish_later(topic, value, at=at, name=valid_name(task_id) if task_id else None)
+            self.bus.publish_later(
+                topic, value, at=at, name=valid_name(task_id) if task_id else None, timeout=timeout
+            )
         else:
-            self.bus.publish(topic, value)
+            self.bus.publish(topic, value, timeout=timeout)
 
     def cancel(self, topic: str, task_ids: Sequence[str]) -> None:
         """Remove those of these tasks that are not due yet."""

@@ -20,14 +20,17 @@ def _prepare_worker(sender: Any, **_: Any) -> None:
     """Stop a worker whose settings cannot work. Celery ignores a receiver's errors, except ``SystemExit``."""
     from celery.worker.consumer import Mingle  # noqa: PLC0415  (Publishers need not load the worker.)
 
+    from holdfast.integrations.celery.worker import WorkerStep  # noqa: PLC0415
+
     if not str(sender.app.conf.broker_read_url).startswith("holdfast:"):
         return
-    if any(name in str(sender.pool_cls) for name in ("gevent", "eventlet")):
-        raise SystemExit("Holdfast does not support the pools gevent and eventlet: use --pool threads")
+    if "eventlet" in str(sender.pool_cls):
+        raise SystemExit("Holdfast does not support the pool eventlet: use --pool gevent or --pool threads")
     if str(sender.app.backend_cls or sender.app.conf.result_backend).partition(":")[0] == "rpc":
         raise SystemExit(NO_RPC_RESULTS)
     # In this step, a new worker learns from the others which tasks are revoked.
     Mingle.compatible_transports.add(Transport.driver_type)
+    sender.app.steps["consumer"].add(WorkerStep)
 
 
 TRANSPORT_ALIASES["holdfast"] = f"{__name__}:Transport"

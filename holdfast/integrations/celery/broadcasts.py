@@ -7,10 +7,13 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable
+import uuid
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from datetime import timedelta
 
 from holdfast import Record, SyncClient, TopicInfo
+from holdfast.errors import RecordTooLargeError, UnknownTopicError
 from holdfast.integrations.celery.readers import Reader
 from holdfast.integrations.task_queues import TaskQueues, logger, valid_name
 
@@ -18,6 +21,12 @@ _RETENTION = timedelta(minutes=5)
 _MAX_BUFFERED = 100_000
 #: An error makes Celery reconnect and give up its running tasks, so a replay waits out long outages.
 _PATIENCE = timedelta(days=1)
+#: Celery's greetings and replies can exceed a record's limit. Their parts have this header, with the value
+#: "ID NUMBER COUNT". JSON is ASCII here, so a character is a byte.
+_PART = "celery-part"
+_PART_BYTES = 1_000_000
+_MAX_PARTS = 64
+_MAX_INCOMPLETE = 256
 
 
 class TemporaryQueue(Reader):
@@ -52,11 +61,34 @@ class Broadcasts:
         self._topics: dict[str, str] = {}
         self.temporary: dict[str, TemporaryQueue] = {}
 
-    def publish(self, exchange: str, routing_key: str, value: str) -> None:
+    def exists(self, exchange: str) -> bool:
+        """Tell whether any process has used an exchange for broadcasts."""
+        if exchange not in self._topics:
+            with suppress(UnknownTopicError):
+                self._topics[exchange] = self._queues.bus.topic(self._name(exchange)).name
+        return exchange in self._topics
+
+    def publish(self, exchange: str, routing_key: str, value: str, timeout: float | None = None) -> None:
         """Send a message to the matching temporary queues of all processes."""
         if exchange not in self._topics:
             self._topics[exchange] = self._ensure_topic(exchange).name
-        self._queues.bus.publish(self._topics[exchange], value, key=routing_key or None)
+        parts = [value[at : at + _PART_BYTES] for at in range(0, len(value), _PART_BYTES)]
+        if len(parts) > _MAX_PARTS:
+            raise RecordTooLargeError(f"a broadcast has {len(value):,} bytes: send at most {_MAX_PARTS} MB")
+        topic, name = self._topics[exchange], uuid.uuid4().hex
+        for number, part in enumerate(parts):
+            headers = {_PART: f"{name} {number} {len(parts)}"} if len(parts) > 1 else None
+            self._queues.bus.publish(topic, part, routing_key or None, headers=headers, timeout=timeout)
+
+    def publish_many(self, exchange: str, keys: Sequence[str], values: Sequence[str]) -> None:
+        """Send several messages in order."""
+        # An outage stops this call, so that no unsent record delays the exit of the process.
+        topic = self._ensure_topic(exchange).name
+        if max(map(len, values)) <= _PART_BYTES:
+            self._queues.bus.publish_many(topic, values, keys)
+        else:
+            for key, value in zip(keys, values, strict=True):
+                self.publish(exchange, key, value)
 
     def bind(self, queue: str, exchange: str, binding_key: str, matches: Callable[[str], bool]) -> None:
         """Collect an exchange's messages from now on."""
@@ -74,9 +106,30 @@ class Broadcasts:
         for queue in list(self.temporary):
             self.delete(queue)
 
+    def _name(self, exchange: str) -> str:
+        return f"{self._queues.options.prefix}exchange.{valid_name(exchange)}"
+
     def _ensure_topic(self, exchange: str) -> TopicInfo:
-        name = f"{self._queues.options.prefix}exchange.{valid_name(exchange)}"
-        return self._queues.ensure_topic(name, retention_ms=_RETENTION)
+        return self._queues.ensure_topic(self._name(exchange), retention_ms=_RETENTION)
+
+
+def _joined(records: Iterable[Record]) -> Iterator[Record]:
+    """Yield whole messages. A message whose first part precedes the replay is not meant for its listeners."""
+    incomplete: dict[str, list[bytes]] = {}
+    for record in records:
+        match (record.header_text(_PART) or "").split():
+            case [name, "0", _]:
+                incomplete[name] = [record.value]
+                if len(incomplete) > _MAX_INCOMPLETE:
+                    logger.warning("dropping a message of %s whose last part has not come", record.topic)
+                    del incomplete[next(iter(incomplete))]
+            case [name, _, count]:
+                if parts := incomplete.get(name):
+                    parts.append(record.value)
+                    if str(len(parts)) == count or len(parts) == _MAX_PARTS:
+                        yield record._replace(value=b"".join(incomplete.pop(name)))
+            case _:
+                yield record
 
 
 class _Replays:
@@ -108,7 +161,8 @@ class _Replays:
         key = bus, topic.name
         ends = {part.partition: part.end_offset for part in topic.partition_info}
         try:
-            for record in bus.replay(topic.name, start=ends or "earliest", follow=True, timeout=_PATIENCE):
+            records = bus.replay(topic.name, start=ends or "earliest", follow=True, timeout=_PATIENCE)
+            for record in _joined(records):
                 with self._lock:
                     if not self._listeners[key]:
                         del self._listeners[key]

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
+from itertools import groupby
 from typing import Any, Literal, NamedTuple
 
 from kombu import serialization
@@ -18,13 +19,16 @@ from holdfast import Nack, Received, Record
 from holdfast.errors import ConfigurationError, PermissionDeniedError, UnknownGroupError
 from holdfast.integrations.celery.bindings import Binding, Bindings
 from holdfast.integrations.celery.broadcasts import Broadcasts
-from holdfast.integrations.celery.readers import QueueReader, Reader
+from holdfast.integrations.celery.events import Event, EventSender
+from holdfast.integrations.celery.prefetch import Prefetch
+from holdfast.integrations.celery.readers import QueueReader, Reader, close_readers
 from holdfast.integrations.task_queues import TaskQueues, logger
 
 NO_RPC_RESULTS = (
     "Holdfast does not support the result backend rpc://, which needs a queue for each client: "
     "keep results in a database or in Redis"
 )
+REJECTED = "rejected by Celery; see the worker's log"
 #: The result backend rpc:// names each reply queue with a UUID.
 _RPC_QUEUE = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 #: The exchanges and queues of remote control have names with this ending.
@@ -52,6 +56,11 @@ class Channel(virtual.Channel):
         self._readers: dict[str, QueueReader] = {}
         self._unacked: dict[str, Record | Received] = {}
         self._short_lived: set[str] = set()
+        self._undeclared: dict[str, str | None] = {}
+        self._events: EventSender | None = None
+        self._prefetch = Prefetch(self._readers, connection.wake)
+        #: A worker sets this to the size of its pool.
+        self.concurrency: int | None = None
 
     def close(self) -> None:
         if not self.closed and not self.connection.inherited:
@@ -59,11 +68,17 @@ class Channel(virtual.Channel):
                 self.basic_cancel(tag)
             for tag in list(self._unacked):
                 self._settle(tag, "release")
-            for reader in self._readers.values():
-                reader.close()
+            if self._events is not None:
+                self._events.close()
+            self._prefetch.close()
+            close_readers(self._readers.values())
         super().close()
 
     # -- queues --------------------------------------------------------------------
+
+    def queue_declare(self, *args: Any, **options: Any) -> Any:
+        with self.connection.one_deadline():
+            return super().queue_declare(*args, **options)
 
     def _new_queue(self, queue: str, auto_delete: bool = False, exclusive: bool = False, **_: Any) -> None:
         if auto_delete and _RPC_QUEUE.fullmatch(queue):
@@ -86,7 +101,7 @@ class Channel(virtual.Channel):
     def queue_unbind(
         self, queue: str, exchange: str = "", routing_key: str = "", *args: Any, **options: Any
     ) -> None:
-        self._bindings.store(Binding(exchange, routing_key, queue), bound=False)
+        self._bindings.store(Binding(exchange, routing_key, queue), "")
         super().queue_unbind(queue, exchange, routing_key, *args, **options)
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:
@@ -119,6 +134,18 @@ class Channel(virtual.Channel):
         self._queues.cancel(topic, delayed)
         return size + len(delayed)
 
+    def typeof(self, exchange: str, default: str = "direct") -> Any:
+        # Publishers need not declare an exchange, and Celery never declares that of a Broadcast queue.
+        if exchange and exchange not in self.state.exchanges and not exchange.endswith(_CONTROL):
+            default = self._undeclared.get(exchange) or self._find_type(exchange) or default
+        return super().typeof(exchange, default)
+
+    def _find_type(self, exchange: str) -> str | None:
+        kind = self._bindings.type_of(exchange) or ("fanout" if self._broadcasts.exists(exchange) else None)
+        if kind not in (None, "direct"):
+            self._undeclared[exchange] = kind
+        return kind
+
     def _has_broadcasts(self, exchange: str) -> bool:
         return self.typeof(exchange).type != "direct" or exchange.endswith(_CONTROL)
 
@@ -131,7 +158,15 @@ class Channel(virtual.Channel):
         # Text stays readable in the console and in dead letters.
         return (body, "utf-8") if isinstance(body, str) else super().encode_body(body, encoding)
 
-    def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_: Any) -> None:
+    def basic_publish(
+        self, message: dict[str, Any], exchange: str, routing_key: str, timeout: float | None = None, **_: Any
+    ) -> None:
+        with self.connection.one_deadline():
+            self._publish(message, exchange, routing_key, timeout or None)
+
+    def _publish(
+        self, message: dict[str, Any], exchange: str, routing_key: str, timeout: float | None
+    ) -> None:
         headers, kind = message["headers"], self.typeof(exchange).type
         is_task = "task" in headers
         _warn_of_ignored(message["properties"], is_task)
@@ -139,9 +174,13 @@ class Channel(virtual.Channel):
             self._cancel_revoked(message)
         self._inplace_augment_message(message, exchange, routing_key)
         value = json.dumps(message)
+        if self.connection.carries_events and not self.connection.inherited:
+            self._events = self._events or EventSender(self._publish_events)
+            self._events.send((exchange, routing_key, value))
+            return
         queues = self._route(exchange, routing_key)
         if kind == "fanout" or (exchange and not is_task and self._has_broadcasts(exchange)):
-            self._broadcasts.publish(exchange, routing_key, value)
+            self._broadcasts.publish(exchange, routing_key, value, timeout)
         elif not (queues := queues or self._route(exchange, routing_key, fresh=True)):
             problem = f"no queue is bound to exchange {exchange!r} with routing key {routing_key!r}"
             if is_task:
@@ -150,7 +189,15 @@ class Channel(virtual.Channel):
         # A chord waits until a worker has seen each of its tasks, so a revocation must not remove those.
         task_id = str(headers.get("id", "")) if is_task and not headers.get("group") else None
         for queue in queues:
-            self._queues.put(queue, value, at=_due_time(headers), task_id=task_id)
+            self._queues.put(queue, value, at=_due_time(headers), task_id=task_id, timeout=timeout)
+
+    def _publish_events(self, events: list[Event]) -> None:
+        for exchange, run in groupby(events, lambda event: event[0]):
+            _, keys, values = zip(*run, strict=True)
+            self._broadcasts.publish_many(exchange, keys, values)
+            for key, value in zip(keys, values, strict=True):
+                for queue in self._route(exchange, key):
+                    self._queues.put(queue, value)
 
     def _route(self, exchange: str, routing_key: str, *, fresh: bool = False) -> set[str]:
         """Return the stored queues that get a message."""
@@ -184,6 +231,8 @@ class Channel(virtual.Channel):
         super().basic_qos(prefetch_size, prefetch_count, apply_global)
         for reader in self._readers.values():
             reader.set_prefetch(prefetch_count)
+        self._prefetch.limit = prefetch_count
+        self.connection.wake()
 
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Callable[[Any], object], consumer_tag: str, **_: Any
@@ -195,12 +244,16 @@ class Channel(virtual.Channel):
     def _join(self, queue: str) -> QueueReader:
         for binding in self._own_bindings():
             if binding.queue == queue:
-                self._bindings.store(binding, bound=True)
+                self._bindings.store(binding, self.typeof(binding.exchange).type)
         if queue in self._readers:
-            self._readers[queue].resume()
+            self._readers[queue].resume("cancelled")
         else:
             group, prefetch = self._queues.prepare_worker(queue), self.qos.prefetch_count
-            self._readers[queue] = QueueReader(self._queues.bus, group, prefetch, self.connection.wake)
+            self._readers[queue] = QueueReader(
+                self._queues.bus, group, prefetch, self.connection.wake, concurrency=self.concurrency
+            )
+            if len(self._readers) == 2:
+                self._prefetch.watch()
         return self._readers[queue]
 
     def basic_cancel(self, consumer_tag: str) -> None:
@@ -208,14 +261,20 @@ class Channel(virtual.Channel):
             return
         reader = self.consumers.pop(consumer_tag).reader
         if isinstance(reader, QueueReader) and all(it.reader is not reader for it in self.consumers.values()):
-            reader.pause()
+            reader.pause("cancelled")
 
-    def deliver_next(self, consumer_tag: str) -> bool:
-        """Call a consumer with its next message, and return whether there was one."""
-        reader, no_ack, callback = self.consumers[consumer_tag]
-        if message := self._next_message(reader.take, no_ack):
-            callback(message)
-        return message is not None
+    def deliver_next(self) -> bool:
+        """Call a consumer with its next message, and return whether there was one. Consumers take turns."""
+        admitted = self._prefetch.admits()
+        for tag, (reader, no_ack, callback) in list(self.consumers.items()):
+            counts = isinstance(reader, QueueReader) and not no_ack
+            if (admitted or not counts) and (message := self._next_message(reader.take, no_ack)):
+                self.consumers[tag] = self.consumers.pop(tag)
+                if counts:
+                    self._prefetch.taken(message.delivery_tag)
+                callback(message)
+                return True
+        return False
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
         if queue in self._broadcasts.temporary:
@@ -254,22 +313,23 @@ class Channel(virtual.Channel):
         if requeue:
             self._settle(delivery_tag, "retry", "requeued by Celery; see the worker's log")
         else:
-            self._settle(delivery_tag, "reject", "rejected by Celery; see the worker's log")
+            self._settle(delivery_tag, "reject", REJECTED)
 
     def basic_recover(self, requeue: bool = False) -> None:
         for tag in list(self._unacked):
             self.basic_reject(tag, requeue=True)
 
     def _settle(self, tag: str, how: Literal["ack", "retry", "reject", "release"], error: str = "") -> None:
+        self._prefetch.settled(tag)
         match self._unacked.pop(tag, None), how:
             case Received(token=token), _:
-                nacks = [] if how == "ack" else [Nack(token, error, how, 0 if how == "retry" else None)]
+                nacks = [] if how == "ack" else [Nack(token, error, how)]
                 for refusal in self._queues.bus.settle([] if nacks else [token], nacks=nacks).values():
                     logger.warning("a message will be delivered again: %s", refusal)
             case Record() as record, "ack":
                 record.ack()
             case Record() as record, "retry":
-                record.nack(0, error)
+                record.nack(error=error)
             case Record() as record, "reject":
                 record.reject(error)
             case Record() as record, "release":

@@ -3,15 +3,25 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from typing import Literal
 
-from holdfast import Lost, Record, SubscriptionEvent, SyncClient
+from holdfast import Assigned, Disconnected, GroupDefinition, Lost, Record, SubscriptionEvent, SyncClient
 from holdfast.errors import HoldfastError
 from holdfast.integrations.task_queues import logger
 
 #: This replaces an unlimited prefetch count. It is also the brokers' maximum concurrency of a member.
 _MAX_PREFETCH = 10_000
+#: Elections and forks interrupt a member for less than this time.
+_OUTAGE_SECONDS = 5.0
+#: Closing waits so long for durable acknowledgements, and then so long for the members to leave.
+_SETTLE_SECONDS = 10.0
+_LEAVE_SECONDS = 2.0
+
+_Reason = Literal["cancelled", "full"]
 
 
 class Reader:
@@ -26,7 +36,10 @@ class Reader:
         """Return the next record if there is one, or raise the error of the reading thread."""
         if self._error is not None:
             raise self._error
-        return self._records.popleft() if self._records else None
+        # Another thread may give the records back at any time.
+        with suppress(IndexError):
+            return self._records.popleft()
+        return None
 
     def fail(self, error: Exception) -> None:
         """Make ``take`` raise an error."""
@@ -37,41 +50,87 @@ class Reader:
 class QueueReader(Reader):
     """Reads a queue as a member of its group. The client renews the leases of unacknowledged tasks."""
 
-    def __init__(self, bus: SyncClient, group: str, prefetch: int, wake: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        bus: SyncClient,
+        group: str,
+        prefetch: int,
+        wake: Callable[[], None],
+        *,
+        concurrency: int | None = 1,
+        definition: GroupDefinition | None = None,
+    ) -> None:
         super().__init__(wake)
         self._group = group
-        self._paused = False
+        self._paused: set[_Reason] = set()
         self._lock = threading.Lock()
-        count = _limited(prefetch)
-        # Celery may be running any of the prefetched tasks when its process dies.
+        self.away_since: float | None = None
+        self._outage_logged = False
         self._member = bus.join(
-            group, max_in_flight=count, concurrency=count, give_up_after=None, on_event=_log_lost
+            group,
+            definition,
+            max_in_flight=_limited(prefetch),
+            # If the process dies, this many tasks lose an attempt. Without a pool, all may be running.
+            concurrency=_limited(concurrency or prefetch),
+            give_up_after=None,
+            on_event=self._log,
         )
         threading.Thread(target=self._read, name=f"holdfast {group}", daemon=True).start()
+
+    @property
+    def buffered(self) -> int:
+        """Return the number of tasks that wait for kombu's thread."""
+        return len(self._records)
 
     def set_prefetch(self, prefetch: int) -> None:
         """Change the number of tasks that may be unacknowledged."""
         self._member.set_max_in_flight(_limited(prefetch))
 
-    def pause(self) -> None:
+    def pause(self, reason: _Reason) -> None:
         """Give the buffered tasks to other workers. Running tasks can still be acknowledged."""
         with self._lock:
-            self._paused = True
+            self._paused.add(reason)
             self._member.pause()
-            while self._records:
-                self._records.popleft().release()
+            with suppress(IndexError):
+                while True:
+                    self._records.popleft().release()
 
-    def resume(self) -> None:
-        """Take tasks again."""
-        self._paused = False
-        self._member.resume()
+    def resume(self, reason: _Reason) -> None:
+        """Take tasks again, unless the reader is also paused for another reason."""
+        with self._lock:
+            self._paused.discard(reason)
+            if not self._paused:
+                self._member.resume()
 
-    def close(self) -> None:
-        """Wait until the acknowledgements are durable, and leave the group."""
+    def close(self, deadline: float) -> threading.Thread:
+        """Wait until the acknowledgements are durable, and return the thread that leaves the group."""
+        self.pause("cancelled")
+        try:
+            self._member.settled(max(deadline - time.monotonic(), 0.1))
+        except HoldfastError as error:
+            logger.warning("finished tasks of queue %s may run again: %s", self._group, error)
+        leaving = threading.Thread(target=self._leave, daemon=True)
+        leaving.start()
+        return leaving
+
+    def _leave(self) -> None:
         try:
             self._member.close()
         except HoldfastError as error:
-            logger.warning("finished tasks of queue %s may run again: %s", self._group, error)
+            logger.debug("the brokers did not confirm the leave from %s: %s", self._group, error)
+
+    def _log(self, event: SubscriptionEvent) -> None:
+        if isinstance(event, Lost):
+            logger.warning("the brokers took back task %s@%d, so it may run twice", event.topic, event.offset)
+        elif isinstance(event, Disconnected):
+            self.away_since = self.away_since or time.monotonic()
+            if not self._outage_logged and time.monotonic() - self.away_since >= _OUTAGE_SECONDS:
+                self._outage_logged = True
+                logger.warning("cannot read queue %s, and trying again: %s", self._group, event.error)
+        elif isinstance(event, Assigned):
+            if self._outage_logged:
+                logger.warning("reading queue %s again", self._group)
+            self.away_since, self._outage_logged = None, False
 
     def _read(self) -> None:
         try:
@@ -90,6 +149,11 @@ def _limited(prefetch: int) -> int:
     return min(prefetch or _MAX_PREFETCH, _MAX_PREFETCH)
 
 
-def _log_lost(event: SubscriptionEvent) -> None:
-    if isinstance(event, Lost):
-        logger.warning("the brokers took back task %s@%d, so it may run twice", event.topic, event.offset)
+def close_readers(readers: Collection[QueueReader]) -> None:
+    """Close readers within one deadline, because an outage would hold up each of them."""
+    deadline = time.monotonic() + _SETTLE_SECONDS
+    threads = [reader.close(deadline) for reader in readers]
+    deadline = time.monotonic() + _LEAVE_SECONDS
+    for reader, thread in zip(readers, threads, strict=True):
+        if reader.away_since is None:
+            thread.join(max(deadline - time.monotonic(), 0))

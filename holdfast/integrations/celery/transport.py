@@ -8,8 +8,10 @@ import re
 import socket
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from kombu.transport import virtual
 
@@ -18,6 +20,21 @@ from holdfast.integrations.celery.bindings import Bindings
 from holdfast.integrations.celery.broadcasts import Broadcasts
 from holdfast.integrations.celery.channel import Channel
 from holdfast.integrations.task_queues import QueueOptions, TaskQueues
+
+#: A publish waits this long, like the client's other calls. Web servers often end a request after 30 seconds.
+_DELIVERY_SECONDS = 10.0
+#: The client raises these errors only after it has retried until its deadline.
+_EXHAUSTED = (
+    errors.DeadlineExceededError,
+    errors.NotDeliveredError,
+    errors.OutcomeUnknownError,
+    errors.OverloadedError,
+    errors.UnavailableError,
+)
+#: Celery's default policy makes all its retries within this time.
+_RETRIES_SECONDS = 1.0
+#: This holds the URL, time and error of each connection's last failure. kombu replaces a failed transport.
+_failures: WeakKeyDictionary[Any, tuple[str, float, errors.HoldfastError]] = WeakKeyDictionary()
 
 
 class Transport(virtual.Transport):
@@ -34,14 +51,10 @@ class Transport(virtual.Transport):
     # After these errors, Celery connects again and declares its queues again.
     connection_errors = (
         *virtual.Transport.connection_errors,
-        errors.DeadlineExceededError,
+        *_EXHAUSTED,
         errors.HistoryChangedError,
-        errors.NotDeliveredError,
         errors.OffsetOutOfRangeError,
-        errors.OutcomeUnknownError,
-        errors.OverloadedError,
         errors.StorageFullError,
-        errors.UnavailableError,
         errors.UnknownGroupError,
         errors.UnknownTopicError,
     )
@@ -53,6 +66,8 @@ class Transport(virtual.Transport):
         #: The worker's event loop, the socket that it watches, and the socket that wakes it.
         self._loop: tuple[Any, socket.socket, socket.socket] | None = None
         self._turn = 0
+        #: A worker sets this for the connection of its heartbeats and events.
+        self.carries_events = False
 
     @property
     def inherited(self) -> bool:
@@ -68,10 +83,26 @@ class Transport(virtual.Transport):
 
     def establish_connection(self) -> Any:
         self._pid = os.getpid()
-        self.queues = TaskQueues(_options_of(self.client))
+        if self.client in _failures:
+            url, failed_at, error = _failures[self.client]
+            if url == self.client.hostname and time.monotonic() < failed_at + _RETRIES_SECONDS:
+                raise error.copy()
+        with self.one_deadline():
+            self.queues = TaskQueues(_options_of(self.client))
+            # Health checks rely on this call, because the shared client may have connected long ago.
+            self.queues.bus.status()
         self.bindings = Bindings(self.queues)
         self.broadcasts = Broadcasts(self.queues, self.wake)
         return super().establish_connection()
+
+    @contextmanager
+    def one_deadline(self) -> Iterator[None]:
+        """Remember a failure, so that kombu's immediate retries do not each wait for another deadline."""
+        try:
+            yield
+        except _EXHAUSTED as error:
+            _failures[self.client] = self.client.hostname, time.monotonic(), error.copy()
+            raise
 
     def close_connection(self, connection: Any) -> None:
         if self.inherited:
@@ -116,13 +147,11 @@ class Transport(virtual.Transport):
                 self.wake()
 
     def _deliver_one(self) -> bool:
-        """Pass a message to its consumer, and return whether there was one. Consumers take turns."""
+        """Pass a message to its consumer, and return whether there was one. Channels take turns."""
         self._ready.clear()
-        consumers = [(channel, tag) for channel in self.channels for tag in channel.consumers]
-        for _ in consumers:
-            self._turn = (self._turn + 1) % len(consumers)
-            channel, tag = consumers[self._turn]
-            if channel.deliver_next(tag):
+        for _ in self.channels:
+            self._turn = (self._turn + 1) % len(self.channels)
+            if self.channels[self._turn].deliver_next():
                 return True
         return False
 
@@ -160,5 +189,5 @@ def _options_of(connection: Any) -> QueueOptions:
         prefix=given.get("prefix", "celery."),
         attempts=given.get("attempts"),
         retention=given.get("retention"),
-        client=client,
+        client={"delivery_timeout": _DELIVERY_SECONDS, **client},
     )

@@ -39,4 +39,5 @@ def make_app(address, folder, **options):
 
 
 if "TASK_FOLDER" in os.environ:
-    app = make_app(os.environ["HOLDFAST_ENDPOINTS"], os.environ["TASK_FOLDER"])
+    attempts = int(os.environ.get("TASK_ATTEMPTS", "3"))
+    app = make_app(os.environ["HOLDFAST_ENDPOINTS"], os.environ["TASK_FOLDER"], attempts=attempts)

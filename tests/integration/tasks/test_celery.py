@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import threading
 import uuid
 from dataclasses import replace
 from datetime import timedelta
@@ -10,10 +11,13 @@ from types import SimpleNamespace
 import pytest
 from celery.signals import worker_init
 from kombu import Connection, Exchange, Queue
+from kombu.common import Broadcast
+from kombu.exceptions import OperationalError
 
 import holdfast
 from holdfast.chaos.processes import LocalCluster
-from holdfast.errors import ConfigurationError, PermissionDeniedError
+from holdfast.errors import ConfigurationError, NotDeliveredError, PermissionDeniedError, UnavailableError
+from holdfast.integrations.celery import readers, transport
 from holdfast.integrations.task_queues import QueueOptions, TaskQueues
 from tests.integration.tasks.celery_app import make_app
 from tests.integration.tasks.conftest import waiting
@@ -51,6 +55,7 @@ def test_a_revoked_task_of_a_chord_still_reaches_a_worker(app, bus, prefix):
     assert len(bus.delayed(f"{prefix}celery")) == 1
 
 
+@pytest.mark.slow
 def test_a_requeued_task_is_marked_and_becomes_a_dead_letter_that_can_be_redriven(app, queue, bus, prefix):
     sent = app.send_task("total")
     for redelivered in (False, True, True):
@@ -88,6 +93,102 @@ def test_prefetch_can_grow_and_a_cancelled_consumer_keeps_only_what_it_took(app,
     returned.append(queue.get(timeout=30))
     assert {message.headers["id"] for message in returned} == {ids[1], ids[3]}
     assert not any(message.delivery_info["redelivered"] for message in returned)
+
+
+@pytest.mark.parametrize("block", [True, False])
+def test_a_requeued_task_waits_for_the_delay_of_its_group(app, queue, bus, prefix, block):
+    name = f"{prefix}celery"
+    bus.put_group(name, replace(bus.group(name).definition, retry=holdfast.Retry(initial=3600, maximum=3600)))
+    for _ in range(4):
+        sent = app.send_task("total")
+        message = queue.get(block, timeout=30)
+        assert message.headers["id"] == sent.id
+        message.requeue()
+
+
+@pytest.mark.slow
+def test_one_prefetch_limit_covers_all_queues_and_the_surplus_goes_back(app):
+    for name in "abc":
+        app.send_task("total", queue=name)
+    held = []
+    with app.connection() as connection, app.connection() as other:
+        connection.Consumer([Queue(it) for it in "abc"], on_message=held.append, prefetch_count=1).consume()
+        connection.drain_events(timeout=30)
+        with pytest.raises(TimeoutError):
+            connection.drain_events(timeout=0.1)
+        for name in set("abc") - {held[0].delivery_info["routing_key"]}:
+            assert not other.SimpleQueue(name).get(timeout=30).delivery_info["redelivered"]
+        other.close()
+        for _ in range(2):
+            held[-1].ack()
+            connection.drain_events(timeout=30)
+    assert {message.delivery_info["routing_key"] for message in held} == set("abc")
+
+
+def test_a_task_reaches_exchanges_that_its_publisher_has_not_declared(app):
+    with app.connection() as connection:
+        for entity in (Broadcast("all"), Queue("videos", Exchange("media", "topic"), "video.*")):
+            queue = connection.SimpleQueue(entity)
+            queue.consumer.consume()
+            sent = app.send_task("total", exchange=entity.exchange.name, routing_key="video.cut", declare=[])
+            assert queue.get(timeout=30).headers["id"] == sent.id
+
+
+def test_a_broadcast_may_be_larger_than_a_record(app):
+    with app.connection() as connection:
+        queue = connection.SimpleQueue(Broadcast("all"))
+        queue.put(text := "é-" * 400_000)
+        assert queue.get(timeout=30).payload == text
+
+
+def test_a_publish_waits_for_one_deadline_and_a_new_connection_asks_the_brokers(app, queue, monkeypatch):
+    def publish(*_, timeout):
+        waits.append(timeout)
+        raise NotDeliveredError("away")
+
+    def status():
+        waits.append("status")
+        raise UnavailableError("away")
+
+    waits, client = [], queue.channel.connection.queues.bus
+    app.send_task("total")
+    monkeypatch.setattr(transport, "time", SimpleNamespace(monotonic=lambda: 0))
+    with monkeypatch.context() as outage:
+        outage.setattr(client, "publish", publish)
+        outage.setattr(client, "status", status)
+        with pytest.raises(OperationalError):
+            app.send_task("total", timeout=3)
+        assert waits == [3]
+        with pytest.raises(OperationalError):
+            app.connection().ensure_connection(max_retries=0)
+    transport.time.monotonic = lambda: 2
+    app.send_task("total")
+
+
+def test_an_outage_is_logged_once_and_an_election_is_not(monkeypatch, caplog):
+    def join(*_, on_event, **__):
+        for now, event in [(1, away), (2, away), (3, back), (20, away), (30, away), (40, away), (41, back)]:
+            monkeypatch.setattr(readers, "time", SimpleNamespace(monotonic=lambda now=now: now))
+            on_event(event)
+        return []
+
+    away, back = holdfast.Disconnected(UnavailableError("away")), holdfast.Assigned(1, {})
+    readers.QueueReader(SimpleNamespace(join=join), "q", 1, lambda: None)
+    assert caplog.messages == ["cannot read queue q, and trying again: away", "reading queue q again"]
+
+
+def test_a_workers_events_do_not_wait_for_the_brokers(app, monkeypatch):
+    with app.connection() as monitor, app.connection() as connection:
+        queue = monitor.SimpleQueue(app.events.Receiver(monitor).queue)
+        client, back = monitor.transport.queues.bus, threading.Event()
+        topic = client.topic
+        monkeypatch.setattr(client, "topic", lambda name, **_: back.wait() and topic(name))
+        connection.transport.carries_events = True
+        kinds = ["worker-online", "worker-heartbeat", "worker-offline"]
+        for kind in kinds:
+            app.events.Dispatcher(connection).send(kind)
+        back.set()
+        assert [queue.get(timeout=30).payload["type"] for _ in kinds] == kinds
 
 
 def test_a_publisher_routes_by_the_bindings_of_workers(app):
@@ -151,9 +252,9 @@ def test_priorities_get_a_warning(app):
         app.send_task("total", priority=3)
 
 
-def test_rpc_results_and_green_threads_are_refused(app):
-    with pytest.raises(SystemExit, match="gevent"):
-        worker_init.send(type("Worker", (), {"app": app, "pool_cls": "gevent"}))
+def test_rpc_results_and_eventlet_are_refused(app):
+    with pytest.raises(SystemExit, match="eventlet"):
+        worker_init.send(type("Worker", (), {"app": app, "pool_cls": "eventlet"}))
     app.conf.result_backend = app.backend_cls = "rpc://"
     with pytest.raises(SystemExit, match="rpc://"):
         worker_init.send(type("Worker", (), {"app": app, "pool_cls": "prefork"}))

@@ -42,10 +42,13 @@ def test_a_long_task_runs_once_beside_chords_commands_crashes_and_a_shutdown(bus
         assert long.id in [task["id"] for task in active]
 
         app.send_task("missing")
-        app.tasks["crash"].delay()
+        crash = app.tasks["crash"].apply_async(link_error=app.tasks["note"].si("errback"))
         eventually_sync(lambda: len(list(bus.dead_letters("celery.dead"))) == 2)
         attempts = {b'"crash"' in dead.value: dead.attempts for dead in bus.dead_letters("celery.dead")}
         assert attempts == {False: 1, True: 3}
+        eventually_sync((tmp_path / "done-errback").exists)
+        assert crash.failed()
+        assert "dead letter in celery.dead at attempt 3" in str(crash.result)
 
         eventually_sync(lambda: time.monotonic() > lease_over)
         process.terminate()
@@ -54,6 +57,25 @@ def test_a_long_task_runs_once_beside_chords_commands_crashes_and_a_shutdown(bus
         assert process.wait(60) == 0
     assert (tmp_path / "started-long").read_text() == "x"
     assert waiting(bus, "celery.celery") == 0
+
+
+def test_a_killed_worker_fails_only_its_running_tasks_and_a_worker_stops_in_an_outage(tmp_path):
+    with LocalCluster(tmp_path / "brokers", size=1) as cluster:
+        (address,) = cluster.endpoints
+        options = {"TASK_FOLDER": str(tmp_path), "TASK_ATTEMPTS": "1"}
+        command = address, "celery", "-A", "celery_app", "worker", "-c2", "--without-mingle"
+        with make_app(address, tmp_path) as app:
+            note = app.tasks["note"]
+            results = [note.apply_async([number, "gate"], ignore_result=False) for number in range(6)]
+            with running(*command, **options):
+                eventually_sync(lambda: len(list(tmp_path.glob("started-*"))) == 2)
+            (tmp_path / "gate").touch()
+            with running(*command, "--pool=gevent", **options) as process:
+                eventually_sync(lambda: all(result.ready() for result in results))
+                assert [result.state for result in results] == ["FAILURE"] * 2 + ["SUCCESS"] * 4
+                cluster.kill_all()
+                process.terminate()
+                assert process.wait(60) == 0
 
 
 def test_no_task_is_lost_when_a_worker_and_the_leader_are_killed(tmp_path):
