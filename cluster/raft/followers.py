@@ -6,7 +6,7 @@ from collections import deque
 
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.raft.adapter import PeerNode
-from holdfast.cluster.raft.membership.catch_up import CatchUp
+from holdfast.cluster.raft.catch_up import CatchUp
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.v1 import peer_pb2
 

@@ -8,7 +8,7 @@ from holdfast.chaos.sim.cluster import SimCall
 from holdfast.chaos.sim.disk import SimStore
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.levels import FIRST, LATEST
-from holdfast.cluster.raft.membership.catch_up import CatchUp
+from holdfast.cluster.raft.catch_up import CatchUp
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.recovery import recover
 from holdfast.storage.journal import FIRST_BASE_INDEX
