@@ -31,9 +31,7 @@ BRIDGES = {"kafka_bridge.py", "cluster_bridge.py"}
 
 
 def test_every_example_is_run() -> None:
-    assert {path.name for path in EXAMPLES.glob("*.py")} == EXPECTED.keys() | SERVED | BRIDGES | {
-        "billing.py"
-    }
+    assert {path.name for path in EXAMPLES.glob("*.py")} == EXPECTED.keys() | SERVED | BRIDGES
 
 
 @pytest.mark.slow
@@ -54,8 +52,15 @@ def test_example(name: str, environment: dict[str, str], tmp_path: Path) -> None
 
 
 @pytest.mark.slow
+def test_the_billing_service_passes_its_own_tests():
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "billing"]
+    done = subprocess.run(command, cwd=EXAMPLES, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout
+
+
+@pytest.mark.slow
 def test_the_billing_service_with_the_commands_of_its_docstring(broker, environment, tmp_path):
-    source, log = (EXAMPLES / "billing.py").read_text(), tmp_path / "log"
+    source, log = (EXAMPLES / "billing/__init__.py").read_text(), tmp_path / "log"
     commands = [
         shlex.split(line, comments=True) for line in re.findall(r"(?m)^    (?:python|holdfast) .*", source)
     ]

@@ -114,8 +114,6 @@ def test_fastapi(broker: str, environment: dict[str, str], tmp_path: Path) -> No
 def test_tests_of_a_web_service(environment: dict[str, str]) -> None:
     pytest.importorskip("fastapi", reason="make installs it")
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_fastapi_app.py"]
-    # Starlette prefers httpx2 for its TestClient, and still works with the httpx that our other tests use.
-    command += ["-W", "ignore:Using `httpx` with `starlette.testclient`"]
     nobody = environment | {"HOLDFAST_ENDPOINTS": "broker.invalid:7450"}
     done = subprocess.run(
         command, cwd=EXAMPLES, env=nobody, capture_output=True, text=True, timeout=PATIENCE, check=False
