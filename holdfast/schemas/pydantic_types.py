@@ -11,7 +11,7 @@ from typing import Any
 from pydantic import PydanticInvalidForJsonSchema, TypeAdapter
 from pydantic.json_schema import GenerateJsonSchema
 
-from holdfast.common.payload_types import is_users_serializer
+from holdfast.common.payload_types import core_fields, is_users_serializer
 from holdfast.schemas import scalars
 
 _NUMBER = {"type": ["string", "number"], "pattern": scalars.DECIMAL}
@@ -30,7 +30,36 @@ def generate(kind: Any, *, legacy: bool) -> dict[str, Any]:
     return TypeAdapter(kind).json_schema(mode="serialization", schema_generator=generator)
 
 
-class _Generator(GenerateJsonSchema):
+class SchemaPerModel(GenerateJsonSchema):
+    """Describes a plain dataclass or ``TypedDict`` again for each model that gives it other names or rules.
+
+    Such a class takes the settings of the model that holds it, but pydantic keeps only its first description.
+    """
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._first_forms: dict[str, Any] = {}
+        self._scopes: list[dict[str, Any]] = [{}]
+
+    def model_schema(self, schema: Any) -> Any:
+        own = schema["cls"].__pydantic_core_schema__ if schema["cls"].__pydantic_complete__ else {}
+        self._scopes.append({each["ref"]: each for each in own.get("definitions", ())})
+        try:
+            return super().model_schema(schema)
+        finally:
+            self._scopes.pop()
+
+    def generate_inner(self, schema: Any) -> Any:
+        own = self._scopes[-1].get(schema.get("schema_ref"), schema)
+        if own["type"] in ("typed-dict", "dataclass") and "ref" in own:
+            names = [field.get("serialization_alias") for owner, _, field in core_fields(own) if owner is own]
+            form = (names, own.get("config", {}).get("extra_fields_behavior"))
+            if self._first_forms.setdefault(own["ref"], form) != form:
+                schema = {key: rule for key, rule in own.items() if key != "ref"}
+        return super().generate_inner(schema)
+
+
+class _Generator(SchemaPerModel):
     #: The number of validators of the enclosing fields and models that see a value before pydantic does.
     _validators = 0
 

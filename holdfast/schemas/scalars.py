@@ -51,7 +51,8 @@ _AT_MOST = {
     r"\W": r"\x00-/:-@\x5b-\x5e`\x7b-\x7f",
     r"\S": "!-~",
 }
-_ESCAPE_CLASS_OR_END = re.compile(r"\\.|\[\^?\]?(?:\\.|\[:\w+:\]|[^\]\\])*+\]|\$", re.DOTALL)
+_NESTED_CLASS = re.compile(r"\[(?:\^?\]|(?:\\.|[^\\])*?(?:\[|&&|--|~~))")
+_ESCAPE_CLASS_OR_END = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*+\]|\$", re.DOTALL)
 
 
 def time_schema(name: str, *, seconds: bool, zone: bool | None) -> dict[str, Any]:
@@ -120,7 +121,10 @@ def translate_pattern(schema: dict[str, Any], *, python_re: bool) -> None:
 
     if "pattern" in schema and RULES not in schema:
         schema[RULES] = {"kind": "pattern", "pattern": schema["pattern"]}
-        schema["pattern"] = _ESCAPE_CLASS_OR_END.sub(translate, schema["pattern"])
+        pattern = schema.pop("pattern")
+        # JSON Schema has no classes within classes, such as [[:alpha:]], and no operations on classes.
+        if not any(_NESTED_CLASS.match(token) for token in _ESCAPE_CLASS_OR_END.findall(pattern)):
+            schema["pattern"] = _ESCAPE_CLASS_OR_END.sub(translate, pattern)
 
 
 def _given(rules: dict[str, Any]) -> dict[str, Any]:

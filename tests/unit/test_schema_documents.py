@@ -262,7 +262,16 @@ def test_a_model_with_a_wrapping_serializer_is_still_checked():
     assert validator.check(b"{}").rule == "required"
 
 
-def test_a_pattern_with_a_named_class_keeps_its_meaning():
+def test_a_pattern_with_a_named_class_is_left_to_the_reader():
     kind = model("Code", {"text": (str, pydantic.Field(pattern=r"^[[:alpha:]\d]+$"))})
     assert Validator(text_of(kind)).check(to_value(kind(text="a٣"))) is None
-    assert Validator(text_of(kind)).check(b'{"text": "a!"}').rule == "pattern"
+    assert not can_read(text_of(kind), text_of(model("Code", {"text": str})))
+
+
+@pytest.mark.parametrize("names", ["x", "xy"])
+def test_a_dataclass_has_the_aliases_of_the_model_that_holds_it(names):
+    fields = dict.fromkeys(names, Line)
+    lower, upper = model("A", fields), model("B", fields | {"__config__": {"alias_generator": str.upper}})
+    for kind in (lower, upper):
+        value = kind.model_construct(**dict.fromkeys(names, Line(1)))
+        assert Validator(text_of(lower | upper)).check(to_value(value)) is None

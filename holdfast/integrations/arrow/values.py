@@ -139,9 +139,11 @@ def _has_json(column: pa.DataType) -> bool:
 
 
 def _with_pydantic(kind: Any) -> tuple[pa.DataType, Callable[[Any], Any]]:
-    from pydantic import TypeAdapter, json_schema  # noqa: PLC0415  (pydantic is optional.)
+    from pydantic import TypeAdapter  # noqa: PLC0415  (pydantic is optional.)
 
-    class DumpSchema(json_schema.GenerateJsonSchema):
+    from holdfast.schemas.pydantic_types import SchemaPerModel  # noqa: PLC0415
+
+    class DumpSchema(SchemaPerModel):
         """Describes a dump as Python objects, in which serializers for JSON do not run."""
 
         def ser_schema(self, schema: Any) -> Any:
