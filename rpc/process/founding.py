@@ -17,9 +17,13 @@ from holdfast.storage.port import Store
 
 
 def must_wait(settings: Settings, store: Store) -> bool:
-    """Tell whether the broker is empty and has to wait until it is added, whatever `members` says."""
+    """Tell whether the broker has to learn its cluster's members from a leader, whatever `members` says."""
     with store.read() as reader:
-        return settings.join_only and journal.is_blank(reader)
+        if journal.is_blank(reader):
+            return settings.join_only
+        # Brokers that restart early in their first copy would otherwise found a cluster on a part of the log.
+        is_copying = configuration.read_founders(reader) == () and not configuration.read_notes(reader)
+        return is_copying and bool(settings.members)
 
 
 def check_start(settings: Settings, store: Store) -> None:
@@ -50,8 +54,8 @@ def check_start(settings: Settings, store: Store) -> None:
             configuration.write_founders(store.writer(), named)
             store.commit()
         return
-    if not founders and not notes and settings.members:
-        # It waited to be added, and its log names no members yet.
+    if blank and not founders and not notes and settings.members:
+        # It waited to be added, and never was: it is as good as new.
         configuration.write_founders(store.writer(), named)
         store.commit()
         return

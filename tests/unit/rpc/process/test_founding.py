@@ -104,7 +104,7 @@ def test_a_broker_that_waits_to_be_added_founds_nothing() -> None:
     check_start(settings(), with_members(store, "n1", "n2"))
 
 
-def test_only_an_empty_broker_with_join_only_ignores_its_members() -> None:
+def test_join_only_makes_an_empty_broker_wait_but_not_a_founder() -> None:
     assert must_wait(settings(THREE, join_only=True), MemoryStore())
     assert not must_wait(settings(THREE, join=True), MemoryStore())
     assert not must_wait(settings(THREE, join_only=True), used(THREE))
@@ -114,3 +114,11 @@ def test_only_an_empty_broker_with_join_only_ignores_its_members() -> None:
 def test_an_added_broker_restarts_before_its_other_members_are_added(join_only: bool) -> None:
     check_start(settings(THREE, join_only=join_only), used(THREE, join_only=True))
     check_start(settings(THREE, join_only=join_only), with_members(used(THREE, join_only=True), "n1", "w1"))
+
+
+@pytest.mark.parametrize("join_only", [False, True])
+def test_a_restart_during_the_first_copy_makes_no_founder(join_only: bool) -> None:
+    store, restarted = used(THREE, join_only=True), settings(THREE, join_only=join_only)
+    check_start(restarted, store)
+    assert must_wait(restarted, store)
+    assert configuration.read_founders(store.writer()) == ()
