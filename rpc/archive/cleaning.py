@@ -12,14 +12,8 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.results import PeerStatus
-from holdfast.cluster.state.archive_ops import (
-    MAX_SETTLED,
-    expect_location,
-)
-from holdfast.errors import (
-    FailedPreconditionError,
-    UnavailableError,
-)
+from holdfast.cluster.state.archive_ops import MAX_SETTLED, expect_location
+from holdfast.errors import FailedPreconditionError, UnavailableError
 from holdfast.rpc.archive.damage import Damage
 from holdfast.rpc.archive.location import Location
 from holdfast.rpc.archive.twins import Twins
@@ -63,8 +57,7 @@ class Cleaner:
     ) -> None:
         self._location, self._bridge, self._steps, self._clock = location, bridge, steps, clock
         self._delete_after_us, self._peers = 1_000 * delete_after_ms, peers
-        self._twins = twins
-        self._damage = damage
+        self._twins, self._damage = twins, damage
         self.writing = asyncio.Lock()
         self.unknown_objects = 0
         self._listed_at = -math.inf
@@ -192,7 +185,7 @@ class Cleaner:
                 raise FailedPreconditionError(self._twins.problem)
             if others := set(names).difference(await self._without_row(names)):
                 raise FailedPreconditionError(f"{min(others)!r} is not an unknown object of the archive")
-            state = location.query(applied_configuration), location.query(expect_location)
+            state = location.standing()
             folders = {name.partition("/")[0] for name in names}
             if folders & ownership.protected_folders(*state) or not ownership.may_upload(*state):
                 raise FailedPreconditionError(

@@ -10,15 +10,10 @@ from contextlib import asynccontextmanager, suppress
 from holdfast.cluster.archive import ownership
 from holdfast.cluster.archive.planning import Sizes
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.ports import Clock, EventSink
 from holdfast.cluster.results import PeerStatus
-from holdfast.cluster.state.archive_ops import (
-    expect_location,
-)
-from holdfast.errors import (
-    UnavailableError,
-)
+from holdfast.cluster.state.archive_ops import MAX_BATCHES, store_op
+from holdfast.errors import FailedPreconditionError, UnavailableError
 from holdfast.rpc.archive.bucket import Bucket, MissingObjectError
 from holdfast.rpc.archive.cleaning import Cleaner
 from holdfast.rpc.archive.damage import Damage
@@ -128,8 +123,7 @@ class Archive(Location):
 
     def _note_damage(self, chunk: ChunkRow, what: str) -> DamagedChunkError:
         """Remember a damaged chunk for the status, and return the error for its reader."""
-        with self._store.read() as reader:
-            topic = topics.read(reader, chunk.topic_id)
+        topic = self.query(lambda r: topics.read(r, chunk.topic_id))
         error = chunks.damaged_chunk(chunk, what, topic.name if topic else "")
         self.damage.note(chunk.object_number, error.message, chunk)
         return error
@@ -144,7 +138,7 @@ class Archive(Location):
 
         Read the records inside the block, so that an erasure knows every object that may hold them.
         """
-        if not ownership.may_upload(self.query(applied_configuration), self.query(expect_location)):
+        if not ownership.may_upload(*self.standing()):
             raise UnavailableError(
                 "this recovered cluster writes nothing to the former cluster's archive. If that cluster is "
                 "gone for good, run `holdfast archive set LOCATION --take-over`; never do that in a rehearsal"
@@ -170,6 +164,18 @@ class Archive(Location):
         data = await asyncio.to_thread(b"".join, [each.data for each in packed])
         await self.write_checked(row.name, data, if_absent=not row.salt)
         return chunks.place(row.number, packed)
+
+    async def relocate(self, packed: Sequence[Packed]) -> None:
+        """Copy archived chunks of one topic to a new object, and make their rows refer to it."""
+        old, size = [each.chunk for each in packed], sum(len(each.data) for each in packed)
+        async with self.new_object(old[0].topic_id) as target:
+            # An erasure that has finished since the download would never delete the new object.
+            if not self.query(lambda r: all(archive.is_current(r, chunk) for chunk in old)):
+                raise FailedPreconditionError("archived records were trimmed or erased meanwhile; try again")
+            new = await self.upload(target, packed)
+            for at in range(0, len(new), MAX_BATCHES):
+                op = store_op(new[at : at + MAX_BATCHES], size, old[at : at + MAX_BATCHES])
+                await self._steps.commit(encode_op(log_pb2.Op(store_chunks=op)))
 
     async def write_checked(self, name: str, data: bytes, *, if_absent: bool = False) -> None:
         """Write an object, and fail unless the store returns the same bytes.

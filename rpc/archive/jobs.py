@@ -239,18 +239,14 @@ class Archiving(_ArchiveJob):
             await asyncio.sleep(_PACE.rest_after(node.clock.monotonic() - began))
 
     async def _read(self, read: Callable[[Reader], _T]) -> _T:
-        return await self.node.bridge.read_repaired(lambda: self._attempt(read), STEP_TIMEOUT_S)
+        return await self.node.bridge.read_repaired(lambda: self.node.archive.query(read), STEP_TIMEOUT_S)
 
     async def _search(self, read: Callable[[Reader], _T]) -> _T:
         """Read like ``_read``, but in a thread, because a search of many partitions would delay clients."""
         try:
-            return await asyncio.to_thread(self._attempt, read)
+            return await self.node.archive.scan(read)
         except DamagedRowError:
             return await self._read(read)
-
-    def _attempt(self, read: Callable[[Reader], _T]) -> _T:
-        with self.node.store.read() as reader:
-            return read(reader)
 
 
 def _steps(uploaded: Sequence[ChunkRow]) -> Iterator[Sequence[ChunkRow]]:

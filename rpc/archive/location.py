@@ -10,14 +10,9 @@ from typing import TypeVar
 
 from holdfast.cluster.archive import ownership
 from holdfast.cluster.archive.ownership import MARKER
-from holdfast.cluster.configuration import applied_configuration
+from holdfast.cluster.configuration import Configuration, applied_configuration
 from holdfast.cluster.ports import Clock, EventSink
-from holdfast.cluster.state.archive_ops import (
-    MAX_TEXT,
-    expect_location,
-    has_objects,
-    incomplete_copy,
-)
+from holdfast.cluster.state.archive_ops import MAX_TEXT, expect_location, has_objects, incomplete_copy
 from holdfast.errors import (
     ConfigurationError,
     FailedPreconditionError,
@@ -64,6 +59,10 @@ class Location:
     def location(self) -> log_pb2.ArchiveLocation | None:
         """Return the archive's location, or None if the cluster has no archive."""
         return self.query(archive.read_location)
+
+    def standing(self) -> tuple[Configuration, log_pb2.ArchiveLocation]:
+        """Return the two rows by which ``ownership`` decides, from one snapshot."""
+        return self.query(lambda r: (applied_configuration(r), expect_location(r)))
 
     def bucket(self) -> Bucket:
         """Return the bucket at the present location.

@@ -11,12 +11,10 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from itertools import islice
+from functools import partial
 
 from holdfast.cluster.archive.ownership import topic_of
-from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import applied_configuration
-from holdfast.cluster.state.archive_ops import MAX_BATCHES, store_op
 from holdfast.errors import UnavailableError
 from holdfast.rpc.archive.bucket import MissingObjectError
 from holdfast.rpc.archive.probing import KEEPS_VERSIONS
@@ -25,10 +23,7 @@ from holdfast.storage import archive, chunks, topics
 from holdfast.storage.archive import ChunkRow, ObjectRow
 from holdfast.storage.chunks import DamagedChunkError, Packed
 from holdfast.storage.port import Reader
-from holdfast.v1 import log_pb2
 
-#: The number of rows that one read covers before other tasks get the event loop.
-_PAGE_ROWS = 1_000
 #: An error names this many objects.
 _SHOWN = 5
 #: An erasure of topics that do not use the archive waits this long for a listing.
@@ -96,11 +91,10 @@ async def purge(node: Node, covered: Collection[int], clean_from: int) -> str:
 async def _purge_known(node: Node, topic_ids: Collection[int], clean_from: int) -> None:
     # This waits for a running upload, which may have read its batches before the erasure changed them.
     await _collect(node, topic_ids)
-    wasteful = await _objects_with_waste(node, topic_ids)
+    wasteful = await node.archive.scan(lambda r: _objects_with_waste(r, topic_ids))
     for topic_id in sorted({each.topic_id for each in wasteful.values() if each.used}):
-        for places in await _places_by_object(node, topic_id, wasteful):
-            for at in range(0, len(places), MAX_BATCHES):
-                await _move(node, topic_id, places[at : at + MAX_BATCHES])
+        for places in await node.archive.scan(partial(_places_by_object, topic_id, wasteful)):
+            await _move(node, topic_id, places)
     arriving = await _collect(node, topic_ids)
     with node.store.read() as reader:
         left = [row for number in wasteful if (row := archive.read_object(reader, number)) is not None]
@@ -125,7 +119,8 @@ async def _collect(node: Node, topic_ids: Collection[int]) -> set[int]:
     try:
         return await node.archive.cleaner.collect(at_once=topic_ids)
     except UnavailableError as error:
-        if left := [each.name for each in (await _objects_with_waste(node, topic_ids)).values()]:
+        wasteful = await node.archive.scan(lambda r: _objects_with_waste(r, topic_ids))
+        if left := [each.name for each in wasteful.values()]:
             raise _remaining(left, f"They stay because {error.message}", error.retry_after_ms) from error
         raise
 
@@ -147,41 +142,19 @@ def _remaining(names: Sequence[str], reason: str, retry_after_ms: int = _OPERATO
     )
 
 
-async def _objects_with_waste(node: Node, topic_ids: Collection[int]) -> dict[int, ObjectRow]:
-    found: dict[int, ObjectRow] = {}
-    after = 0
-    while True:
-        with node.store.read() as reader:
-            page = list(islice(archive.scan_objects(reader, after), _PAGE_ROWS))
-            deleted = {each.topic_id for each in page if topics.read(reader, each.topic_id) is None}
-        if not page:
-            return found
-        for each in page:
-            must_go = each.has_waste or each.is_dead or each.topic_id in deleted
-            # An object that is open now was begun after the erasure's last change.
-            if each.topic_id in topic_ids and not each.is_open and must_go:
-                found[each.number] = each
-        after = page[-1].number
-        await asyncio.sleep(0)
+def _objects_with_waste(r: Reader, topic_ids: Collection[int]) -> dict[int, ObjectRow]:
+    deleted = {topic_id for topic_id in topic_ids if topics.read(r, topic_id) is None}
+    # An object that is open now was begun after the erasure's last change.
+    closed = (each for each in archive.scan_objects(r) if each.topic_id in topic_ids and not each.is_open)
+    return {it.number: it for it in closed if it.has_waste or it.is_dead or it.topic_id in deleted}
 
 
-async def _places_by_object(node: Node, topic_id: int, numbers: Collection[int]) -> list[list[_Place]]:
-    """List the chunks of each of these objects."""
-    with node.store.read() as reader:
-        topic = topics.read(reader, topic_id)
+def _places_by_object(topic_id: int, numbers: Collection[int], r: Reader) -> list[list[_Place]]:
+    """List the chunks of each of these objects, unless their topic is deleted."""
     found: defaultdict[int, list[_Place]] = defaultdict(list)
-    for partition in range(0 if topic is None else topic.partitions):
-        offset = 0
-        while True:
-            with node.store.read() as reader:
-                page = list(islice(archive.chunks_from(reader, topic_id, partition, offset), _PAGE_ROWS))
-            if not page:
-                break
-            for chunk in page:
-                if chunk.object_number in numbers:
-                    found[chunk.object_number].append((partition, chunk.base_offset))
-            offset = page[-1].next_offset
-            await asyncio.sleep(0)
+    for chunk in archive.scan_chunks(r, topic_id) if topics.read(r, topic_id) else ():
+        if chunk.object_number in numbers:
+            found[chunk.object_number].append((chunk.partition, chunk.base_offset))
     return list(found.values())
 
 
@@ -189,14 +162,9 @@ async def _move(node: Node, topic_id: int, places: list[_Place]) -> None:
     """Copy chunks to a new object, except those that retention has dropped meanwhile."""
     with node.store.read() as reader:
         old = [chunk for place in places if (chunk := archive.chunk_at(reader, topic_id, *place))]
-    if not old:
-        return
-    packed = await download_together(node, old)
-    async with node.archive.new_object(topic_id) as target:
-        new = await node.archive.upload(target, packed)
-        op = store_op(new, sum(chunk.length for chunk in new), old)
-        await node.steps.commit(encode_op(log_pb2.Op(store_chunks=op)))
-    node.purged_objects += 1
+    if old:
+        await node.archive.relocate(await download_together(node, old))
+        node.purged_objects += 1
 
 
 async def download_together(node: Node, rows: Sequence[ChunkRow]) -> list[Packed]:

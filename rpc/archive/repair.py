@@ -9,10 +9,8 @@ from contextlib import suppress
 
 from holdfast.cluster.archive import ownership
 from holdfast.cluster.archive.status import describe_gap
-from holdfast.cluster.commands import encode_op
-from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.state.archive_losses import forget_op
-from holdfast.cluster.state.archive_ops import MAX_BATCHES, expect_location, store_op
+from holdfast.cluster.state.archive_ops import MAX_BATCHES
 from holdfast.errors import FailedPreconditionError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.rules import administer, on_topic
@@ -24,7 +22,6 @@ from holdfast.storage import archive, chunks
 from holdfast.storage.archive import ChunkRow, ObjectRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import archive_pb2 as pb
-from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
 
@@ -59,7 +56,7 @@ class ArchiveRepairService(Service):
             row = store.query(lambda r: archive.used_object(r, request.object_number))
             if row is None or not await store.is_whole(row.number, request.data):
                 return pb.RepairObjectResponse(mismatch=row is not None)
-            if not ownership.may_upload(store.query(applied_configuration), store.query(expect_location)):
+            if not ownership.may_upload(*store.standing()):
                 raise FailedPreconditionError(
                     "this recovered cluster writes nothing to the archive before `holdfast archive set`"
                 )
@@ -126,24 +123,15 @@ class ArchiveRepairService(Service):
             return []
         named = store.query(lambda r: list(_named(r, row.topic_id, request)))
         lost = [c for c in named if c.object_number == row.number and chunks.cut(c, data) is None]
-        if data and sum(chunk.length for chunk in lost) < row.used:
-            await self._salvage(row, data)
+        # The other chunks move, because backups and moves of the archive need whole objects.
+        if data and (intact := await store.scan(lambda r: _intact(r, row, data))):
+            await store.relocate(intact)
         return lost
 
-    async def _salvage(self, row: ObjectRow, data: bytes) -> None:
-        """Copy the intact chunks to a new object, because backups and moves need whole objects."""
 
-        def intact(r: Reader) -> list[chunks.Packed]:
-            inside = (c for c in archive.scan_chunks(r, row.topic_id) if c.object_number == row.number)
-            return [packed for chunk in inside if (packed := chunks.cut(chunk, data))]
-
-        async with self._archive.new_object(row.topic_id) as target:
-            packed = await self._archive.scan(intact)
-            new = await self._archive.upload(target, packed) if packed else []
-            old, size = [each.chunk for each in packed], sum(chunk.length for chunk in new)
-            for at in range(0, len(new), MAX_BATCHES):
-                op = store_op(new[at : at + MAX_BATCHES], size, old[at : at + MAX_BATCHES])
-                await self._node.steps.commit(encode_op(log_pb2.Op(store_chunks=op)))
+def _intact(r: Reader, row: ObjectRow, data: bytes) -> list[chunks.Packed]:
+    inside = (chunk for chunk in archive.scan_chunks(r, row.topic_id) if chunk.object_number == row.number)
+    return [packed for chunk in inside if (packed := chunks.cut(chunk, data))]
 
 
 def _named(r: Reader, topic_id: int, request: pb.ForgetRecordsRequest) -> Iterator[ChunkRow]:

@@ -10,7 +10,7 @@ from holdfast.cluster.archive import ownership
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.ports import Clock
-from holdfast.cluster.state.archive_ops import TWINS, expect_location
+from holdfast.cluster.state.archive_ops import TWINS
 from holdfast.rpc.archive.location import Location
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, StepDriver
@@ -72,9 +72,7 @@ class Twins:
         # A trace is committed before it is written, so this node knows all its own after the barrier.
         await self._bridge.barrier(STEP_TIMEOUT_S)
         known = self.found
-        self.found = ownership.twin_traces(
-            location.query(applied_configuration), location.query(expect_location), names
-        )
+        self.found = ownership.twin_traces(*location.standing(), names)
         if self.found and not known:
             logger.warning("%s", self.problem)
         return names
@@ -82,10 +80,7 @@ class Twins:
     async def leave_trace(self, writer: str) -> None:
         """Look for twins, and leave a new trace with ``writer`` as its text."""
         names, bucket = await self.look(), self._location.bucket()
-        configuration, location = (
-            self._location.query(applied_configuration),
-            self._location.query(expect_location),
-        )
+        configuration, location = self._location.standing()
         if not ownership.may_upload(configuration, location) or not (salt := self.new_salt()):
             return
         text = f"{writer}\n".encode()
