@@ -148,12 +148,13 @@ def salt_of_trace(name: str) -> bytes:
 def twin_traces(
     configuration: Configuration, location: log_pb2.ArchiveLocation, names: Iterable[str]
 ) -> list[str]:
-    """Return the traces that this log has not left.
-
-    A promotion or recovery loses the end of a log. So the traces of an earlier history do not count if that
-    history is fenced, or while its objects stay anyway.
-    """
-    _, *fenced = _owned_histories(configuration)
-    harmless = protected_folders(configuration, location).union(map(archive.folder_of, fenced))
+    """Return the traces that this log has not left, except those of a history whose objects stay anyway."""
+    harmless = protected_folders(configuration, location)
     matches = filter(None, map(_TRACE_NAME.fullmatch, names))
     return [m[0] for m in matches if m[1] not in harmless and bytes.fromhex(m[2]) not in location.traces]
+
+
+def fenced_traces(configuration: Configuration, names: Iterable[str]) -> set[str]:
+    """Return the traces of the parents whose brokers are all fenced or declared gone."""
+    prefixes = tuple(trace_name(history, b"") for history in _owned_histories(configuration)[1:])
+    return {name for name in names if name.startswith(prefixes)}

@@ -110,12 +110,14 @@ class Cleaner:
 
         # No backup needs a failed upload, so its object may go before it is due.
         wanted = [row for row in dead if (is_due(row) or not row.size) and row.number not in arriving]
-        is_held = self._twins.found or self._clock.monotonic() < self._twins.unsure_until
-        if not wanted or (is_held and not at_once):
+        if not wanted or (self._twins.may_exist and not at_once):
             return arriving
         reached, node_id = await self._slowest_member(max(dead_at[row.number] for row in wanted))
         free = [row for row in wanted if dead_at[row.number] <= reached]
         for at in range(0, len(free), MAX_SETTLED):
+            await self._twins.look()
+            if self._twins.may_exist and not at_once:
+                return arriving
             await self._delete(free[at : at + MAX_SETTLED])
         if any(is_due(row) and dead_at[row.number] > reached for row in wanted):
             raise UnavailableError(
@@ -143,7 +145,6 @@ class Cleaner:
             await asyncio.sleep(_CONFIRM_POLL_S)
 
     async def _delete(self, rows: Sequence[ObjectRow]) -> None:
-        await self._twins.look()
         if self._twins.found:
             raise UnavailableError(self._twins.problem)
         for row in rows:

@@ -58,10 +58,13 @@ class ArchiveService(Service):
         # Two concurrent calls would overwrite each other's marker.
         async with self._setting:
             op = await node.archive.prepare(request.location, request.take_over, request.lost)
-            old, had_twin = node.archive.location(), bool(node.archive.twins.found)
+            old = node.archive.location()
+            # The files of a moved archive may include traces so old that the log has forgotten them. But a
+            # twin that cannot read the old location may only have mounted the same files elsewhere.
+            moves = old is not None and old.url != op.set_archive.url
+            dismisses = request.take_over or (moves and await node.archive.twins.is_alone(left() / 4))
             await node.submit(op, left(), event)
-            # The files of a moved archive may include traces so old that the log has forgotten them.
-            if request.take_over or (old is not None and old.url != op.set_archive.url and not had_twin):
+            if dismisses:
                 await node.archive.twins.dismiss()
         if request.lost:
             logger.warning("an operator has declared the archive's files lost, and has set its location")

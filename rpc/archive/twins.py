@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import math
 from collections.abc import Callable, Sequence
@@ -11,6 +12,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.archive_ops import TWINS
+from holdfast.errors import HoldfastError
 from holdfast.rpc.archive.location import Location
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.common.steps import STEP_TIMEOUT_S, StepDriver
@@ -21,6 +23,8 @@ logger = logging.getLogger(__name__)
 
 #: A twin must find a new trace before it gives up an upload that was open at the time of the copy.
 _MIN_INTERVAL_S, _MAX_INTERVAL_S = 1.0, 60.0
+#: A stopped parent shows new traces twice: those from the lost end of its log, and one that arrives late.
+_MAX_RENEWALS = 2
 
 
 class Twins:
@@ -29,7 +33,6 @@ class Twins:
     Attributes:
         found: the names of the twins' traces at the last look.
         interval_s: the time between two traces.
-        unsure_until: the monotonic time by which a dismissed twin that still runs has left a new trace.
     """
 
     def __init__(
@@ -45,8 +48,10 @@ class Twins:
         self._random_bytes = random_bytes
         self.found: list[str] = []
         self.interval_s = min(max(delete_after_ms / 4_000, _MIN_INTERVAL_S), _MAX_INTERVAL_S)
-        self.unsure_until = -math.inf
+        self._unsure_until = -math.inf
         self._was_dismissed = False
+        self._of_parents: set[str] = set()
+        self._renewals = 0
 
     @property
     def problem(self) -> str:
@@ -58,6 +63,11 @@ class Twins:
             "this cluster runs on a copy or an older snapshot, so no object is deleted. Stop the copy, and "
             "run `holdfast archive set LOCATION --take-over` on the real cluster only"
         )
+
+    @property
+    def may_exist(self) -> bool:
+        """Tell whether a twin was found, or one that is said to be gone has had no time to leave a trace."""
+        return bool(self.found) or self._clock.monotonic() < self._unsure_until
 
     def new_salt(self) -> bytes:
         """Return a value that no twin draws too, or no bytes if the feature level cannot store one."""
@@ -71,11 +81,31 @@ class Twins:
         names = await location.bucket().names(ownership.TRACES)
         # A trace is committed before it is written, so this node knows all its own after the barrier.
         await self._bridge.barrier(STEP_TIMEOUT_S)
-        known = self.found
-        self.found = ownership.twin_traces(*location.standing(), names)
+        known, standing = self.found, location.standing()
+        foreign = ownership.twin_traces(*standing, names)
+        excused = self._excuse(ownership.fenced_traces(standing[0], foreign))
+        self.found = [name for name in foreign if name not in excused]
         if self.found and not known:
             logger.warning("%s", self.problem)
         return names
+
+    def _excuse(self, of_parents: set[str]) -> set[str]:
+        """Return the unknown traces of fenced parents, unless new ones show that a parent still runs."""
+        if of_parents - self._of_parents:
+            self._of_parents, self._renewals = of_parents, self._renewals + 1
+            self._wait_for_objection()
+        return of_parents if self._renewals <= _MAX_RENEWALS else set()
+
+    def _wait_for_objection(self) -> None:
+        self._unsure_until = self._clock.monotonic() + 2 * self.interval_s
+
+    async def is_alone(self, timeout: float) -> bool:
+        """Tell whether the location can be read now, and shows no twin."""
+        try:
+            await asyncio.wait_for(self.look(), timeout)
+        except (HoldfastError, TimeoutError):
+            return False
+        return not self.found
 
     async def leave_trace(self, writer: str) -> None:
         """Look for twins, and leave a new trace with ``writer`` as its text."""
@@ -112,7 +142,7 @@ class Twins:
         """Delete the twins' traces, because an operator has decided for this cluster."""
         await self.look()
         for name in self.found:
-            self.unsure_until = self._clock.monotonic() + 2 * self.interval_s
+            self._wait_for_objection()
             await self._location.bucket().delete(name)
             logger.warning("deleted the trace %s, because an operator has set the archive again", name)
-        self.found, self._was_dismissed = [], True
+        self.found, self._was_dismissed = [], self._was_dismissed or bool(self.found)

@@ -1,11 +1,14 @@
 """A copy of a cluster runs on the original's archive, in virtual time."""
 
 import asyncio
+from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
 from holdfast.chaos.sim.twin import Twin
-from holdfast.cluster.archive.ownership import TRACES
+from holdfast.cluster.archive.ownership import TRACES, trace_name
+from holdfast.cluster.configuration import Parent
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import FailedPreconditionError, HoldfastError, UnavailableError
 from holdfast.operations.archive import of_archive
@@ -143,6 +146,35 @@ def test_a_take_over_on_the_wrong_twin_gives_the_other_time_to_object(keep):
     for each in 3 * (copy, real):
         each.sim.run_for(1.5)
     assert (real.archived(), copy.knows_twin()) == (VALUES, True)
+
+
+def test_a_copy_that_mounts_the_archive_at_another_path_still_finds_the_original(keep):
+    real = keep(archiving())
+    snapshot = Twin(real.sim)
+    real.publish([b"real"])
+    real.archived()
+    real.sim.run_for(2)
+    copy = keep(Copy(snapshot, MemoryBucket()))
+    copy.places["/mnt"] = real.bucket
+    copy.client(lambda bus: bus.set_archive("/mnt"))
+    with pytest.raises(FailedPreconditionError, match="Stop the copy"):
+        copy.delete(copy.unknown())
+    assert real.archived() == [*VALUES, b"real"]
+
+
+@pytest.mark.parametrize(("traces", "runs"), [(2, False), (8, True)])
+def test_a_parent_that_was_declared_gone_is_a_twin_if_it_keeps_leaving_traces(keep, traces, runs):
+    child = keep(archiving())
+    stock, parents = child.leader.archive.standing, (Mock(Parent, history=b"old"),)
+    child.leader.archive.standing = lambda: (replace(stock()[0], parents=parents), stock()[1])
+    child.leader.archive.cleaner._delete_after_us = 0
+    child.limit(retention_ms=1)
+    for number in range(traces):
+        child.bucket.objects[trace_name(b"old", bytes([number]) * 8)] = b""
+        child.sim.run_for(1.2)
+        assert child.objects()
+    child.sim.run_for(6)
+    assert (child.knows_twin(), bool(child.objects())) == (runs, runs)
 
 
 def test_a_new_leader_knows_the_twin_and_the_traces_of_its_predecessor(keep):
