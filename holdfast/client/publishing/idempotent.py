@@ -11,6 +11,7 @@ import logging
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from holdfast.client.model.encoding import Value, to_value
@@ -181,7 +182,8 @@ class KeyedProducer:
         wait = to_seconds(timeout, self._options.delivery_timeout)
         patience = max(wait, self._options.delivery_timeout)
         item = _Item(record, token, future, size, self._loop.time() + patience, patience, priority)
-        self._expiry.watch(future, wait if wait < patience else wait + _LAST_WORD)
+        because = partial(self._lanes.because, topic, lane.buffer)
+        self._expiry.watch(future, wait if wait < patience else wait + _LAST_WORD, because)
         self._enqueue(topic, lane, item)
         return future
 
@@ -309,6 +311,7 @@ class KeyedProducer:
             item = waiting.popleft()
             if item.deadline <= now:
                 late = f"topic {queue.topic}: not acknowledged within {item.timeout:g} s; nothing was stored"
+                late += self._lanes.because(queue.topic, queue.lane.buffer)
                 self._fail(queue, [item], DeadlineExceededError(late))
                 continue
             size += item.size
@@ -358,6 +361,8 @@ class KeyedProducer:
                     item.future.set_result(Ack(queue.topic, place.partition, place.offset, place.duplicate))
             queue.lane.buffer.freed()
             queue.lane.pauses.served(queue.topic)
+            if not queue.lane.pauses.throttled:
+                queue.lane.buffer.last_failure = ""
             if response.pause_ms:
                 queue.lane.pauses.hint(queue.topic, response.pause_ms)
         self._measure(queue, items, failed)
@@ -389,6 +394,7 @@ class KeyedProducer:
                 error = failed
             if not error.retriable and not isinstance(error, InternalError):
                 raise error
+            queue.lane.buffer.last_failure = error.message
             if isinstance(error, OverloadedError):
                 queue.lane.pauses.refused(error)
                 queue.lane.buffer.freed()  # Other topics may have capacity now.

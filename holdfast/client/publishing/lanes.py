@@ -80,6 +80,11 @@ class Lanes:
             return self._by_topic.get(topic, self.default)
         return self.all[parse_priority(priority)]
 
+    def because(self, topic: str, buffer: Buffer) -> str:
+        """Word the last failure for a late record, which may have left ``buffer`` for its topic's lane."""
+        failure = buffer.last_failure or self.of(topic).buffer.last_failure
+        return f"; the last attempt failed: {failure}" if failure else ""
+
     async def look_up(self, topic: str, timeout: float) -> topics_pb2.Topic:
         """Fetch and cache a topic's metadata, or raise the brokers' error."""
         request = topics_pb2.GetTopicRequest(name=topic, to_publish=True)

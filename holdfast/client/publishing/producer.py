@@ -152,7 +152,7 @@ class Producer:
             future.set_exception(error)
             return future
         if timeout is not None and timeout < self._timeout:
-            self._expiry.watch(future, timeout)
+            self._expiry.watch(future, timeout, partial(self._lanes.because, topic, self._buffer))
         return future
 
     def send(
@@ -627,6 +627,8 @@ class Producer:
             if batcher.refused:
                 self._pause_stream(await self._hear_refusals(call), endpoint, backoff)
                 continue
+            if touched and not self._pauses.throttled:
+                self._buffer.last_failure = ""
             backoff.reset()
             self._connection.answered(endpoint)
             for topic in touched:

@@ -16,9 +16,11 @@ from holdfast.errors import (
     InvalidArgumentError,
     OverloadedError,
     RecordTooLargeError,
+    StorageFullError,
     UnavailableError,
     UnknownTopicError,
 )
+from tests.waiting import eventually
 
 from ..fake_bus import FakeCluster
 from ..model_broker import POISON
@@ -138,6 +140,25 @@ async def test_a_short_timeout_ends_the_waiting_only() -> None:
             await bus.publish("t", b"0", timeout=0.001)
         await bus.flush()
         assert cluster.values("t") == [[b"0"]]
+
+
+@pytest.mark.parametrize("key", [None, "a"])
+async def test_a_timeout_names_the_last_refusal_until_a_publish_succeeds(key: str | None) -> None:
+    async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
+
+        async def message() -> str:
+            with pytest.raises(DeadlineExceededError) as caught:
+                await bus.publish("t", b"0", idempotency_key=key, timeout=1e-6)
+            return caught.value.message
+
+        await bus.create_topic("t")
+        cluster.refusals["t"] = StorageFullError("no room")
+        await eventually(message, lambda text: "no room" in text)
+        cluster.refusals.clear()
+        await bus.flush()
+        cluster.refusals["t"] = StorageFullError("another cause")
+        assert "no room" not in await message()
+        cluster.refusals.clear()
 
 
 async def test_an_unknown_topic() -> None:
