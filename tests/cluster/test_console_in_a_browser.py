@@ -86,6 +86,7 @@ async def redrive(page):
     await shows(page, "--rate 50")
     await press(page, "Redrive")
     await shows(page, "Done. Redriven: 10 dead letters")
+    await expect(page.locator("main")).not_to_contain_text("Nothing has changed yet")
 
 
 async def the_tail_survives_the_leader(page, cluster, bus):

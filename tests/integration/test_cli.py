@@ -488,6 +488,10 @@ def test_dead_letters_are_listed_redriven_and_discarded(holdfast: Holdfast, endp
     refused = holdfast("dead-letter", "redrive", "given-up", "--yes", status=1)
     assert "redriven 0 of 1" in refused.stdout
     assert "name one to redrive it to" in refused.stderr
+    assert (
+        "warning: 1 refused"
+        in holdfast("dead-letter", "redrive", "given-up", "--yes", "--json", status=1).stderr
+    )
     holdfast("dead-letter", "redrive", "given-up", "--yes", "--to", "source")
     assert (
         "given-up"

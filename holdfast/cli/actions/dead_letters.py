@@ -80,9 +80,9 @@ async def run_redrive(
         say(f"would redrive {result.matched - result.refused} of {result.matched} dead letters of {topic}")
     else:
         say(f"redriven {result.redriven} of {result.matched} dead letters of {topic}")
-    if result.refused and not as_json:
+    if result.refused:
         why = "" if result.last_error is None else f"; the last one: {result.last_error.message}"
-        note(f"{result.refused} refused{why}")
+        note(f"warning: {result.refused} refused{why}")
     went = result.matched - result.refused if dry_run else result.redriven
     return bool(went) or not result.refused
 

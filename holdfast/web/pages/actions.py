@@ -18,6 +18,10 @@ DONE = {
     "held": "Nothing was changed, because a worker already holds the record.",
     "settled-held": "The record was settled, but a worker holds it and may still handle it. "
     "Restart that worker if it hangs.",
+    "all-retry": "The records will be delivered again.",
+    "all-dead-letter": "The records are dead letters now.",
+    "all-discard": "The records were discarded.",
+    "all-held": "The records were settled, but workers hold some of them and may still handle those.",
     "schedule-pause": "The schedule was paused.",
     "schedule-resume": "The schedule was resumed.",
     "schedule-run": "The schedule's record is due now.",

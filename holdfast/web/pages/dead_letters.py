@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -14,6 +13,7 @@ from fastapi.responses import PlainTextResponse
 
 from holdfast import Client, DeadLetter, DeadLetterFilter, RedriveResult
 from holdfast.errors import FailedPreconditionError
+from holdfast.operations.by_error import last_error, pattern_of
 from holdfast.text.places import format_place
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
@@ -36,8 +36,6 @@ _MAX_CAUSES = 20
 #: The rate that the form proposes, in records per second.
 _FIRST_RATE = 100
 _PROGRESS_SECONDS = 0.25
-#: The parts of an error that differ from record to record: quoted texts, and words with digits.
-_DETAILS = re.compile(r"""'[^']*'|"[^"]*"|[\w-]*\d[\w-]*""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,8 +57,8 @@ def causes_of(letters: Iterable[DeadLetter]) -> list[Cause]:
     """Group dead letters by their last error, the most frequent first."""
     alike: dict[tuple[str, str], list[tuple[str, datetime]]] = {}
     for letter in letters:
-        error = letter.errors[-1][1].partition("\n")[0].strip() if letter.errors else ""
-        alike.setdefault((letter.group, _DETAILS.sub("#", error)), []).append((error, letter.dead_at))
+        error = last_error(letter)
+        alike.setdefault((letter.group, pattern_of(error)), []).append((error, letter.dead_at))
     causes = [
         Cause(
             group,

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Literal
+from collections import Counter
 
 from fastapi import APIRouter, Request, Response
 
 from holdfast.errors import AlreadySettledError
+from holdfast.operations.by_error import Action, last_error, pattern_of, resolve_all, with_error
+from holdfast.text.time_text import epoch_us
 from holdfast.web.pages.actions import finish
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.rendering import attempt, page
@@ -18,8 +20,8 @@ from holdfast.web.visitors import Bus
 router = APIRouter(prefix="/groups")
 
 _MAX_STUCK = 20
-
-Action = Literal["retry", "dead-letter", "discard"]
+#: The page gathers this many records by their error. An action covers all records, and counts them first.
+_MAX_GATHERED = 2_000
 
 
 @router.get("")
@@ -34,13 +36,15 @@ async def groups(request: Request, bus: Bus, form: Form) -> Response:
 async def group(request: Request, bus: Bus, name: str) -> Response:
     """Show a group's stuck keys, members, partitions and replays."""
     info = await bus.group(name)
-    lags, may_manage, diagnosis, stuck, replays = await asyncio.gather(
+    lags, may_manage, diagnosis, stuck, replays, retries = await asyncio.gather(
         bus.lag(name),
         may(bus, "manage", f"group:{name}"),
         attempt(bus.diagnose_group(name)),
         attempt(bus.stuck_records(name, limit=_MAX_STUCK)),
         attempt(bus.replays(name)),
+        attempt(bus.retries(name, limit=_MAX_GATHERED)),
     )
+    errors = Counter(pattern_of(last_error(it)) for it in retries) if isinstance(retries, list) else None
     names = {member.id: member.name or member.id for member in info.members}
     return page(
         request,
@@ -50,6 +54,7 @@ async def group(request: Request, bus: Bus, name: str) -> Response:
         owners={(it.topic, it.partition): names.get(it.owner, it.owner) for it in info.partitions},
         diagnosis=diagnosis,
         stuck=stuck,
+        errors=errors and errors.most_common(_MAX_STUCK),
         max_stuck=_MAX_STUCK,
         replays=replays,
         may_manage=may_manage,
@@ -90,3 +95,22 @@ async def resolve_record(bus: Bus, name: str, action: Action, form: Form) -> Res
     except AlreadySettledError:
         return finish("unchanged", "groups", name)
     return finish(done_if_held if resolved.held_by else done, "groups", name)
+
+
+@router.get("/{name}/errors/{action}")
+async def confirm_for_error(request: Request, bus: Bus, name: str, action: Action, form: Form) -> Response:
+    """Count the records of one error, and ask before acting on them."""
+    records = with_error(await bus.retries(name), form["error"])
+    until = max((epoch_us(it.first_failed_at) for it in records), default=0)
+    chosen = {"error": form["error"], "until": until}
+    return page(request, "by_error.html", name=name, action=action, count=len(records), chosen=chosen)
+
+
+@router.post("/{name}/errors/{action}")
+async def resolve_error(bus: Bus, name: str, action: Action, form: Form) -> Response:
+    """Act on the records of one error, except those that began to fail after the question."""
+    until = form.whole("until", 10**18) or 0
+    records = [it for it in await bus.retries(name) if epoch_us(it.first_failed_at) <= until]
+    done = await resolve_all(bus, name, action, with_error(records, form["error"]))
+    held = action != "retry" and any(it.held_by for it in done)
+    return finish("all-held" if held else f"all-{action}" if done else "unchanged", "groups", name)

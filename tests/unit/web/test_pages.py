@@ -540,3 +540,20 @@ async def test_the_archive_page_shows_what_waits_and_what_fails(shop):
     assert re.search("Archiving fails.* the store is down.* orders 10 ?s 0 0 B 1 for", words(page))
     assert "/cluster/archive" in await get(shop, "/")
     assert "archived after 10" in await get(shop, "/topics/orders")
+
+
+@pytest.mark.parametrize(("action", "letters"), [("discard", 0), ("dead-letter", 40)])
+async def test_an_action_on_an_error_covers_the_counted_records_and_no_others(shop, action, letters):
+    errors = [f"HTTP 400 for order {n}" for n in range(40)] + ["HTTP 503 for order 7"]
+    await handle(shop, [lambda record, error=error: record.nack(error=error) for error in errors])
+    assert "40 HTTP 400 for order # Retry all" in words(await get(shop, "/groups/billing"))
+    address = f"/groups/billing/errors/{action}"
+    question = await get(shop, address, error="HTTP 400 for order #")
+    assert "40 records?" in question
+    await shop.test.advance(1)
+    await shop.bus.publish("orders", b"x", key="late")
+    async with shop.bus.join("billing") as member:
+        await (await anext(aiter(member))).nack(error=errors[0])
+    assert (await shop.http.post(address, data=hidden_fields(question))).status_code == 303
+    assert [it.offset for it in await shop.bus.retries("billing")] == [40, 41]
+    assert len(shop.test.dead_letters("dead")) == letters
