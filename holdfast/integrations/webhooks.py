@@ -18,6 +18,7 @@ from urllib.parse import quote, urlsplit
 import msgspec
 
 from holdfast import Breaker, Handler, ParkRecord, Record, Retry, RetryLater, subscriber
+from holdfast.client.model.handler_errors import RecordRefused
 from holdfast.common.redrives import origin
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.event_attributes import data_of, to_binary_headers
@@ -41,6 +42,8 @@ _MAX_RETRY_AFTER = 7 * 86_400
 _MIN_SECRET_BYTES = 16
 _GONE = "the endpoint answered 410 Gone, so nothing more is sent until the worker restarts"
 _GONE_SECONDS = 60
+#: These statuses blame the record, so they are no sign of an outage.
+_REFUSALS = (400, 413, 422)
 #: These bound each header of an answer, and the body that is read to keep the connection.
 _MAX_ANSWER_BYTES = 64 << 10
 _BODY_SECONDS = 0.25
@@ -143,7 +146,7 @@ class _Endpoint:
         if not 200 <= status < 300:
             note = ", and redirects are not followed" if 300 <= status < 400 else ""
             raise self._failure(
-                record, f"the endpoint answered {status}{note}", _parse_retry_after(retry_after)
+                record, f"the endpoint answered {status}{note}", _parse_retry_after(retry_after), status
             )
 
     def _headers(self, record: Record, body: bytes) -> dict[str, str]:
@@ -170,7 +173,9 @@ class _Endpoint:
                 headers["content-type"] = "application/json"
         return headers
 
-    def _failure(self, record: Record, reason: str, delay: float | None = None) -> RetryLater:
+    def _failure(
+        self, record: Record, reason: str, delay: float | None = None, status: int = 0
+    ) -> RetryLater:
         retry = self._retry
         if delay is not None:
             # A short Retry-After must not use up the attempts of three days within a minute.
@@ -179,7 +184,7 @@ class _Endpoint:
         fate = "; it becomes a dead letter" if 0 < (retry.attempts or 0) <= record.attempt else ""
         place = format_place(record.topic, record.partition, record.offset)
         logger.warning("webhook %s: %s, attempt %d: %s%s", self._group, place, record.attempt, reason, fate)
-        return RetryLater(delay, reason)
+        return (RecordRefused if status in _REFUSALS else RetryLater)(delay, reason)
 
     def _disable(self) -> None:
         if not self._gone:

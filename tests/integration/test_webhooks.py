@@ -100,6 +100,16 @@ async def test_records_arrive_in_key_order_through_failures(bus, receiver):
     assert len({each.headers["webhook-id"] for each in receiver.requests}) == 30
 
 
+@pytest.mark.parametrize(("status", "requests"), [(400, 13), (413, 13), (422, 13), (503, 10)])
+async def test_refused_records_do_not_open_the_breaker(bus, receiver, status, requests):
+    receiver.answers = [status] * 12
+    bus.include(webhook(receiver.url, concurrency=1))
+    for number in range(13):
+        await bus.publish("orders", "x", key=str(number))
+    await bus.settle()
+    assert len(receiver.requests) == requests
+
+
 async def test_a_late_body_keeps_the_connection_and_any_200_counts(bus, receiver):
     receiver.answers, receiver.headers = ["late body", "no body", 200], {"policy": "x" * 9000}
     bus.include(webhook(receiver.url))

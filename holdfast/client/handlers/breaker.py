@@ -15,6 +15,8 @@ from holdfast.errors import InvalidArgumentError
 
 #: Seconds; the longest rest, however often a handler goes on failing.
 MAX_REST = 300.0
+#: A retry is given back at most this often, in seconds, because brokers count many releases as a failure.
+_MIN_DEFERRAL = 5.0
 
 
 @dataclass(frozen=True, slots=True, init=False)
@@ -22,11 +24,11 @@ class Breaker:
     """Sets when a failing handler is paused, and for how long.
 
     Attributes:
-        failures: the number of consecutive failed records that opens the breaker. Rejected records do not
-            count.
-        within: the seconds within which these failures must occur.
+        failures: the number of consecutive failed calls that opens the breaker. Rejected records do not
+            count, nor do the retries of a record that has failed while later ones succeeded.
+        within: the seconds within which these failures must occur. By default, they may take any time.
         rest: the seconds until the handler gets one trial record. Each failed trial doubles the pause, up to
-            five minutes.
+            five minutes. If that trial was a retry, the pause grows only for retries.
 
     Raises:
         InvalidArgumentError: a number is out of range.
@@ -36,13 +38,14 @@ class Breaker:
     within: float
     rest: float
 
-    def __init__(self, failures: int = 10, within: Duration = 30.0, rest: Duration = 15.0) -> None:
+    def __init__(self, failures: int = 10, within: Duration | None = None, rest: Duration = 15.0) -> None:
         object.__setattr__(self, "failures", failures)
-        object.__setattr__(self, "within", seconds_of(within, "breaker.within"))
+        window = math.inf if within is None or within == math.inf else seconds_of(within, "breaker.within")
+        object.__setattr__(self, "within", window)
         object.__setattr__(self, "rest", seconds_of(rest, "breaker.rest"))
         if isinstance(self.failures, bool) or not isinstance(self.failures, int) or self.failures < 1:
             raise _invalid("failures", "must be a whole number, at least 1")
-        if not (self.within > 0 and math.isfinite(self.within)):
+        if not self.within > 0:
             raise _invalid("within", "must be more than 0 seconds")
         if not 0 < self.rest <= MAX_REST:
             raise _invalid("rest", f"must be more than 0 seconds and at most {MAX_REST:.0f}")
@@ -62,11 +65,11 @@ class Circuit:
     def __init__(self, settings: Breaker) -> None:
         self._settings = settings
         self._failed: deque[float] = deque(maxlen=settings.failures)
-        self._rest = settings.rest
-        self._until = 0.0
+        self._rest = self._retry_rest = settings.rest
+        self._until = self._retries_from = 0.0
         self.state = State.CLOSED
 
-    def failed(self, now: float) -> bool:
+    def failed(self, now: float, *, is_retry: bool = False) -> bool:
         """Count a failed record; return True if that opened the breaker.
 
         While it is open only records begun before can end: they say nothing new.
@@ -74,7 +77,9 @@ class Circuit:
         if self.state is State.OPEN:
             return False
         if self.state is State.HALF_OPEN:
-            self._rest = min(2 * self._rest, MAX_REST)
+            self._retry_rest = min(2 * self._retry_rest, MAX_REST)
+            if not is_retry:
+                self._rest = min(2 * self._rest, MAX_REST)
             self._open(now)
             return True
         self._failed.append(now)
@@ -89,7 +94,7 @@ class Circuit:
         if self.state is not State.HALF_OPEN:
             return False
         self.state = State.CLOSED
-        self._rest = self._settings.rest
+        self._rest = self._retry_rest = self._settings.rest
         return True
 
     def tick(self, now: float) -> bool:
@@ -99,6 +104,14 @@ class Circuit:
         self.state = State.HALF_OPEN
         return True
 
+    def defer_retry(self, now: float) -> bool:
+        """Open the breaker again if it is too early to put a retry on trial; return True if it was."""
+        if self.state is not State.HALF_OPEN or now >= self._retries_from:
+            return False
+        self.state = State.OPEN
+        self._until = min(now + max(self._rest, _MIN_DEFERRAL), self._retries_from)
+        return True
+
     @property
     def rest(self) -> float:
         """Return the seconds of the current rest, or of the next one."""
@@ -106,7 +119,7 @@ class Circuit:
 
     def _open(self, now: float) -> None:
         self.state = State.OPEN
-        self._until = now + self._rest
+        self._until, self._retries_from = now + self._rest, now + self._retry_rest
         self._failed.clear()
 
 

@@ -26,6 +26,7 @@ from holdfast.client.handlers.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.queues import JobQueues
 from holdfast.client.handlers.subscriber import AnyHandler, Options
 from holdfast.client.handlers.verdicts import Policy, Verdicts, gone
+from holdfast.client.model.handler_errors import RecordRefused
 from holdfast.client.model.types import Record
 from holdfast.common.redrives import is_for
 
@@ -169,6 +170,8 @@ class RunnerCore:
         out: list[Decision] = []
         once = self._options.semantics == "exactly_once"
         for record in records:
+            if record.attempt > 1 and self._flow_control.defer_retry(now):
+                self._steer(out)
             if not self._admits():
                 out.append(Settle(record, self._verdicts.possible(record, LET_GO, out)))
                 continue
@@ -222,6 +225,7 @@ class RunnerCore:
                 self._halve(job, out)
             else:
                 verdict = self._verdicts.of(job, error, stopping=self._phase is not _Phase.RUNNING)
+                job.is_refused = isinstance(error, RecordRefused)
                 self._tell(job, verdict, now, out, apart)
         self._fill(now, out)
         if self._ownership is not None:
@@ -437,7 +441,7 @@ class RunnerCore:
             said = self._tell_batch(job, verdict, out, apart)
         else:
             said = self._tell_one(job, verdict, out)
-        changed = said is not None and self._flow_control.judge(said, now, out, trial=trial)
+        changed = said is not None and self._flow_control.judge(job, said, now, out, trial=trial)
         if changed or trial:
             self._steer(out, again=True)
 

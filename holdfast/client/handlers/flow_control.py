@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections import deque
+
 from holdfast.client.handlers.breaker import Breaker, Circuit, State
 from holdfast.client.handlers.classify import Outcome
 from holdfast.client.handlers.job import Decision, Job, Pause, Resume, Warn
+from holdfast.client.model.types import Record
 
 _NOTHING = 0
 _ONE = 1
@@ -23,6 +26,10 @@ class FlowControl:
         self._trial: Job | None = None
         #: What brokers may send: nothing, one record, or None: all there is room for.
         self._limit: int | None = None
+        #: The offset that was handled last in each partition, and the records that began to fail since.
+        self._handled: dict[tuple[str, int], int] = {}
+        self._newly_failed: deque[tuple[str, int, int]] = deque(maxlen=breaker.failures if breaker else 0)
+        self._has_deferred = False
 
     @property
     def flows(self) -> bool:
@@ -61,7 +68,12 @@ class FlowControl:
         self._trial = None
         return True
 
-    def judge(self, outcome: Outcome, now: float, out: list[Decision], *, trial: bool) -> bool:
+    def defer_retry(self, now: float) -> bool:
+        """Rest again if the breaker would try only a first attempt now; return True if so."""
+        self._has_deferred = self.tries and self._circuit is not None and self._circuit.defer_retry(now)
+        return self._has_deferred
+
+    def judge(self, job: Job, outcome: Outcome, now: float, out: list[Decision], *, trial: bool) -> bool:
         """Pass a call's outcome to the breaker; return True if that opened or closed it.
 
         Calls begun before it opened say nothing of how things are now.
@@ -69,21 +81,37 @@ class FlowControl:
         circuit = self._circuit
         if circuit is None or (circuit.state is State.HALF_OPEN and not trial):
             return False
+        record = job.record
+        if outcome is Outcome.ACK:
+            self._handled[record.topic, record.partition] = record.offset
+            self._newly_failed.clear()
+        elif outcome is not Outcome.RETRY or job.is_refused or (not trial and self._is_bad(record)):
+            return False
+        elif record.attempt == 1:
+            self._newly_failed.append((record.topic, record.partition, record.offset))
+        self._has_deferred = False
         if outcome is Outcome.ACK and circuit.succeeded():
             out.append(Warn("the breaker closes: the record on trial was handled"))
             return True
-        if outcome is Outcome.RETRY and circuit.failed(now):
+        if outcome is Outcome.RETRY and circuit.failed(now, is_retry=record.attempt > 1):
             failed = "the record on trial failed, too" if trial else "too many failures in a row"
             rest = f"nothing is handled here for {circuit.rest:g} s, then one record is tried"
             out.append(Warn(f"the breaker opens: {failed}; {rest}"))
             return True
         return False
 
+    def _is_bad(self, record: Record) -> bool:
+        """Tell whether a later record has succeeded since this one first failed, so that it is no outage."""
+        place = record.topic, record.partition
+        is_passed = record.attempt > 1 and record.offset < self._handled.get(place, 0)
+        return is_passed and (*place, record.offset) not in self._newly_failed
+
     def tick(self, now: float, out: list[Decision]) -> bool:
         """Half-open the breaker once its rest is over; return True if it did so now."""
         if self._circuit is None or not self._circuit.tick(now):
             return False
-        out.append(Warn("the breaker half-opens: one record is tried"))
+        if not self._has_deferred:
+            out.append(Warn("the breaker half-opens: one record is tried"))
         return True
 
     def steer(self, out: list[Decision], *, shut: bool, again: bool) -> None:

@@ -35,6 +35,7 @@ class Job:
         "company",
         "due",
         "handler",
+        "is_refused",
         "leaving",
         "lost",
         "most",
@@ -61,6 +62,8 @@ class Job:
         self.due: float | None = None
         #: It was to end early.
         self.why: Why | None = None
+        #: The call has failed for a reason that lies in its record.
+        self.is_refused = False
         #: Taken away by the broker: there is nobody to tell.
         self.lost = False
         #: Its partition goes to another member.

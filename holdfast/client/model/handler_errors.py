@@ -47,6 +47,10 @@ class RetryLater(Exception):
         self.delay = check_delay(delay)
 
 
+class RecordRefused(RetryLater):
+    """Asks for a retry of a record that a working receiver has refused. The breaker ignores this failure."""
+
+
 class PayloadError(Exception):
     """Reports a value that does not decode into the handler's type. The message never quotes it."""
 

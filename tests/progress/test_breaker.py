@@ -1,0 +1,64 @@
+"""A breaker opens in an outage, and does not let bad records hold healthy ones back."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from holdfast import Breaker, Record, Retry
+from holdfast.client.handlers import runner
+from holdfast.testing import TestBus
+
+
+@pytest.fixture(autouse=True)
+def _rare_sweeps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(runner, "SWEEP", 5.0)
+
+
+def start(bus: TestBus, seconds: float = 0, **options: Any) -> list[Record]:
+    """Start a handler that fails for bad records after some seconds, and return the handled records."""
+    handled: list[Record] = []
+    bus.create_topic("t", 1)
+
+    @bus.subscriber("t", group="g", **{"ordering": "key", "breaker": Breaker(), **options})
+    async def handle(record: Record) -> None:
+        if record.value == b"bad":
+            await bus.clock.sleep(seconds)
+            raise ConnectionError
+        handled.append(record)
+
+    return handled
+
+
+@pytest.mark.parametrize(("breaker", "opens"), [(Breaker(), True), (Breaker(within=30), False)])
+async def test_slow_failures_open_it_unless_it_has_a_window(breaker: Breaker, opens: bool) -> None:
+    async with TestBus() as bus:
+        start(bus, 30, breaker=breaker)
+        for _ in range(20):
+            await bus.publish("t", b"bad")
+        await bus.advance(900)
+        assert (len(bus.calls("g")) <= 15) == opens
+
+
+async def test_retries_of_records_that_others_have_passed_do_not_open_it() -> None:
+    async with TestBus() as bus:
+        handled = start(bus)
+        for _ in range(4):
+            await bus.publish("t", b"bad")
+        for number in range(1, 5):
+            await bus.publish("t", b"good")
+            await bus.settle()
+            assert len(handled) == number
+            await bus.advance(200)
+
+
+@pytest.mark.parametrize("ordering", ["key", "partition"])
+async def test_an_outage_with_one_record_opens_it_and_saves_attempts(ordering: str) -> None:
+    async with TestBus() as bus:
+        start(bus, ordering=ordering, retry=Retry(initial=1, maximum=1))
+        await bus.publish("t", b"good", "k")
+        await bus.publish("t", b"bad", "k")
+        await bus.advance(900)
+        # The trials come after 15, 30, 60, 120, 240 and 300 seconds.
+        assert bus.attempts("g")[1:] == list(range(1, 17))
